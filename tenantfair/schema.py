@@ -47,6 +47,9 @@ FUNCTIONS: Final = {
     ),
     "tenantfair_claim_lap": "timestamp with time zone, integer, text, bigint, bigint, interval, text[]",
     "tenantfair_fold": "",
+    "tenantfair_heads": (
+        "text[], integer[], integer, timestamp with time zone, timestamp with time zone, integer, boolean"
+    ),
     "tenantfair_new_run_id": "",
     "tenantfair_partition_schedule": "",
     "tenantfair_pending_fold": "",

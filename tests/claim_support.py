@@ -375,11 +375,7 @@ def inserted(text: str, addition: str, *, after: str = "", before: str = "") -> 
 
 def stopping_before_locks() -> str:
     """The shipped function with a barrier between reading rows and locking them, each time."""
-    text = inserted(
-        SHIPPED,
-        "            CROSS JOIN LATERAL (SELECT tests_barrier() WHERE (head IS NULL) IS NOT NULL) AS barrier",
-        after=") AS head ON head.wake_at <= p_now",
-    )
+    text = inserted(SHIPPED, "PERFORM tests_barrier();", before="PERFORM FROM tenantfair_run AS head")
     text = inserted(
         text,
         "            CROSS JOIN LATERAL (SELECT tests_barrier() WHERE page.id IS NOT NULL) AS barrier",

@@ -178,7 +178,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 4f0a821da184fc4cd7479c6becffabb7
+--     body md5 dd3aeb6d3f9cc4c656c0e0f7d99f3d85
 
 -- FUNCTION tenantfair_claim_lap(IN p_now timestamp with time zone,
 --         IN p_demand integer,
@@ -199,6 +199,17 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
 --     body md5 f6e01255fa79ae3c6eae08ed142987cd
+
+-- FUNCTION tenantfair_heads(p_scopes text[],
+--         p_quanta integer[],
+--         p_default_cap integer,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone,
+--         p_max_attempts integer,
+--         p_probed boolean)
+--     RETURNS TABLE(visit integer, id bigint, version tid, wake_at timestamp with time zone)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 f4b04e50b9dd8e978cadf8095410dec7
 
 -- FUNCTION tenantfair_new_run_id()
 --     RETURNS uuid
@@ -264,7 +275,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, IMMUTABLE, PARALLEL SAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 50590611d0ca98981a8ceff5b95bd300
+--     body md5 38fee8a5714d956e8352007ce5e9dd15
 
 -- FUNCTION tenantfair_run_updated()
 --     RETURNS trigger

@@ -8,9 +8,8 @@ from __future__ import annotations
 import os
 import random
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
 
@@ -37,16 +36,6 @@ MIXES = {
 }
 
 
-@dataclass
-class State:
-    """One random domain and the calls to be made on it."""
-
-    domain: model.Domain
-    calls: list[dict[str, Any]]
-    poison: float
-    columns: list[tuple[Any, ...]] = field(default_factory=list)
-
-
 @contextmanager
 def arena(seed: int) -> Iterator[Bench]:
     """Yield a bench whose scopes have their places on the ring in an order of the seed's."""
@@ -67,13 +56,12 @@ def domain(db: None) -> Iterator[Bench]:
 
 @pytest.mark.parametrize("block", range(0, STATES, BLOCK))
 def test_function_does_what_the_model_says(domain: Bench, block: int) -> None:
-    places = domain.positions()
-    for seed in range(SEED + block, SEED + min(block + BLOCK, STATES)):
-        try:
-            compare(domain, seed, places)
-        except AssertionError as difference:
-            raise AssertionError(f"seed {seed}: {difference}") from difference
-    domain.db.execute("VACUUM tenantfair_run")
+    compare_block(domain, block, compare)
+
+
+@pytest.mark.parametrize("block", range(0, STATES, BLOCK))
+def test_guessed_plans_are_those_of_the_model(domain: Bench, block: int) -> None:
+    compare_block(domain, block, compare_backlog)
 
 
 @pytest.mark.parametrize("seed", [11394, 48408, 82067])
@@ -88,10 +76,35 @@ def test_poison_in_sight_makes_a_visit_careful_though_its_page_ends_before(domai
     compare(domain, seed, domain.positions())
 
 
+def compare_block(
+    domain: Bench, block: int, comparison: Callable[[Bench, int, dict[str, int]], None]
+) -> None:
+    places = domain.positions()
+    for seed in range(SEED + block, SEED + min(block + BLOCK, STATES)):
+        try:
+            comparison(domain, seed, places)
+        except AssertionError as difference:
+            raise AssertionError(f"seed {seed}: {difference}") from difference
+    domain.db.execute("VACUUM tenantfair_run")
+
+
 def compare(bench: Bench, seed: int, places: dict[str, int]) -> None:
     chance = random.Random(seed)
     domain = a_domain(chance, places)
-    store(bench, chance, domain)
+    # How far the first look goes must change nothing.
+    store(bench, domain, fruitless=random.Random(domain.cursor).choice((0, 1, 5, 32, 4096)))
+    compare_calls(bench, chance, domain)
+
+
+def compare_backlog(bench: Bench, seed: int, places: dict[str, int]) -> None:
+    chance = random.Random(seed)
+    domain = a_backlog(chance, places)
+    store(bench, domain, fruitless=0)
+    compare_calls(bench, chance, domain)
+
+
+def compare_calls(bench: Bench, chance: random.Random, domain: model.Domain) -> None:
+    places = domain.positions
     holder = hold_locks(bench, domain)
     try:
         now = 0
@@ -144,6 +157,33 @@ def a_domain(chance: random.Random, places: dict[str, int]) -> model.Domain:
     )
 
 
+def a_backlog(chance: random.Random, places: dict[str, int]) -> model.Domain:
+    """Queues everywhere and little else: where a claim's guess holds, or misses by one row, slot or lock."""
+    scopes = chance.sample(list(places), chance.choice((1, 1, 2, 3, 5, 9, 34)))
+    depth = max(2, 40 // len(scopes))
+    poison, locks = chance.choice(((0, 0), (0, 0), (0.05, 0), (0, 0.05), (0.15, 0.2)))
+    rows = [
+        a_row(chance, scope, "queued") for scope in scopes for _ in range(chance.randint(depth // 2, depth))
+    ]
+    for row in rows:
+        row.attempts = MAX_ATTEMPTS if chance.random() < poison else chance.randint(0, MAX_ATTEMPTS - 1)
+        row.locked = chance.random() < locks
+    rows += [a_row(chance, scope, "live") for scope in scopes for _ in range(chance.randint(0, 2))]
+    if chance.random() < 0.4:
+        rows.append(a_row(chance, chance.choice(scopes), chance.choice(("ready", "expired", "later"))))
+    return model.Domain(
+        positions=places,
+        rows=rows,
+        cap=chance.choice((3, 5, 10, 40, 2147483647)),
+        overrides={chance.choice(scopes): chance.choice((1, 2, 5, 20))} if chance.random() < 0.3 else {},
+        locked_scopes={scope for scope in scopes if chance.random() < locks / 2},
+        budget=chance.choice((1, 2, 5, 32, 32, 32, 40)),
+        max_attempts=MAX_ATTEMPTS,
+        cursor=chance.choice((0, *places.values(), max(places.values()) + 7)),
+        laps=chance.randint(0, 3),
+    )
+
+
 def a_row(chance: random.Random, scope: str, kind: str) -> model.Row:
     due = at(chance.choice((-200, -100, -70, -3, -2, -1, 0)))
     match kind:
@@ -163,7 +203,7 @@ def a_row(chance: random.Random, scope: str, kind: str) -> model.Row:
     return model.Row(0, scope, parked=kind)
 
 
-def store(bench: Bench, chance: random.Random, domain: model.Domain) -> None:
+def store(bench: Bench, domain: model.Domain, *, fruitless: int) -> None:
     """Make the tables say what the domain says, and learn the rows' ids."""
     db = bench.db
     with db.transaction():
@@ -214,8 +254,7 @@ def store(bench: Bench, chance: random.Random, domain: model.Domain) -> None:
             budget=domain.budget,
             cursor=domain.cursor,
             laps=domain.laps,
-            # How far the first look goes must change nothing.
-            fruitless=random.Random(domain.cursor).choice((0, 1, 5, 32, 4096)),
+            fruitless=fruitless,
         )
 
 

@@ -15,14 +15,14 @@ from tests.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
 pytestmark = pytest.mark.django_db
 
 IDLE_CHECK = load("due_work_exists").replace("clock_timestamp()", f"timestamptz '{NOW.isoformat()}'")
-ROWS = 50_000
+ROWS = 200_000
 PER_INSPECTION, PER_OUTCOME = 12, 60
 # Where expired or poisoned rows are in sight, all 16 candidates of a page are locked and rechecked.
-PER_CAREFUL_INSPECTION = 160
-# A full scope's admitted rows are counted, up to its cap of 10.
-PER_FULL_INSPECTION = 40
+PER_CAREFUL_INSPECTION = 175
+# A full scope's admitted rows are counted, up to its cap of 10: by a guess that is wrong, and by the probe.
+PER_FULL_INSPECTION = 44
 # It looks at up to 64 scopes.
-PER_IDLE_CHECK = 64 * PER_FULL_INSPECTION
+PER_IDLE_CHECK = 64 * 40
 # The policy row, the door and what a call costs when it finds nothing.
 PER_CALL = 60
 TABLES = ("policy", "partition", "schedule", "run", "pending")
@@ -163,6 +163,13 @@ def use_every_statement(bench: Bench, caller: Session) -> None:
     """Make the session plan all that the function can do, on a handful of rows that are gone afterwards."""
     bench.queued("a")
     analyze(bench)
+    # A guess that holds, one that misses a lock, and a ring of one whose heads are looked at twice.
+    head, *_ = bench.queued("a", 9, wake=-200)
+    for demand, locked in ((1, ()), (1, (head,)), (50, ())):
+        holder = bench.locking_runs(*locked)
+        with caller.transaction(force_rollback=True):
+            bench.claim(demand, by=caller)
+        holder.rollback()
     for scope in ("a", "b", "c"):
         bench.queued(scope, 2)
         bench.ready(scope)
@@ -179,6 +186,8 @@ def use_every_statement(bench: Bench, caller: Session) -> None:
 
 
 def assert_bounded(caller: Session, shape: Shape, session: str) -> None:
+    # Whoever first comes by the index entries of deleted rows marks them, once for all.
+    caller.execute(IDLE_CHECK)
     assert pages(caller, sql.SQL(IDLE_CHECK)) <= PER_IDLE_CHECK, session
     for demand, outcomes in zip((1, 8, 50), shape.outcomes, strict=True):
         touched, inspections, granted = measured(caller, demand)

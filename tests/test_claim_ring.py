@@ -154,7 +154,7 @@ def test_probe_that_looks_further_never_looks_past_the_end_of_its_lap(domain: Be
 @pytest.mark.conformance(45, 48)
 def test_work_that_comes_behind_the_probe_waits_for_the_next_lap(domain: Bench) -> None:
     stopped = domain.function(
-        "claim_stopped", inserted(SHIPPED, "PERFORM tests_barrier();", before="v_before := v_look;")
+        "claim_stopped", inserted(SHIPPED, "PERFORM tests_barrier();", before="v_seen_to := v_position")
     )
     for name in ("a", "b"):
         domain.waiting(name)

@@ -21,6 +21,7 @@ HUGE = "2147483648"
 RUN_RULES: dict[str, list[tuple[str, dict[str, str]]]] = {
     "tenantfair_run_claim_pair": [
         ("claimed", {"claimed_at": "NULL"}),
+        ("claimed", {"claim_token": "NULL"}),
         ("queued", {"claimed_at": "now()"}),
         ("waiting", {"claimed_at": "now()"}),
         ("completed", {"claimed_at": "now()"}),
@@ -29,6 +30,8 @@ RUN_RULES: dict[str, list[tuple[str, dict[str, str]]]] = {
     "tenantfair_run_poison_pair": [
         ("poisoned", {"poison_reason": "NULL"}),
         ("queued", {"poison_reason": "'why'"}),
+        ("claimed", {"poison_reason": "'why'"}),
+        ("claimed", {"poisoned_at": "now()"}),
         ("failed", {"poison_reason": "'why'"}),
     ],
     "tenantfair_run_running_shape": [
@@ -61,7 +64,8 @@ RUN_RULES: dict[str, list[tuple[str, dict[str, str]]]] = {
         for wrong in ("'infinity'", "'-infinity'", "'10000-01-01 00:00+00'", "'0001-12-31 23:59:59+00 BC'")
     ],
     "tenantfair_run_counters": [
-        ("queued", {column: "-1"})
+        (state, {column: "-1"})
+        for state in ("queued", "claimed")
         for column in ("claim_attempts", "claim_abandons", "failures", "checkpoint_seq", "retry_limit")
     ],
     "tenantfair_run_tenant": [],

@@ -46,7 +46,8 @@ def certify(
     """
     alias = using or get_settings().database
     recording = recorder.make(alias, limits or Limits(), stop or Unstoppable())
-    source = schema.function_sources(alias).get("tenantfair_claim", "")
+    sources = schema.function_sources(alias)
+    source = sources.get("tenantfair_claim", "") + sources.get("tenantfair_heads", "")
     return _certificate(alias, recording, failures, sha256(source.encode()).hexdigest())
 
 

@@ -16,7 +16,7 @@ from tenantfair.claim import lap
 from tenantfair.claim.base import Answer, Call, ClaimBatch, Engine, Lease, Plan, Poisoned, Preference
 from tenantfair.claim.decode import another_shape, is_crowded
 from tenantfair.claim.legacy import Legacy
-from tenantfair.claim.observe import Observation
+from tenantfair.claim.observe import Observation, Summary, summarize
 from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.conf import get_settings
 from tenantfair.early import Reader
@@ -82,22 +82,22 @@ def claim_due(
         # Where others were claiming a moment ago, the wait for the disk follows the claim's commit at once.
         follows = waits and not plan.lap and connection in _crowded
 
-        def read(columns: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> tuple[ClaimBatch, bool]:
+        def read(columns: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> tuple[ClaimBatch, Summary, bool]:
             *earlier, answer = _answers(connection, plan, Answer(columns, rows))
             observation.earlier = [chosen.decode(each, demand=demand).call for each in earlier]
             batch = chosen.decode(answer, demand=demand)
-            return batch, is_crowded(answer)
+            if earlier:
+                batch = replace(batch, earlier=observation.earlier)
+            return batch, summarize(batch), is_crowded(answer)
 
         params = {**plan.params, "own": own, "unflushed": own and (follows or not waits)}
         flush = _flush_statement(connection) if follows else None
-        batch, crowded = _ask(connection, plan.sql, params, read, then=flush)
+        batch, summary, crowded = _ask(connection, plan.sql, params, read, then=flush)
         (_crowded.add if crowded else _crowded.discard)(connection)
         if waits and not follows and batch.call.outcomes and (plan.lap or crowded):
             # Nothing starts that a crash of the server could forget.
             _ask(connection, _flush_statement(connection), {}, lambda columns, rows: None)
-        if observation.earlier:
-            batch = replace(batch, earlier=observation.earlier)
-        observation.batch = batch
+        observation.summary = summary
         return batch
 
 

@@ -1,4 +1,4 @@
--- One claim under the domain's own lease and attempts, by the database's clock. The left join lets the
+-- One claim under the domain's own lease and attempts, by the database's clock. The fallbacks let the
 -- function itself report a missing policy row. With `unflushed` the commit of this transaction, the claim's
 -- own, is not waited for; with `own` it is not where nothing was granted and only the cursor moved, nor where
 -- another claim was under way: those that come behind would wait for the disk too (decision 0010). `crowded`
@@ -50,21 +50,21 @@ FROM (
         -- The claim's own door: taken here already when nobody is there.
         %(own)s::boolean AND NOT pg_try_advisory_xact_lock(
             8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint
-        ) AS crowded
+        ) AS crowded,
+        (
+            SELECT ARRAY[found.lease_seconds, found.max_attempts]
+            FROM tenantfair_policy AS found
+            -- From the end, where the newest version of the row is.
+            WHERE found.id >= 1
+            ORDER BY found.id DESC
+            LIMIT 1
+        ) AS lease_and_attempts
 ) AS at
-LEFT JOIN LATERAL (
-    SELECT found.lease_seconds, found.max_attempts
-    FROM tenantfair_policy AS found
-    -- From the end, where the newest version of the row is.
-    WHERE found.id >= 1
-    ORDER BY found.id DESC
-    LIMIT 1
-) AS policy ON true
 CROSS JOIN LATERAL tenantfair_claim(
     at.now,
-    at.now - make_interval(secs => coalesce(policy.lease_seconds, 60)),
+    at.now - make_interval(secs => coalesce(at.lease_and_attempts[1], 60)),
     %(demand)s::integer,
-    coalesce(policy.max_attempts, 5),
+    coalesce(at.lease_and_attempts[2], 5),
     %(preference)s::text,
     %(trace)s::boolean
 ) AS claimed

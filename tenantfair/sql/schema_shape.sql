@@ -125,6 +125,8 @@ SELECT
                 false
             )
             THEN 'without the settings of its plans'
+        -- A step of the claim, whose search path it has.
+        WHEN found.proname = 'tenantfair_heads' THEN NULL
         -- An immutable function looks nothing up, and unbound it can be inlined.
         WHEN found.provolatile <> 'i' AND NOT coalesce(found.proconfig && home.pinned_paths, false)
             THEN 'not bound to its schema'

@@ -11,9 +11,10 @@
 -- snapshot, and in another one for each further stretch that it needs; picks the positions that can be granted
 -- something and the quantum of each; then serves them all in a few set-based statements, whose outcomes, epochs,
 -- cursor and trace are those of visits made one by one. Positions with expired or poisoned candidates are decided
--- one by one, since their order depends on what the call has served before.
+-- one by one, since their order depends on what the call has served before. The first plan of a call is guessed
+-- where the last call met work everywhere (decision 0019).
 --
--- Never: admits above a cap, bypasses a queue's head, retries within a visit, re-reads p_now.
+-- Never: admits above a cap, bypasses a queue's head, takes a second page within a visit, re-reads p_now.
 
 CREATE OR REPLACE FUNCTION tenantfair_claim(
     p_now            timestamptz,
@@ -87,13 +88,12 @@ DECLARE
     c_quantum   CONSTANT integer := 8;
     c_page      CONSTANT integer := 16;
     c_grants    CONSTANT integer := 32;
-    c_workers   CONSTANT integer := 32;
     c_unlimited CONSTANT integer := 2147483647;
-    -- Written out, since most claims deny nobody, and to build it takes as long as a small statement.
+    -- Written out, since most claims deny nobody. A default without its cast would be parsed at every call.
     c_no_denials CONSTANT jsonb :=
-        '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}';
+        '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}'::jsonb;
     c_places    CONSTANT integer[] :=
-        '{1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31,32}';
+        '{1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31,32}'::integer[];
 
     -- What the probe finds at a position: 0 nothing; -1 queued work and no slot for it; from 1 to the quantum, so much
     -- queued work and nothing else. More than that is a sum: how much there is, that admitted work is among it, that
@@ -106,6 +106,7 @@ DECLARE
     -- Claim tokens are told apart by their end: asking the system for random bytes takes as long as to write the row.
     v_tokens         CONSTANT text := left(v_call_token::text, -4);
     v_worker         CONSTANT text := current_setting('application_name');
+    v_workers        CONSTANT jsonb := jsonb_build_array(v_worker);
     v_caller_timeout CONSTANT text := current_setting('lock_timeout');
     v_patience       interval := v_caller_timeout::interval;
     v_give_up_at     timestamptz;
@@ -124,7 +125,6 @@ DECLARE
     v_cursor      bigint;
     v_laps        bigint;
     v_from        bigint;
-    v_wrapping    boolean := false;
     v_ready_served   boolean := false;
     v_expired_served boolean := false;
     v_empty     integer := 0;
@@ -134,24 +134,27 @@ DECLARE
     v_stale     integer := 0;
     v_denied    integer := 0;
 
-    -- the ring ahead as the probe shows it, and of it the positions that can be granted something
-    v_snapshot  text;
-    v_want      integer;
-    v_chunk     integer;
-    v_look      record;
-    v_before    record;
-    v_seen      integer;
-    v_seen_to   bigint;
-    v_ordinal   integer[];
-    v_can       integer[];
-    v_scope     text[];
-    v_careful   boolean[];
-    v_has_queue boolean[];
-    v_plain     boolean;
-    v_code      integer;
-    v_queued    boolean;
+    -- the ring ahead as it was seen, and of it the positions that can be granted something
+    v_snapshot   text;
+    v_want       integer;
+    v_chunk      integer;
+    v_position   bigint[];
+    v_seen_scope text[];
+    v_found      integer[];
+    v_before     record;
+    v_seen       integer;
+    v_seen_to    bigint;
+    v_ordinal    integer[];
+    v_can        integer[];
+    v_scope      text[];
+    v_careful    boolean[];
+    v_has_queue  boolean[];
+    v_plain      boolean;
+    v_code       integer;
+    v_queued     boolean;
 
     -- the plan: one element per planned visit
+    v_guessed     boolean;
     v_planned     integer;
     v_walked      integer;
     v_left        integer;
@@ -161,9 +164,8 @@ DECLARE
     v_cap         integer[];
     v_admitted    integer[];
     v_whole       boolean;
-    v_already     integer;
     v_granted     integer[];
-    v_served      text[];
+    v_partitions  tid[];
     v_promoted    integer[];
     v_disposition text[];
 
@@ -176,7 +178,7 @@ DECLARE
     v_page   record;
     v_kept   record;
     v_tried  integer[];
-    v_locked tid[];
+    v_heads  bigint[];
     v_mine   bigint[];
     v_slots  integer;
     v_rank   integer;
@@ -293,20 +295,64 @@ BEGIN
     v_laps := v_policy.scan_laps;
     v_from := v_cursor;
 
+    <<plans>>
     WHILE v_demand > 0 AND v_visits > 0 AND v_grants > 0 LOOP
+        ------------------------------------------------------------------------------------------------
+        -- Guess: under a backlog each of the next positions has its even share at the head of its queue. If so, that
+        -- is the plan that the probe would come to, and its heads. Not tried when the last call passed any in vain.
+        ------------------------------------------------------------------------------------------------
+        v_snapshot := pg_current_snapshot();
+        v_guessed := false;
+        IF v_inspections = 0 AND v_policy.scan_fruitless = 0 THEN
+            v_chunk := least(v_demand, v_grants, v_visits);
+            LOOP
+                SELECT array_agg(ahead.ring_position), array_agg(ahead.scope_key)
+                INTO v_position, v_scope
+                FROM (
+                    SELECT ring.ring_position, ring.scope_key
+                    FROM tenantfair_schedule AS ring
+                    WHERE ring.in_ring AND ring.ring_position > v_from
+                    ORDER BY ring.ring_position
+                    LIMIT v_chunk
+                ) AS ahead;
+                EXIT WHEN v_scope IS NOT NULL OR v_from = 0;
+                v_from := 0;
+            END LOOP;
+            v_planned := cardinality(v_scope);
+            -- More than a quantum each takes several laps, and only those of a ring of one are served together.
+            v_alone := v_demand > c_quantum * v_planned;
+            IF NOT v_alone OR v_planned = 1 AND v_from = 0 AND v_demand <= c_quantum * v_visits THEN
+                v_quantum := array_fill(v_demand / v_planned, ARRAY[v_planned]);
+                FOR v_visit IN 1..v_demand % v_planned LOOP
+                    v_quantum[v_visit] := v_quantum[v_visit] + 1;
+                END LOOP;
+                SELECT array_agg(head.visit), array_agg(head.id), array_agg(head.version), array_agg(head.wake_at)
+                INTO v_out_visit, v_heads, v_out_row, v_out_eligible
+                FROM tenantfair_heads(
+                    v_scope, v_quantum, v_policy.max_active, p_now, p_expired_before, p_max_attempts, false
+                ) AS head;
+                v_guessed := (cardinality(array_remove(v_out_row, NULL)) = v_demand) IS TRUE;
+            END IF;
+        END IF;
+
         ------------------------------------------------------------------------------------------------
         -- Probe: look further ahead until the plan can use no more positions, the lap ends or the visits do.
         ------------------------------------------------------------------------------------------------
-        v_snapshot := pg_current_snapshot();
-        v_want := least(v_demand, v_grants);
-        -- As many as are wanted, and more where the last call passed some in vain: then one look may do for two.
-        v_chunk := least(v_want + least(v_policy.scan_fruitless, c_grants), v_visits);
-        v_seen := 0;
-        v_seen_to := v_from;
-        LOOP
+        IF v_guessed THEN
+            v_seen := v_planned;
+            v_seen_scope := v_scope;
+            v_ordinal := c_places;
+        ELSE
+            v_want := least(v_demand, v_grants);
+            -- As many as are wanted, and more where the last call passed some in vain: then one look may do for two.
+            v_chunk := least(v_want + least(v_policy.scan_fruitless, c_grants), v_visits);
+            v_seen := 0;
+            v_seen_to := v_from;
+        END IF;
+        WHILE NOT v_guessed LOOP
             SELECT
-                array_agg(look.ring_position) AS position,
-                array_agg(look.scope_key) AS scope,
+                array_agg(look.ring_position),
+                array_agg(look.scope_key),
                 array_agg(
                     CASE
                         WHEN look.claimed[1] < p_expired_before OR p_max_attempts <= ANY (look.ready || look.queue)
@@ -320,8 +366,8 @@ BEGIN
                         WHEN look.queued THEN -1
                         ELSE 0
                     END
-                ) AS found
-            INTO v_look
+                )
+            INTO v_position, v_seen_scope, v_found
             FROM (
                 SELECT
                     ring.*,
@@ -434,21 +480,19 @@ BEGIN
             ) AS look;
             IF v_seen > 0 THEN
                 -- Looked further: behind what was seen before.
-                SELECT
-                    v_before.position || v_look.position AS position,
-                    v_before.scope || v_look.scope AS scope,
-                    v_before.found || v_look.found AS found
-                INTO v_look;
+                v_position := v_before.position || v_position;
+                v_seen_scope := v_before.scope || v_seen_scope;
+                v_found := v_before.found || v_found;
             END IF;
-            EXIT WHEN v_look.position IS NULL;
-            v_seen := cardinality(v_look.position);
+            EXIT plans WHEN v_position IS NULL;
+            v_seen := cardinality(v_position);
 
-            v_plain := c_quantum >= ALL (v_look.found);
-            IF v_plain AND v_seen <= v_want AND 0 < ALL (v_look.found) THEN
+            v_plain := c_quantum >= ALL (v_found);
+            IF v_plain AND v_seen <= v_want AND 0 < ALL (v_found) THEN
                 v_planned := v_seen;
                 v_ordinal := c_places;
-                v_can := v_look.found;
-                v_scope := v_look.scope;
+                v_can := v_found;
+                v_scope := v_seen_scope;
                 v_careful := array_fill(false, ARRAY[v_planned]);
                 v_has_queue := array_fill(true, ARRAY[v_planned]);
             ELSE
@@ -458,8 +502,8 @@ BEGIN
                 v_scope := '{}';
                 v_careful := '{}';
                 v_has_queue := '{}';
-                FOR v_place IN 1..CASE WHEN 0 >= ALL (v_look.found) THEN 0 ELSE v_seen END LOOP
-                    v_code := v_look.found[v_place];
+                FOR v_place IN 1..CASE WHEN 0 >= ALL (v_found) THEN 0 ELSE v_seen END LOOP
+                    v_code := v_found[v_place];
                     CONTINUE WHEN v_code <= 0;
                     v_count := v_code % c_mixed;
                     v_queued := v_code < c_mixed OR v_code >= c_queue;
@@ -468,7 +512,7 @@ BEGIN
                         WITH part AS (
                             SELECT coalesce(found.max_active, v_policy.max_active) AS cap
                             FROM tenantfair_partition AS found
-                            WHERE found.scope_key = v_look.scope[v_place]
+                            WHERE found.scope_key = v_seen_scope[v_place]
                         ),
                         admitted AS (
                             SELECT
@@ -478,7 +522,7 @@ BEGIN
                                     FROM (
                                         SELECT
                                         FROM tenantfair_run AS run
-                                        WHERE run.scope_key = v_look.scope[v_place]
+                                        WHERE run.scope_key = v_seen_scope[v_place]
                                             AND run.claim_token IS NOT NULL
                                             AND run.tenant_admitted_at IS NOT NULL
                                         LIMIT part.cap::bigint + c_page
@@ -489,7 +533,7 @@ BEGIN
                                     FROM (
                                         SELECT
                                         FROM tenantfair_run AS run
-                                        WHERE run.scope_key = v_look.scope[v_place]
+                                        WHERE run.scope_key = v_seen_scope[v_place]
                                             AND run.wake_at IS NOT NULL
                                             AND run.tenant_admitted_at IS NOT NULL
                                         LIMIT part.cap::bigint + c_page
@@ -501,7 +545,7 @@ BEGIN
                             (
                                 SELECT run.claim_attempts
                                 FROM tenantfair_run AS run
-                                WHERE run.scope_key = v_look.scope[v_place]
+                                WHERE run.scope_key = v_seen_scope[v_place]
                                     AND run.wake_at <= p_now
                                     AND run.tenant_admitted_at IS NOT NULL
                                 ORDER BY run.wake_at, run.id
@@ -511,7 +555,7 @@ BEGIN
                             (
                                 SELECT run.claim_attempts
                                 FROM tenantfair_run AS run
-                                WHERE run.scope_key = v_look.scope[v_place]
+                                WHERE run.scope_key = v_seen_scope[v_place]
                                     AND run.claim_token IS NOT NULL
                                     AND run.claimed_at < p_expired_before
                                     AND run.tenant_admitted_at IS NOT NULL
@@ -530,7 +574,7 @@ BEGIN
                             FROM (
                                 SELECT run.wake_at, run.id, run.claim_attempts
                                 FROM tenantfair_run AS run
-                                WHERE run.scope_key = v_look.scope[v_place]
+                                WHERE run.scope_key = v_seen_scope[v_place]
                                     AND run.wake_at <= p_now
                                     AND run.tenant_admitted_at IS NULL
                                 ORDER BY run.wake_at, run.id
@@ -553,13 +597,13 @@ BEGIN
                         FROM admitted, freed;
                     END IF;
                     IF v_count = 0 THEN
-                        v_look.found[v_place] := -v_queued::integer;
+                        v_found[v_place] := -v_queued::integer;
                         CONTINUE;
                     END IF;
                     v_planned := v_planned + 1;
                     v_ordinal[v_planned] := v_place;
                     v_can[v_planned] := least(v_count, c_quantum);
-                    v_scope[v_planned] := v_look.scope[v_place];
+                    v_scope[v_planned] := v_seen_scope[v_place];
                     v_careful[v_planned] := v_code & c_careful > 0;
                     v_has_queue[v_planned] := v_queued;
                     EXIT WHEN v_planned = v_want;
@@ -568,23 +612,19 @@ BEGIN
 
             EXIT WHEN v_planned = v_want OR v_seen < v_chunk OR v_chunk = v_visits;
             v_chunk := least(v_chunk * 32, v_visits);
-            IF v_from = 0 OR v_look.position[1] <= v_from THEN
+            IF v_from = 0 OR v_position[1] <= v_from THEN
                 -- From the start again: of a lap that one snapshot shows whole, the next laps are known too.
                 v_seen := 0;
             ELSE
-                v_seen_to := v_look.position[v_seen];
-                v_before := v_look;
+                v_seen_to := v_position[v_seen];
+                SELECT v_position AS position, v_seen_scope AS scope, v_found AS found INTO v_before;
             END IF;
         END LOOP;
 
-        EXIT WHEN v_look.position IS NULL;
-        IF v_look.position[1] <= v_from THEN
-            v_wrapping := true;
-            v_from := 0;
-        END IF;
-        IF v_wrapping THEN
+        -- This look has found the lap at its end, or an earlier one has.
+        IF v_position[1] <= v_cursor OR v_from < v_cursor THEN
             v_laps := v_laps + 1;
-            v_wrapping := false;
+            v_from := 0;
         END IF;
 
         ------------------------------------------------------------------------------------------------
@@ -599,26 +639,27 @@ BEGIN
                     row_kind := 'inspection';
                     visit_ordinal := v_inspections + v_visit;
                     cursor_before := v_cursor;
-                    cursor_after := v_look.position[v_place];
-                    ring_position := v_look.position[v_place];
-                    scope_key := v_look.scope[v_place];
-                    disposition := CASE WHEN v_look.found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
+                    cursor_after := v_position[v_place];
+                    ring_position := v_position[v_place];
+                    scope_key := v_seen_scope[v_place];
+                    disposition := CASE WHEN v_found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
                     v_cursor := cursor_after;
                     RETURN NEXT;
                 END LOOP;
             END IF;
             v_place := (v_walked - 1) % v_seen + 1;
-            v_count := cardinality(array_positions(v_look.found, -1)) * ((v_walked - 1) / v_seen)
-                + cardinality(array_positions(v_look.found[:v_place], -1));
+            v_count := cardinality(array_positions(v_found[:v_place], -1));
+            IF v_walked > v_seen THEN
+                v_count := v_count + cardinality(array_positions(v_found, -1)) * ((v_walked - 1) / v_seen);
+                v_laps := v_laps + (v_walked - 1) / v_seen;
+            END IF;
             v_capped := v_capped + v_count;
             v_empty := v_empty + v_walked - v_count;
-            v_laps := v_laps + (v_walked - 1) / v_seen;
-            v_cursor := v_look.position[v_place];
+            v_cursor := v_position[v_place];
             v_from := v_cursor;
             v_inspections := v_inspections + v_walked;
             v_visits := v_visits - v_walked;
             IF v_seen < v_chunk THEN
-                v_wrapping := true;
                 v_from := 0;
             END IF;
             CONTINUE;
@@ -627,171 +668,110 @@ BEGIN
         ------------------------------------------------------------------------------------------------
         -- Plan: the first admissible positions, each with its share of what is still wanted.
         ------------------------------------------------------------------------------------------------
-        v_left := v_demand;
-        IF v_planned = v_demand THEN
-            v_quantum := array_fill(1, ARRAY[v_planned]);
-            v_left := 0;
-        ELSE
-            v_quantum := '{}';
-            FOR v_visit IN 1..v_planned LOOP
-                v_quantum[v_visit] := least(v_can[v_visit], (v_left + v_planned - v_visit) / (v_planned - v_visit + 1));
-                v_left := v_left - v_quantum[v_visit];
-                EXIT WHEN v_left = 0;
-            END LOOP;
-            IF v_planned > cardinality(v_quantum) THEN
-                v_planned := cardinality(v_quantum);
-                v_scope := v_scope[:v_planned];
-                v_careful := v_careful[:v_planned];
-                v_has_queue := v_has_queue[:v_planned];
+        IF NOT v_guessed THEN
+            v_left := v_demand;
+            IF v_planned = v_demand THEN
+                v_quantum := array_fill(1, ARRAY[v_planned]);
+                v_left := 0;
+            ELSE
+                v_quantum := '{}';
+                FOR v_visit IN 1..v_planned LOOP
+                    v_quantum[v_visit] := least(v_can[v_visit], (v_left + v_planned - v_visit) / (v_planned - v_visit + 1));
+                    v_left := v_left - v_quantum[v_visit];
+                END LOOP;
+            END IF;
+
+            -- In a ring of one, seen whole, the next laps go to the same position: they are served with the first one,
+            -- as long as nothing is missed. What is missed ends that, and the first lap is made by itself. Only of queued
+            -- work: among admitted runs poison comes first in each lap's page, and the probe has seen one page.
+            v_alone := v_plain AND v_left > 0 AND v_from = 0 AND v_seen = 1 AND v_chunk > 1 AND v_can[1] = c_quantum;
+            IF v_alone THEN
+                v_quantum[1] := least(v_demand, c_quantum * least(v_grants, v_visits));
+            END IF;
+
+            v_heads := NULL;
+            IF v_plain AND (v_left = 0 OR v_planned = 1) THEN
+                SELECT array_agg(head.visit), array_agg(head.id), array_agg(head.version), array_agg(head.wake_at)
+                INTO v_out_visit, v_heads, v_out_row, v_out_eligible
+                FROM tenantfair_heads(
+                    v_scope, v_quantum, v_policy.max_active, p_now, p_expired_before, p_max_attempts, true
+                ) AS head;
             END IF;
         END IF;
         v_walked := v_ordinal[v_planned];
-
-        -- In a ring of one, seen whole, the next laps go to the same position: they are served with the first one,
-        -- as long as nothing is missed. What is missed ends that, and the first lap is made by itself. Only of queued work:
-        -- among admitted runs poison comes first in each lap's page, and the probe has seen one page.
-        v_alone := v_plain AND v_left > 0 AND v_from = 0 AND v_seen = 1 AND v_chunk > 1 AND v_can[1] = c_quantum;
-        IF v_alone THEN
-            v_quantum[1] := least(v_demand, c_quantum * least(v_grants, v_visits));
-        END IF;
         v_repeat := 1;
 
         ------------------------------------------------------------------------------------------------
-        -- Heads: where the probe saw queued work alone and enough of it, or work of one scope, lock all partitions and
-        -- the heads of all queues; then, in a fresh snapshot, see that they are the heads still and fit below the caps. All of it
-        -- stands, or what was locked is all that the visits, made the long way below, have to choose from.
+        -- Heads: where there is queued work alone and enough of it, or work of one scope, lock all partitions and the heads
+        -- of all queues; then, in a fresh snapshot, see that they are the heads still and fit below the caps. All of it
+        -- stands, or these heads are all that the visits, made the long way below, have to choose from.
         ------------------------------------------------------------------------------------------------
         v_whole := false;
         v_tried := NULL;
-        IF v_plain AND v_known_scope IS NULL AND (v_left = 0 OR v_planned = 1) THEN
-            SELECT
-                coalesce(array_agg(visit.ordinal::integer), '{}'),
-                array_agg(run.row),
-                array_agg(run.wake_at)
-            INTO v_tried, v_locked, v_out_eligible
-            FROM unnest(v_scope, v_quantum) WITH ORDINALITY AS visit (scope_key, quantum, ordinal)
-            CROSS JOIN LATERAL (
-                SELECT
+        IF v_heads IS NOT NULL AND v_known_scope IS NULL THEN
+            v_partitions := ARRAY (
+                SELECT part.ctid
                 FROM tenantfair_partition AS part
-                WHERE part.scope_key = visit.scope_key
-                LIMIT 1
+                WHERE part.scope_key = ANY (v_scope)
                 FOR NO KEY UPDATE SKIP LOCKED
-            ) AS part
-            LEFT JOIN LATERAL (
-                SELECT run.id, run.wake_at
-                FROM tenantfair_run AS run
-                WHERE run.scope_key = visit.scope_key
-                    AND run.wake_at IS NOT NULL
-                    AND run.tenant_admitted_at IS NULL
-                ORDER BY run.wake_at, run.id
-                LIMIT visit.quantum
-            ) AS head ON head.wake_at <= p_now
-            LEFT JOIN LATERAL (
-                SELECT found.ctid AS row, found.wake_at
-                FROM tenantfair_run AS found
-                WHERE found.id = head.id
-                LIMIT 1
-                FOR NO KEY UPDATE SKIP LOCKED
-            ) AS run ON true;
-
-            -- Where nobody has committed anything since before the probe, a fresh snapshot shows what the probe has seen.
-            v_whole := NOT v_alone
-                AND cardinality(v_locked) = v_demand - v_left
-                AND array_position(v_locked, NULL) IS NULL
-                AND pg_current_snapshot()::text = v_snapshot;
-            v_already := NULL;
-            IF NOT v_whole AND (v_alone OR cardinality(v_locked) = v_demand - v_left) THEN
-                SELECT
-                    -- No row is (0,0): a head that does not fit makes the two differ.
-                    array_agg(
-                        CASE
-                            WHEN head.claim_attempts < p_max_attempts AND (
-                                admitted.n IS NULL
-                                OR part.cap - admitted.n >= CASE WHEN v_alone THEN cardinality(v_locked) ELSE visit.quantum END
-                            ) THEN head.ctid
-                            ELSE '(0,0)'
-                        END
-                    ) = v_locked,
-                    max(admitted.n)
-                INTO v_whole, v_already
-                FROM unnest(v_scope, v_quantum) AS visit (scope_key, quantum)
-                CROSS JOIN LATERAL (
-                    SELECT coalesce(found.max_active, v_policy.max_active) AS cap
-                    FROM tenantfair_partition AS found
-                    WHERE found.scope_key = visit.scope_key
-                    LIMIT 1
-                ) AS part
-                CROSS JOIN LATERAL (
-                    SELECT
-                        CASE
-                            WHEN part.cap < c_unlimited THEN
-                                cardinality(
-                                    ARRAY (
-                                        SELECT true
-                                        FROM tenantfair_run AS run
-                                        WHERE run.scope_key = visit.scope_key
-                                            AND run.claim_token IS NOT NULL
-                                            AND run.tenant_admitted_at IS NOT NULL
-                                        LIMIT part.cap
-                                    )
-                                )
-                                + cardinality(
-                                    ARRAY (
-                                        SELECT true
-                                        FROM tenantfair_run AS run
-                                        WHERE run.scope_key = visit.scope_key
-                                            AND run.wake_at IS NOT NULL
-                                            AND run.tenant_admitted_at IS NOT NULL
-                                        LIMIT part.cap
-                                    )
-                                )
-                        END AS n
-                    -- Evaluated once, not once for each head.
-                    OFFSET 0
-                ) AS admitted
-                CROSS JOIN LATERAL (
-                    SELECT run.ctid, run.wake_at, run.claim_attempts
-                    FROM tenantfair_run AS run
-                    WHERE run.scope_key = visit.scope_key
-                        AND run.wake_at IS NOT NULL
-                        AND run.tenant_admitted_at IS NULL
-                    ORDER BY run.wake_at, run.id
-                    LIMIT visit.quantum
-                ) AS head
-                WHERE head.wake_at <= p_now;
+            );
+            IF cardinality(v_partitions) = v_planned THEN
+                v_tried := v_out_visit;
+                PERFORM FROM tenantfair_run AS head WHERE head.ctid = ANY (v_out_row) FOR NO KEY UPDATE SKIP LOCKED;
+                GET DIAGNOSTICS v_count := ROW_COUNT;
+                IF v_count = cardinality(v_heads) THEN
+                    -- Where nobody has committed anything since before the first look, another would show the same.
+                    -- But the probe has counted for one lap only.
+                    IF pg_current_snapshot()::text = v_snapshot AND (v_guessed OR NOT v_alone) THEN
+                        v_whole := true;
+                    ELSIF v_guessed OR v_alone OR v_count = v_demand - v_left THEN
+                        SELECT array_agg(head.version) = v_out_row
+                        INTO v_whole
+                        FROM tenantfair_heads(
+                            v_scope, v_quantum, v_policy.max_active, p_now, p_expired_before, p_max_attempts, false
+                        ) AS head;
+                    END IF;
+                END IF;
             END IF;
         END IF;
 
         IF v_whole THEN
-            v_count := cardinality(v_locked);
-            v_out_visit := v_tried;
-            v_out_row := v_locked;
-            v_out_class := NULL;
-            v_out_poison := NULL;
             v_granted := v_quantum;
-            v_served := v_scope;
             v_ready_served := true;
             IF v_alone THEN
                 v_granted[1] := v_count;
                 v_repeat := (v_count + c_quantum - 1) / c_quantum;
             END IF;
-            IF v_planned = 1 AND v_already IS NOT NULL THEN
-                v_known_scope := v_scope;
-                v_known_admitted := ARRAY[v_already + v_count];
-            END IF;
             v_grants := v_grants - v_planned * v_repeat;
         ELSE
+            IF v_guessed THEN
+                -- What the probe would have told besides: poison in sight behind the heads makes a visit a careful one.
+                v_has_queue := array_fill(true, ARRAY[v_planned]);
+                SELECT array_agg(
+                    p_max_attempts <= ANY (
+                        SELECT run.claim_attempts
+                        FROM tenantfair_run AS run
+                        WHERE run.scope_key = visit.scope_key
+                            AND run.wake_at <= p_now
+                            AND run.tenant_admitted_at IS NULL
+                        ORDER BY run.wake_at, run.id
+                        LIMIT greatest(least(v_demand, c_quantum) - visit.quantum, 0) OFFSET visit.quantum
+                    )
+                )
+                INTO v_careful
+                FROM unnest(v_scope, v_quantum) AS visit (scope_key, quantum);
+            END IF;
+
             ------------------------------------------------------------------------------------------------
             -- Partitions: locked in a statement of their own, so that the counts that follow see what is committed.
             ------------------------------------------------------------------------------------------------
-            SELECT array_agg(CASE WHEN locked.found THEN coalesce(locked.max_active, v_policy.max_active) END)
-            INTO v_cap
-            FROM unnest(v_scope) WITH ORDINALITY AS visit (scope_key, ordinal)
+            SELECT array_agg(locked.version), array_agg(locked.cap)
+            INTO v_partitions, v_cap
+            FROM unnest(v_scope) AS visit (scope_key)
             LEFT JOIN LATERAL (
-                SELECT true AS found, part.max_active
+                SELECT part.ctid AS version, coalesce(part.max_active, v_policy.max_active) AS cap
                 FROM tenantfair_partition AS part
                 WHERE part.scope_key = visit.scope_key
-                    AND (v_tried IS NULL OR visit.ordinal = ANY (v_tried))
                 FOR NO KEY UPDATE SKIP LOCKED
             ) AS locked ON true;
             v_admitted := NULL;
@@ -876,11 +856,11 @@ BEGIN
                             UNION ALL
                             (
                                 SELECT run.id, run.wake_at, true
-                                FROM unnest(v_tried, v_locked) WITH ORDINALITY AS tried (visit, row, place)
+                                FROM unnest(v_tried, v_heads) WITH ORDINALITY AS tried (visit, id, place)
                                 CROSS JOIN LATERAL (
                                     SELECT found.id, found.wake_at
                                     FROM tenantfair_run AS found
-                                    WHERE found.ctid = tried.row
+                                    WHERE found.id = tried.id
                                     LIMIT 1
                                 ) AS run
                                 WHERE tried.visit = visit.ordinal
@@ -1275,25 +1255,25 @@ BEGIN
                     ELSE v_denied := v_denied + 1;
                 END CASE;
             END LOOP;
-            v_served := ARRAY (
-                SELECT visit.scope_key
-                FROM unnest(v_scope, v_granted) AS visit (scope_key, granted)
+            v_partitions := ARRAY (
+                SELECT visit.partition
+                FROM unnest(v_partitions, v_granted) AS visit (partition, granted)
                 WHERE visit.granted > 0
             );
         END IF;
 
         ------------------------------------------------------------------------------------------------
-        -- Write: one statement for all outcomes of the plan, and one step of every granting scope's epoch.
+        -- Write: one step of every granting scope's epoch, and one statement for all outcomes of the plan.
         ------------------------------------------------------------------------------------------------
-        IF cardinality(v_out_row) > 0 THEN
+        v_count := cardinality(v_out_row);
+        IF v_count > 0 THEN
+            UPDATE tenantfair_partition AS part
+            SET
+                admission_epoch = part.admission_epoch + v_repeat,
+                updated_at = p_now
+            WHERE part.ctid = ANY (v_partitions);
+
             RETURN QUERY
-            WITH served AS (
-                UPDATE tenantfair_partition AS part
-                SET
-                    admission_epoch = part.admission_epoch + v_repeat,
-                    updated_at = p_now
-                WHERE part.scope_key = ANY (v_served)
-            )
             UPDATE tenantfair_run AS run
             SET
                 -- No change: named here, the generated scope_key is compiled once; else it is parsed again for each row.
@@ -1314,16 +1294,22 @@ BEGIN
                 worker_ids = CASE
                     WHEN outcome.poison THEN run.worker_ids
                     -- Written past the package: one such row must not fail the whole call.
-                    WHEN jsonb_typeof(run.worker_ids) <> 'array'
-                    THEN jsonb_build_array(v_worker)
-                    WHEN jsonb_array_length(run.worker_ids) < c_workers
-                    THEN run.worker_ids || to_jsonb(v_worker)
-                    ELSE run.worker_ids - 0 || to_jsonb(v_worker)
+                    WHEN jsonb_typeof(run.worker_ids) <> 'array' THEN v_workers
+                    WHEN jsonb_array_length(run.worker_ids) = 0 THEN v_workers
+                    -- The last 32.
+                    ELSE run.worker_ids - (-32) || v_workers
                 END
-            FROM unnest(v_out_visit, v_out_row, v_out_class, v_out_poison, v_out_eligible) WITH ORDINALITY
-                AS listed (visit, row, class, poison, eligible, place)
-            CROSS JOIN LATERAL (
-                SELECT listed.*, (listed.place - array_position(v_out_visit, listed.visit) + 1)::integer AS ordinal
+            FROM (
+                -- In the select list, arrays are read side by side without being stored as tables first.
+                SELECT
+                    generate_series(1, v_count) AS place,
+                    unnest(v_out_row) AS row,
+                    unnest(v_out_class) AS class,
+                    unnest(v_out_poison) AS poison,
+                    unnest(v_out_eligible) AS eligible,
+                    v_ordinal[unnest(v_out_visit)] AS walked,
+                    -- Outcomes of the same position before this one.
+                    generate_series(1, v_count) - array_position(v_out_visit, unnest(v_out_visit)) AS earlier
             ) AS outcome
             WHERE run.ctid = outcome.row
             RETURNING
@@ -1356,17 +1342,13 @@ BEGIN
                 v_call_token,
                 transaction_id,
                 p_demand,
-                v_inspections + v_ordinal[outcome.visit] + (outcome.ordinal - 1) / c_quantum,
-                (outcome.ordinal - 1) % c_quantum + 1,
+                v_inspections + outcome.walked + outcome.earlier / c_quantum,
+                outcome.earlier % c_quantum + 1,
                 NULL::bigint,
-                CASE
-                    WHEN v_ordinal[outcome.visit] > 1 THEN v_look.position[v_ordinal[outcome.visit] - 1]
-                    WHEN outcome.ordinal <= c_quantum THEN v_cursor
-                    ELSE v_look.position[1]
-                END,
+                coalesce(v_position[outcome.walked - (outcome.earlier < c_quantum)::integer], v_cursor),
                 NULL::bigint,
-                v_look.position[v_ordinal[outcome.visit]],
-                v_look.position[v_ordinal[outcome.visit]],
+                v_position[outcome.walked],
+                v_position[outcome.walked],
                 run.scope_key,
                 CASE outcome.class
                     WHEN 'expired' THEN 'expired_recovery'
@@ -1386,9 +1368,9 @@ BEGIN
                 row_kind := 'inspection';
                 visit_ordinal := v_inspections + v_visit;
                 cursor_before := CASE WHEN v_visit = 1 THEN v_cursor ELSE cursor_after END;
-                cursor_after := v_look.position[v_place];
-                ring_position := v_look.position[v_place];
-                scope_key := v_look.scope[v_place];
+                cursor_after := v_position[v_place];
+                ring_position := v_position[v_place];
+                scope_key := v_seen_scope[v_place];
                 IF v_ordinal[v_rank] = v_place THEN
                     disposition := CASE WHEN v_whole THEN 'grant' ELSE v_disposition[v_rank] END;
                     outcome_count := v_granted[v_rank];
@@ -1397,7 +1379,7 @@ BEGIN
                     END IF;
                     v_rank := least(v_rank + 1, v_planned);
                 ELSE
-                    disposition := CASE WHEN v_look.found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
+                    disposition := CASE WHEN v_found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
                     outcome_count := 0;
                 END IF;
                 epoch_delta := (outcome_count > 0)::integer;
@@ -1409,19 +1391,21 @@ BEGIN
 
         IF v_walked > v_planned THEN
             -- Between the planned positions lie those that nothing can be granted to.
-            v_count := cardinality(array_positions(v_look.found[:v_walked], -1));
+            v_count := cardinality(array_positions(v_found[:v_walked], -1));
             v_capped := v_capped + v_count;
             v_empty := v_empty + v_walked - v_planned - v_count;
         END IF;
         v_outcomes := v_outcomes + cardinality(v_out_row);
         v_demand := v_demand - cardinality(v_out_row);
         v_inspections := v_inspections + v_walked + v_repeat - 1;
-        v_visits := v_visits - (v_walked + v_repeat - 1);
         v_laps := v_laps + v_repeat - 1;
-        v_cursor := v_look.position[v_walked];
+        v_cursor := v_position[v_walked];
+        EXIT WHEN v_demand = 0;
+        v_visits := v_visits - (v_walked + v_repeat - 1);
+        v_out_class := NULL;
+        v_out_poison := NULL;
         v_from := v_cursor;
         IF v_walked = v_seen AND v_seen < v_chunk THEN
-            v_wrapping := true;
             v_from := 0;
         END IF;
     END LOOP;

@@ -26,7 +26,17 @@ CREATE OR REPLACE FUNCTION tenantfair_run_shape(
     SET search_path FROM CURRENT
 AS $tenantfair_run_shape$
 DECLARE
-    v_broken CONSTANT text := CASE
+    v_broken text;
+BEGIN
+    -- What claims and heartbeats write is known first: an expression is compiled in each transaction that comes to it.
+    IF p_status = 'running' AND p_claim_token IS NOT NULL AND p_claimed_at IS NOT NULL
+        AND num_nonnulls(p_wake_at, p_poisoned_at, p_poison_reason, p_finished_at) = 0
+        AND p_tenant_id IS DISTINCT FROM ''
+        AND least(p_claim_attempts, p_claim_abandons, p_failures, p_checkpoint_seq, p_retry_limit) >= 0
+    THEN
+        RETURN true;
+    END IF;
+    v_broken := CASE
         -- The full rule is checked once per inserted statement and scope (tenantfair_run_unfinished).
         WHEN p_tenant_id = '' THEN 'tenantfair_run_tenant'
         -- Names every status there is, so it also refuses any other.
@@ -50,7 +60,6 @@ DECLARE
         WHEN least(p_claim_attempts, p_claim_abandons, p_failures, p_checkpoint_seq, p_retry_limit) < 0
         THEN 'tenantfair_run_counters'
     END;
-BEGIN
     IF v_broken IS NULL THEN
         RETURN true;
     END IF;

@@ -103,15 +103,18 @@ def rehearse(url: str) -> None:
     from tenantfair.claim import claim_due
 
     site.use_as_worker(url)
-    with transaction.atomic():
-        with connection.cursor() as cursor:
-            cursor.execute(
-                "UPDATE tenantfair_policy SET scan_ring_position ="
-                " (SELECT max(ring_position) - 1 FROM tenantfair_schedule)"
-            )
-        if not claim_due(1, allow_in_transaction=True).leases:
-            raise RuntimeError("the last tenant has nothing to claim")
-        transaction.set_rollback(True)
+    # After a call that passed nobody in vain, a claim has other statements.
+    for fruitless in (0, 1):
+        with transaction.atomic():
+            with connection.cursor() as cursor:
+                cursor.execute(
+                    "UPDATE tenantfair_policy SET scan_fruitless = %s, scan_ring_position ="
+                    " (SELECT max(ring_position) - 1 FROM tenantfair_schedule)",
+                    [fruitless],
+                )
+            if not claim_due(1, allow_in_transaction=True).leases:
+                raise RuntimeError("the last tenant has nothing to claim")
+            transaction.set_rollback(True)
 
 
 def _outcomes(found: Sequence[tuple[Any, ...]]) -> Claimed | None:

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 import os
+import statistics
 import subprocess
 import sys
 import tempfile
 from collections import defaultdict
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -45,12 +47,13 @@ def run_peers(bench: Bench) -> None:
     for workload, (template, groups) in _TEMPLATES.items():
         seeds.make(bench.databases, template, groups())
         for _ in range(bench.rounds):
-            ours: dict[int, dict[str, float]] = {}
             for module in modules:
                 bench.say(f"{workload}: {module.stem}")
                 found, reason = _run(bench, python, module, workload)
                 if reason:
                     reasons[module.stem] = reason
+                # Right after each peer: a pair that lies minutes apart compares two machines.
+                ours: dict[int, dict[str, float]] = {}
                 for one in found:
                     demand = one["demand"]
                     if demand not in ours:
@@ -68,7 +71,7 @@ def run_peers(bench: Bench) -> None:
 def _ours(bench: Bench, template: str, demand: int) -> dict[str, float]:
     return {
         variant: drain(bench, template, variant, demand=demand, clients=1).per_second
-        for variant in (FLOOR, OWN_FLOOR, FACADE)
+        for variant in (FACADE, OWN_FLOOR, FLOOR)
     }
 
 
@@ -108,16 +111,17 @@ def _compared(workload: str, demand: int, peer: str, samples: list[dict[str, flo
     """The peer's rate, and in the note how ours compares: a lead under 10 % is a tie."""
     row = make_row(workload, f"peer {peer}", samples, peer, unit="claims/s", demand=demand, through=peer)
     ours = make_row(workload, "", samples, FACADE, unit="claims/s").value
-    pairs = sorted(sample[FACADE] / sample[peer] for sample in samples)
-    lead = pairs[len(pairs) // 2]
+    pairs = [sample[FACADE] / sample[peer] for sample in samples]
+    lead = statistics.median(pairs)
     verdict = "ahead" if lead >= _TIE else "behind" if lead <= 1 / _TIE else "tie"
-    return Row(
-        **{
-            **{name: getattr(row, name) for name in Row.__slots__},
-            "target": "ours ahead" if demand < 32 else "ours ahead or tie",
-            "met": verdict == "ahead" or (demand >= 32 and verdict == "tie"),
-            "note": f"ours: {verdict}, {lead:.2f} x ({ours:,.0f}/s through {THROUGH[FACADE]})",
-        }
+    return replace(
+        row,
+        target="ours ahead" if demand < 32 else "ours ahead or tie",
+        met=verdict == "ahead" or (demand >= 32 and verdict == "tie"),
+        note=(
+            f"ours: {verdict}, {lead:.2f} x (pairs {min(pairs):.2f} to {max(pairs):.2f};"
+            f" {ours:,.0f}/s through {THROUGH[FACADE]})"
+        ),
     )
 
 

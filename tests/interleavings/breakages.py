@@ -89,7 +89,7 @@ NO_POLICY_LOCK: Sequence[Edit] = (
         "ORDER BY policy.id DESC LIMIT 1 FOR KEY SHARE",
     ),
 )
-NO_HEADS: Edit = ("IF v_plain AND", "IF false AND v_plain AND")
+NO_HEADS: Edit = ("IF v_heads IS NOT NULL AND", "IF false AND")
 
 BREAKAGES = (
     Breakage("claims take the policy lock", "S1", "I18", claim(*NO_POLICY_LOCK)),

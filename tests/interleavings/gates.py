@@ -71,13 +71,29 @@ _PATIENCE = (
 )
 _DOOR = "IF NOT pg_try_advisory_xact_lock("
 # Names no table, but says whether what was read of them still holds.
-_LOOK = "v_whole := NOT v_alone"
+_LOOK = "IF pg_current_snapshot"
 
 # Sections of the claim function that must be there, so that a heading that has gone is not taken for a pass.
-CLAIM_SECTIONS = ("door", "policy", "probe", "partitions", "simple", "recheck", "careful", "write", "cursor")
+CLAIM_SECTIONS = (
+    "door",
+    "policy",
+    "guess",
+    "probe",
+    "plan",
+    "heads",
+    "partitions",
+    "simple",
+    "recheck",
+    "careful",
+    "epoch",
+    "write",
+    "cursor",
+)
 FOLD_SECTIONS = ("fold_partition", "fold_schedule")
 
-_STATEMENT = re.compile(rf"(SELECT|WITH|UPDATE|INSERT|DELETE|PERFORM|RETURN QUERY|v_slots :=|{_LOOK})")
+_STATEMENT = re.compile(
+    rf"(SELECT|WITH|UPDATE|INSERT|DELETE|PERFORM|RETURN QUERY|v_slots :=|v_partitions :=|{_LOOK})"
+)
 _OPENS_BLOCK = re.compile(r"(;|\b(THEN|LOOP|BEGIN|ELSE))$")
 _HEADING = re.compile(r"-- (?:A )?(\w+)")
 
@@ -179,6 +195,8 @@ def _name_in_claim(section: str, text: str) -> str | None:
         return "door"
     if "UPDATE tenantfair_policy" in text:
         return "cursor"
+    if "UPDATE tenantfair_partition" in text:
+        return "epoch"
     if section == "start":
         if "FROM tenantfair_policy" not in text:
             return None

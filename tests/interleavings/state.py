@@ -77,13 +77,14 @@ class RunRow:
 @dataclass(frozen=True)
 class State:
     """`runs` in FIFO order; `scopes` in ring order with their overrides, those of runs included by
-    themselves.
+    themselves. After `fruitless` inspections a claim probes at once, without a guess.
     """
 
     runs: Sequence[RunRow] = ()
     cap: int = 1
     scopes: Mapping[str, int | None] = field(default_factory=dict)
     cursor: int = 0
+    fruitless: int = 0
 
     @property
     def names(self) -> list[str]:
@@ -98,8 +99,8 @@ class State:
                 for table in ("run", "schedule", "partition", "policy", "pending")
             ),
             "INSERT INTO tenantfair_policy (id, admission_mode, max_active, configured_max_active,"
-            " policy_version, initialized_at, scan_ring_position)"
-            f" VALUES (1, 'tenant_fair', {self.cap}, {self.cap}, 1, now(), {self.cursor})",
+            " policy_version, initialized_at, scan_ring_position, scan_fruitless)"
+            f" VALUES (1, 'tenant_fair', {self.cap}, {self.cap}, 1, now(), {self.cursor}, {self.fruitless})",
         ]
         for place, (scope, cap) in enumerate(scopes.items(), start=1):
             lines += [

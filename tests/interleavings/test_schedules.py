@@ -49,7 +49,7 @@ def test_every_order_of_three_claims_grants_two_slots_in_turn(stage: Stage) -> N
 
 
 def test_older_run_that_is_there_at_the_recheck_is_not_passed_by(stage: Stage) -> None:
-    late = Explorer(stage, CASES["S7"]).follow("A:(heads2|recheck)", "B", "A")
+    late = Explorer(stage, CASES["S7"]).follow("A:(heads3|recheck)", "B", "A")
     assert (late.problems, late.word("A")) == ([], "r9")
     too_late = Explorer(stage, CASES["S7"]).follow("A", "B")
     assert (too_late.problems, too_late.word("A")) == ([], "r1")

@@ -14,6 +14,8 @@ QUICK_STATES = 2_000
 UNIT = 1_000
 QUICK_UNIT = 500
 _BLOCK = 50
+# One of so many seeds makes a backlog besides, where claims guess their plans.
+_BACKLOG = 4
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
@@ -38,6 +40,8 @@ def compare(seeds: range) -> Row:
             tried += 1
             try:
                 test_claim_model.compare(bench, seed, places)
+                if seed % _BACKLOG == 0:
+                    test_claim_model.compare_backlog(bench, seed, places)
             except AssertionError as difference:
                 what = str(difference).partition("\n")[0]
                 failures, note = 1, f"TENANTFAIR_MODEL_SEED={seed}: {what}"

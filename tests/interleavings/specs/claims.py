@@ -61,6 +61,14 @@ CASES = [
         may_owe=SCOPE_A,
     ),
     Case(
+        "S5 probed",
+        State(HALF, scopes={"a": 2}, fruitless=1),
+        {"A": claims(), "B": puts_override("a", 1)},
+        second_slot("cap 1"),
+        lowered,
+        may_owe=SCOPE_A,
+    ),
+    Case(
         "S5 expected",
         State(HALF, scopes={"a": 2}),
         {"A": claims(), "B": puts_override("a", 1, expected=1)},
@@ -90,7 +98,7 @@ CASES = [
         State(runs(r1="a queued")),
         {"A": claims(), "B": enqueues("r9", scopes="a", due=EARLIEST)},
         of("r1 | enqueued | r1 claimed@A, r9 queued", "r9 | enqueued | r1 queued, r9 claimed@A"),
-        seen_from("(heads2|recheck)", "r9", unless=("r9",)),
+        seen_from("(heads3|recheck)", "r9", unless=("r9",)),
     ),
     Case(
         "S7 demand 2",
@@ -101,7 +109,7 @@ CASES = [
             "r1+r8 | enqueued | r1 claimed@A, r8 claimed@A, r9 queued",
             "r8+r9 | enqueued | r1 queued, r8 claimed@A, r9 claimed@A",
         ),
-        seen_from("(heads2|recheck)", "r8+r9", unless=("r1+r8", "r8+r9")),
+        seen_from("(heads3|recheck)", "r8+r9", unless=("r1+r8", "r8+r9")),
     ),
     Case(
         "S8",

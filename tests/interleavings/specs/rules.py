@@ -24,7 +24,9 @@ def seen_from(gate: str, *words: str, unless: tuple[str, ...] = ()) -> Rule:
     def rule(case: Case, seen: Seen) -> Iterator[str]:
         if seen.done != "AB":
             return
-        if seen.before("B", f"A:{gate}") and seen.word("A") not in words:
+        # A guess that holds stands for the probe.
+        gates = (gate, "guess") if gate == "probe" else (gate,)
+        if any(seen.before("B", f"A:{each}") for each in gates) and seen.word("A") not in words:
             yield f"B had committed before A passed {gate}, and A was told {seen.word('A')}"
         if seen.trace.index("A:done") < _written(seen, "B") and seen.word("A") in unless:
             yield f"A was done before B had written, and was told {seen.word('A')}"

@@ -226,7 +226,7 @@ MUTANTS = (
     Mutant(
         name="claim-looks-further-from-where-it-began",
         file=CLAIM,
-        old="v_seen_to := v_look.position[v_seen];",
+        old="v_seen_to := v_position[v_seen];",
         new="v_seen_to := v_from;",
         breaks="a lap inspects every scope once (item 43)",
         killed_by=("test_claim_ring.py::test_work_that_comes_behind_the_probe_waits_for_the_next_lap",),
@@ -242,7 +242,7 @@ MUTANTS = (
     Mutant(
         name="claim-puts-a-lap-together-from-two-looks",
         file=CLAIM,
-        old="            IF v_from = 0 OR v_look.position[1] <= v_from THEN\n",
+        old="            IF v_from = 0 OR v_position[1] <= v_from THEN\n",
         new="            IF false THEN\n",
         breaks="in each lap every admissible position is tried afresh",
         killed_by=("test_claim_ring.py::test_laps_of_one_call_are_told_from_one_look_at_the_whole_ring",),
@@ -312,7 +312,7 @@ MUTANTS = (
         name="claim-plans-again-from-the-end-of-its-look",
         file=CLAIM,
         old="        v_from := v_cursor;\n        IF v_walked = v_seen AND v_seen < v_chunk THEN",
-        new="        v_from := v_look.position[v_seen];\n        IF v_walked = v_seen AND v_seen < v_chunk THEN",
+        new="        v_from := v_position[v_seen];\n        IF v_walked = v_seen AND v_seen < v_chunk THEN",
         breaks="what is open is planned again from the last planned position, in a fresh look (item 48)",
         killed_by=(
             "test_claim_ring.py"
@@ -362,14 +362,14 @@ MUTANTS = (
     Mutant(
         name="claim-under-the-fixed-lease",
         file="sql/claim.sql",
-        old="coalesce(policy.lease_seconds, 60)",
+        old="coalesce(at.lease_and_attempts[1], 60)",
         new="60",
         breaks="the lease is the domain's",
         killed_by=("test_claim_engines.py::test_lease_and_attempts_are_the_domains",),
     ),
     Mutant(
         name="claim-plans-by-the-default-cap",
-        file="sql/tenantfair_claim.v1.sql",
+        file=CLAIM,
         old="WHERE part.scope_key = schedule.scope_key AND part.max_active IS NOT NULL",
         new="WHERE part.scope_key = schedule.scope_key AND part.max_active IS NULL",
         breaks="an override replaces the default cap, upwards too (item 61)",
@@ -396,8 +396,8 @@ MUTANTS = (
     Mutant(
         name="probe-forgets-a-poisoned-queue-without-a-slot",
         file=CLAIM,
-        old="v_look.found[v_place] := -v_queued::integer;",
-        new="v_look.found[v_place] := 0;",
+        old="v_found[v_place] := -v_queued::integer;",
+        new="v_found[v_place] := 0;",
         breaks="queued work that finds no slot is a cap or debt denial",
         killed_by=("test_claim_classes.py::test_queued_poison_needs_a_slot_and_blocks_what_is_behind_it",),
     ),

@@ -4,7 +4,7 @@ from tests.mutants.mutant import Mutant
 
 CLAIM = "sql/tenantfair_claim.v1.sql"
 CAREFUL = "-- A careful visit: both classes and poison"
-WRITE = "-- Write: one statement for all outcomes"
+WRITE = "-- Write: one step"
 
 MUTANTS = (
     Mutant(
@@ -206,8 +206,8 @@ MUTANTS = (
     Mutant(
         name="lease-keeps-33-workers",
         file=CLAIM,
-        old="c_workers   CONSTANT integer := 32;",
-        new="c_workers   CONSTANT integer := 33;",
+        old="run.worker_ids - (-32)",
+        new="run.worker_ids - (-33)",
         breaks="worker_ids is a bounded list",
         killed_by=("test_claim_trace.py::test_only_the_last_32_workers_of_a_run_are_kept",),
     ),

@@ -45,7 +45,7 @@ MUTANTS = (
     Mutant(
         name="visit-ignores-the-override",
         file=CLAIM,
-        old="coalesce(locked.max_active, v_policy.max_active)",
+        old="coalesce(part.max_active, v_policy.max_active)",
         new="v_policy.max_active",
         breaks="an override replaces the default cap (item 61)",
         killed_by=(
@@ -132,8 +132,8 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-wait-for-a-partition",
-        file="sql/tenantfair_claim.v1.sql",
-        after="-- Heads: where the probe saw queued work alone",
+        file=CLAIM,
+        after="-- Heads: where there is queued work alone",
         old="FOR NO KEY UPDATE SKIP LOCKED",
         new="FOR NO KEY UPDATE",
         breaks="a locked partition is skipped and the walk goes on, also where only the queue is claimed (item 51)",
@@ -141,8 +141,8 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-lock-out-key-share-on-a-partition",
-        file="sql/tenantfair_claim.v1.sql",
-        after="-- Heads: where the probe saw queued work alone",
+        file=CLAIM,
+        after="-- Heads: where there is queued work alone",
         old="FOR NO KEY UPDATE SKIP LOCKED",
         new="FOR UPDATE SKIP LOCKED",
         breaks="partitions are locked FOR NO KEY UPDATE (item 51)",
@@ -150,8 +150,8 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-wait-for-a-run",
-        file="sql/tenantfair_claim.v1.sql",
-        after="SELECT found.ctid AS row, found.wake_at\n",
+        file=CLAIM,
+        after="PERFORM FROM tenantfair_run AS head",
         old="FOR NO KEY UPDATE SKIP LOCKED",
         new="FOR NO KEY UPDATE",
         breaks="runs are taken SKIP LOCKED: the next scope is served (item 55)",
@@ -159,8 +159,8 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-lock-out-foreign-keys",
-        file="sql/tenantfair_claim.v1.sql",
-        after="SELECT found.ctid AS row, found.wake_at\n",
+        file=CLAIM,
+        after="PERFORM FROM tenantfair_run AS head",
         old="FOR NO KEY UPDATE SKIP LOCKED",
         new="FOR UPDATE SKIP LOCKED",
         breaks="a host's row that points at a run does not block its claim (item 56)",
@@ -170,9 +170,9 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-may-have-changed",
-        file="sql/tenantfair_claim.v1.sql",
-        old=") = v_locked,\n",
-        new=") IS NOT NULL,\n",
+        file=CLAIM,
+        old=") = v_out_row\n",
+        new=") IS NOT NULL\n",
         breaks="a locked head is seen again before it is granted (items 57 and 75)",
         killed_by=(
             "test_claim_cap.py::test_older_row_that_appears_under_the_visit_denies_it",
@@ -181,9 +181,9 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-believe-an-old-look",
-        file="sql/tenantfair_claim.v1.sql",
-        old="AND pg_current_snapshot()::text = v_snapshot;",
-        new="AND v_snapshot IS NOT NULL;",
+        file=CLAIM,
+        old="pg_current_snapshot()::text = v_snapshot",
+        new="v_snapshot IS NOT NULL",
         breaks="what was committed under the visit is seen before it grants (items 57 and 75)",
         killed_by=(
             "test_claim_cap.py::test_older_row_that_appears_under_the_visit_denies_it",
@@ -192,60 +192,18 @@ MUTANTS = (
     ),
     Mutant(
         name="heads-believe-what-is-locked",
-        file="sql/tenantfair_claim.v1.sql",
-        old="                AND array_position(v_locked, NULL) IS NULL\n",
-        new="",
+        file=CLAIM,
+        old="IF v_count = cardinality(v_heads) THEN",
+        new="IF true THEN",
         breaks="a head that somebody else has locked is not granted, and nothing behind it (item 55)",
         killed_by=("test_claim_visits.py::test_locked_row_sends_the_demand_to_the_next_scope",),
     ),
     Mutant(
         name="probe-trusts-the-count-of-the-schedule",
-        file="sql/tenantfair_claim.v1.sql",
+        file=CLAIM,
         old="next.cap = c_unlimited OR next.queue = '{}' AS fits",
         new="next.cap >= (\n                                SELECT unfinished_count FROM tenantfair_schedule AS s WHERE s.scope_key = next.scope_key\n                            ) AS fits",
         breaks="a cap rests on the rows alone (item 64)",
         killed_by=("test_claim_cap.py::test_cap_rests_on_the_rows_whatever_the_schedule_counts",),
-    ),
-    Mutant(
-        name="heads-may-be-poison",
-        file="sql/tenantfair_claim.v1.sql",
-        after="-- Heads: where the probe saw queued work alone",
-        old="WHEN head.claim_attempts < p_max_attempts AND (\n",
-        new="WHEN head.claim_attempts IS NOT NULL AND (\n",
-        breaks="a row at max_attempts is poisoned, not started once more (item 57)",
-        killed_by=("test_claim_visits.py::test_row_that_changed_under_the_visit_is_stale",),
-    ),
-    Mutant(
-        name="heads-need-no-room",
-        file="sql/tenantfair_claim.v1.sql",
-        after="-- Heads: where the probe saw queued work alone",
-        old="OR part.cap - admitted.n >= CASE WHEN v_alone",
-        new="OR true OR part.cap - admitted.n >= CASE WHEN v_alone",
-        breaks="admitted runs <= cap, whoever changed it meanwhile (item 136)",
-        killed_by=(
-            "test_claim_races.py::test_override_that_commits_before_the_partition_is_locked_holds_for_the_visit",
-        ),
-    ),
-    Mutant(
-        name="heads-admit-one-too-many",
-        file="sql/tenantfair_claim.v1.sql",
-        after="-- Heads: where the probe saw queued work alone",
-        old="OR part.cap - admitted.n >= CASE WHEN v_alone",
-        new="OR part.cap - admitted.n + 1 >= CASE WHEN v_alone",
-        breaks="admitted runs <= cap, always (item 64)",
-        killed_by=(
-            "test_claim_races.py::test_override_that_commits_before_the_partition_is_locked_holds_for_the_visit",
-        ),
-    ),
-    Mutant(
-        name="heads-ignore-the-override",
-        file="sql/tenantfair_claim.v1.sql",
-        after="INTO v_whole, v_already\n",
-        old="SELECT coalesce(found.max_active, v_policy.max_active) AS cap",
-        new="SELECT v_policy.max_active AS cap",
-        breaks="an override replaces the default cap (item 61)",
-        killed_by=(
-            "test_claim_races.py::test_override_that_commits_before_the_partition_is_locked_holds_for_the_visit",
-        ),
     ),
 )

@@ -1,0 +1,101 @@
+"""Under a backlog a claim guesses its plan. Whether it does shows in nothing but its cost (decision 0019)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.claim_support import MAX_ATTEMPTS, NOW, SHIPPED, Bench, bench, inserted
+
+pytestmark = pytest.mark.django_db
+
+either_way = pytest.mark.parametrize("fruitless", [0, 1], ids=["guessed", "probed"])
+
+
+@pytest.fixture
+def domain(db: None) -> Iterator[Bench]:
+    with bench() as found:
+        yield found
+
+
+@pytest.mark.parametrize(
+    ("ring", "demand", "calls"),
+    [
+        ("a", 1, ["a", "a"]),
+        ("a", 10, ["a" * 10, "a" * 10]),
+        ("abc", 8, ["aaabbbcc", "aaabbbcc"]),
+        ("abcde", 3, ["abc", "dde", "abc"]),
+    ],
+)
+def test_backlog_is_claimed_without_a_probe(domain: Bench, ring: str, demand: int, calls: list[str]) -> None:
+    domain.policy(cap=20)
+    for scope in ring:
+        domain.queued(scope, 20)
+    text = inserted(SHIPPED, "RAISE 'probed';", after="WHILE NOT v_guessed LOOP")
+    function = domain.function("claim_without_probe", text)
+    assert ["".join(domain.claim(demand, function=function).scopes) for _ in calls] == calls
+
+
+def test_guess_that_is_wrong_locks_nothing(domain: Bench) -> None:
+    """D4: the partition and the runs of a position without admissible work are not touched."""
+    domain.policy(cap=1)
+    domain.queued("later", wake=1)
+    domain.queued("due")
+    caller = domain.session()
+    with caller.transaction():
+        assert domain.claim(2, by=caller).scopes == ["due"]
+        for table in ("partition", "run"):
+            free = domain.db.execute(f"SELECT scope_key FROM tenantfair_{table} FOR UPDATE SKIP LOCKED")
+            assert free.fetchall() == [("later",)]
+
+
+@pytest.mark.conformance(64)
+@either_way
+def test_laps_that_are_served_together_stop_at_the_cap(domain: Bench, fruitless: int) -> None:
+    """As if nobody on the whole server committed meanwhile, when nothing is looked at twice without need."""
+    domain.policy(cap=11, fruitless=fruitless)
+    rows = domain.queued("a", 40)
+    undisturbed = domain.function("claim_undisturbed", SHIPPED.replace("pg_current_snapshot()", "'same'"))
+    assert domain.ids(domain.claim(32, function=undisturbed).outcomes) == rows[:11]
+
+
+@pytest.mark.conformance(136)
+@either_way
+def test_cap_of_one_of_several_that_is_lowered_before_the_locks_holds(domain: Bench, fruitless: int) -> None:
+    domain.policy(fruitless=fruitless)
+    for scope in "ab":
+        domain.queued(scope, 5)
+    text = inserted(SHIPPED, "PERFORM tests_barrier();", before="v_tried := NULL;")
+    found = domain.while_stopped(lambda: domain.override("b", 1), domain.function("claim_stopped", text), 4)
+    assert found.scopes == ["a", "a", "b", "a"]
+
+
+@either_way
+def test_guess_changes_no_trace_where_poison_stands_behind_a_locked_head(
+    domain: Bench, fruitless: int
+) -> None:
+    domain.policy(fruitless=fruitless)
+    domain.locking_runs(*domain.queued("a"))
+    domain.queued("a", claim_attempts=MAX_ATTEMPTS)
+    domain.queued("b", 2)
+    assert domain.claim(2).dispositions == ["denied", "grant", "lock_miss", "grant"]
+
+
+def test_queue_that_is_emptied_behind_the_probe_is_granted_nothing(domain: Bench) -> None:
+    domain.policy(fruitless=1)
+    gone = domain.queued("a")
+    domain.queued("b", 2)
+    text = inserted(SHIPPED, "PERFORM tests_barrier();", before="v_left := v_demand;")
+    found = domain.while_stopped(lambda: domain.finish(*gone), domain.function("claim_stopped", text), 2)
+    assert found.dispositions == ["empty_page", "grant", "grant"]
+    assert (domain.epoch("a"), domain.epoch("b")) == (0, 2)
+
+
+def test_heads_are_a_part_of_the_statement_that_asks(domain: Bench) -> None:
+    """Called as a function, they would be planned again at every claim before PostgreSQL 18."""
+    plan = domain.db.execute(
+        "EXPLAIN SELECT * FROM tenantfair_heads('{a}', '{1}', 10, %s, %s, 5, false)", [NOW, NOW]
+    ).fetchall()
+    assert "tenantfair_run" in str(plan)
+    assert "Function Scan" not in str(plan)

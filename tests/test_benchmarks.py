@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.benchmarks import page, plots, table
+from tests.benchmarks import page, peers, plots, table
 from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, at_least, at_most, make_row
 from tests.docs_pages import ROOT
@@ -106,6 +106,24 @@ def test_ratios_are_medians_of_pairs() -> None:
 def test_a_target_bounds_the_measure_it_names(target: Any, text: str, met: bool) -> None:
     row = make_row("W1", "case", SAMPLES, "ours", unit="ms", target=target)
     assert (row.target, row.met) == (text, met)
+
+
+@pytest.mark.parametrize(
+    ("ours", "demand", "said", "met"),
+    [
+        ((100, 116), 8, "tie, 1.08 x (pairs 1.00 to 1.16), 108/s", False),
+        ((100, 116), 32, "tie, 1.08 x (pairs 1.00 to 1.16), 108/s", True),
+        ((90, 120, 130), 1, "ahead, 1.20 x (pairs 0.90 to 1.30), 120/s", True),
+        ((80,), 32, "behind, 0.80 x (pairs 0.80 to 0.80), 80/s", False),
+    ],
+)
+def test_a_lead_is_the_median_of_pairs_and_a_tie_below_a_tenth(
+    smallest: Any, ours: tuple[int, ...], demand: int, said: str, met: bool
+) -> None:
+    samples = [{FLOOR: 300.0, OWN_FLOOR: 200.0, "other": 100.0, FACADE: rate} for rate in ours]
+    row = peers.compared("W1", demand, "other", samples)
+    assert row.met is met
+    assert f"| other | W1 | {demand} | 100 | {said} |" in page.figures([*smallest[0], row.as_dict()])
 
 
 def test_a_chart_is_drawn_where_there_are_two_sizes(tmp_path: Path) -> None:

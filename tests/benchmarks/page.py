@@ -16,6 +16,7 @@ RESULTS = Path(__file__).parent / "results/latest.json"
 
 BEGIN, END = "<!-- figures: begin -->", "<!-- figures: end -->"
 _HEADS = ("what", "through", "demand", "clients", "of the floor", "of our table", "value", "target", "met")
+_PEER_HEADS = ("product", "workload", "demand", "its claims/s", "ours beside it", "target", "met")
 _WORKLOADS = ("W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "bulk")
 _PROBES = ("probe_commit_ms", "probe_cpu_ms")
 _MET = {True: "yes", False: "**no**", None: ""}
@@ -36,8 +37,13 @@ def figures(rows: Sequence[Mapping[str, Any]]) -> str:
     missing = [name for name in _WORKLOADS if name not in {row["workload"] for row in rows}]
     if missing:
         lines += ["", f"Not part of this run: {', '.join(missing)}."]
-    for workload in dict.fromkeys(row["workload"] for row in rows):
-        lines += ["", f"### {workload}", "", *_table(row for row in rows if row["workload"] == workload)]
+    peers = [row for row in rows if row["workload"] == "peers" or row["case"].startswith("peer ")]
+    ours = [row for row in rows if row not in peers]
+    for workload in dict.fromkeys(row["workload"] for row in ours):
+        found = (_cells(row) for row in ours if row["workload"] == workload)
+        lines += ["", f"### {workload}", "", *_table(_HEADS, found)]
+    if peers:
+        lines += ["", "### Other queues", "", *_table(_PEER_HEADS, map(_peer_cells, peers))]
     return "\n".join(lines)
 
 
@@ -45,8 +51,22 @@ def _range(values: Sequence[float]) -> str:
     return f"{min(values):g} to {max(values):g} ms" if values else "nobody knows how long"
 
 
-def _table(rows: Iterable[Mapping[str, Any]]) -> list[str]:
-    return [_line(_HEADS), _line(["---"] * len(_HEADS)), *(_line(_cells(row)) for row in rows)]
+def _table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+    return [_line(heads), _line(["---"] * len(heads)), *map(_line, rows)]
+
+
+def _peer_cells(row: Mapping[str, Any]) -> list[str]:
+    if row["value"] is None:
+        return [row["case"], *[""] * (len(_PEER_HEADS) - 1)]
+    return [
+        row["through"],
+        row["workload"],
+        str(row["demand"]),
+        number(row["value"]),
+        row["note"].removeprefix("ours: "),
+        row["target"],
+        _MET[row["met"]],
+    ]
 
 
 def _cells(row: Mapping[str, Any]) -> list[str]:

@@ -20,7 +20,7 @@ from typing import Any
 
 from tests.benchmarks import seeds
 from tests.benchmarks.bench import Bench
-from tests.benchmarks.claimers import FACADE, FLOOR, OWN_FLOOR, THROUGH
+from tests.benchmarks.claimers import FACADE, FLOOR, OWN_FLOOR
 from tests.benchmarks.drain import drain
 from tests.benchmarks.rows import Row, make_row
 
@@ -63,7 +63,7 @@ def run_peers(bench: Bench) -> None:
                     )
         bench.databases.drop(template)
     for ((workload, demand), peer), found in samples.items():
-        bench.add(_compared(workload, demand, peer, found))
+        bench.add(compared(workload, demand, peer, found))
     for name, reason in reasons.items():
         bench.rows.append(_not_run(name, reason))
 
@@ -107,7 +107,7 @@ def _run(bench: Bench, python: str, module: Path, workload: str) -> tuple[list[d
         return found, reason
 
 
-def _compared(workload: str, demand: int, peer: str, samples: list[dict[str, float]]) -> Row:
+def compared(workload: str, demand: int, peer: str, samples: list[dict[str, float]]) -> Row:
     """The peer's rate, and in the note how ours compares: a lead under 10 % is a tie."""
     row = make_row(workload, f"peer {peer}", samples, peer, unit="claims/s", demand=demand, through=peer)
     ours = make_row(workload, "", samples, FACADE, unit="claims/s").value
@@ -118,10 +118,7 @@ def _compared(workload: str, demand: int, peer: str, samples: list[dict[str, flo
         row,
         target="ours ahead" if demand < 32 else "ours ahead or tie",
         met=verdict == "ahead" or (demand >= 32 and verdict == "tie"),
-        note=(
-            f"ours: {verdict}, {lead:.2f} x (pairs {min(pairs):.2f} to {max(pairs):.2f};"
-            f" {ours:,.0f}/s through {THROUGH[FACADE]})"
-        ),
+        note=f"ours: {verdict}, {lead:.2f} x (pairs {min(pairs):.2f} to {max(pairs):.2f}), {ours:,.0f}/s",
     )
 
 

@@ -82,6 +82,48 @@ def test_guess_changes_no_trace_where_poison_stands_behind_a_locked_head(
     assert domain.claim(2).dispositions == ["denied", "grant", "lock_miss", "grant"]
 
 
+@pytest.mark.conformance(51, 56)
+@pytest.mark.parametrize("table", ["partition", "run"])
+def test_foreign_keys_do_not_wait_for_a_claim_of_heads(domain: Bench, table: str) -> None:
+    domain.queued("a")
+    caller = domain.session()
+    with caller.transaction():
+        assert domain.claim(by=caller).scopes == ["a"]
+        shared = domain.db.execute(f"SELECT scope_key FROM tenantfair_{table} FOR KEY SHARE SKIP LOCKED")
+        assert shared.fetchall() == [("a",)]
+
+
+def stopping_in(statement: str) -> str:
+    """The shipped function with a barrier inside a statement: it has read a row, and is about to lock it."""
+    lock = SHIPPED.index("FOR NO KEY UPDATE", SHIPPED.index(statement))
+    return f"{SHIPPED[:lock]} AND tests_barrier()::text IS NOT NULL {SHIPPED[lock:]}"
+
+
+@pytest.mark.conformance(136)
+@pytest.mark.parametrize(
+    ("ready", "statement"),
+    [(0, "v_partitions := ARRAY"), (1, "INTO v_partitions")],
+    ids=["heads", "long way"],
+)
+def test_partition_that_moves_while_it_is_being_locked_has_its_epoch_stepped(
+    domain: Bench, ready: int, statement: str
+) -> None:
+    """It is written by its place in the table, which must be that of the version that was locked."""
+    domain.ready("a", ready)
+    domain.queued("a")
+    stopped = domain.function("claim_stopped", stopping_in(statement))
+    assert domain.while_stopped(lambda: domain.override("a", 5), stopped).scopes == ["a"]
+    assert domain.epoch("a") == 1
+
+
+@pytest.mark.conformance(57)
+def test_head_that_ends_while_it_is_being_locked_is_stale(domain: Bench) -> None:
+    head, second = domain.queued("a", 2)
+    stopped = domain.function("claim_stopped", stopping_in("PERFORM FROM tenantfair_run AS head"))
+    found = domain.while_stopped(lambda: domain.finish(head), stopped)
+    assert (found.dispositions, domain.ids(found.outcomes)) == (["stale", "grant"], [second])
+
+
 def test_queue_that_is_emptied_behind_the_probe_is_granted_nothing(domain: Bench) -> None:
     domain.policy(fruitless=1)
     gone = domain.queued("a")

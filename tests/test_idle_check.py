@@ -40,7 +40,7 @@ def test_no_is_never_wrong(domain: Bench) -> None:
         state = a_domain(chance, places)
         state.budget = 64
         state.max_attempts = MAX_ATTEMPTS
-        store(domain, chance, state)
+        store(domain, state, fruitless=0)
         if seed % 2:
             domain.claim(300)
         said = worth_a_claim(domain.db)

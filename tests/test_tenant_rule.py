@@ -45,7 +45,7 @@ def db(transactional_db: None) -> Iterator[Session]:
 
 @pytest.mark.conformance(5)
 @pytest.mark.parametrize("tenant", WRONG_TENANTS, ids=ascii)
-@pytest.mark.parametrize("state", ["queued", "completed"])
+@pytest.mark.parametrize("state", ["queued", "claimed", "completed"])
 def test_malformed_tenant_is_refused_by_python_and_by_the_database(
     db: Session, tenant: str, state: str
 ) -> None:

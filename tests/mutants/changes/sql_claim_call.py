@@ -211,9 +211,7 @@ MUTANTS = (
         old="AND schedule.ring_position > coalesce(",
         new="AND schedule.ring_position >= coalesce(",
         breaks="a call goes on behind the stored cursor (item 44)",
-        killed_by=(
-            "test_claim_ring.py::test_calls_of_one_transaction_continue_each_other_and_roll_back_together",
-        ),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="claim-looks-past-the-end-of-its-lap",
@@ -325,7 +323,7 @@ MUTANTS = (
         old="least(v_can[v_visit], (v_left + v_planned - v_visit) / (v_planned - v_visit + 1))",
         new="least(v_can[v_visit], v_left)",
         breaks="the quantum is adaptive: the demand is spread over the plan",
-        killed_by=("test_claim_rotation.py::test_call_serves_every_deep_tenant",),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="claim-quantum-rounded-down",
@@ -341,7 +339,7 @@ MUTANTS = (
         old="        v_left := v_demand;\n",
         new="        v_left := v_demand - (p_demand > 1 AND NOT v_expired_served)::integer;\n        EXIT WHEN v_left = 0;\n",
         breaks="no class ever makes a call underfill (item 87)",
-        killed_by=("test_claim_classes.py::test_no_slot_is_held_for_a_class_without_work",),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="claim-trace-plans-otherwise",

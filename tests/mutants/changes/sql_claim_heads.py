@@ -117,6 +117,14 @@ MUTANTS = (
         killed_by=("test_claim_model.py::test_guessed_plans_are_those_of_the_model",),
     ),
     Mutant(
+        name="guess-begins-at-its-last-position-again",
+        file=CLAIM,
+        old="ring.ring_position > v_from",
+        new="ring.ring_position >= v_from",
+        breaks="a call goes on behind the stored cursor (item 44)",
+        killed_by=("test_claim_guess.py::test_backlog_is_claimed_without_a_probe",),
+    ),
+    Mutant(
         name="guess-favours-the-last",
         file=CLAIM,
         old="v_quantum[v_visit] := v_quantum[v_visit] + 1;",

@@ -146,7 +146,7 @@ MUTANTS = (
         old="FOR NO KEY UPDATE SKIP LOCKED",
         new="FOR UPDATE SKIP LOCKED",
         breaks="partitions are locked FOR NO KEY UPDATE (item 51)",
-        killed_by=("test_claim_visits.py::test_key_share_on_a_partition_disturbs_nobody",),
+        killed_by=("test_claim_guess.py::test_foreign_keys_do_not_wait_for_a_claim_of_heads",),
     ),
     Mutant(
         name="heads-wait-for-a-run",
@@ -164,9 +164,7 @@ MUTANTS = (
         old="FOR NO KEY UPDATE SKIP LOCKED",
         new="FOR UPDATE SKIP LOCKED",
         breaks="a host's row that points at a run does not block its claim (item 56)",
-        killed_by=(
-            "test_claim_visits.py::test_open_transaction_with_a_row_that_points_at_the_run_does_not_lock_it_out",
-        ),
+        killed_by=("test_claim_guess.py::test_foreign_keys_do_not_wait_for_a_claim_of_heads",),
     ),
     Mutant(
         name="heads-may-have-changed",

@@ -83,8 +83,9 @@ def _fold_points() -> tuple[str, ...]:
 
 # Sections that the way of due work does not go through, and sections in which that of expired or worn-out
 # work touches nothing. Before the door nothing is read that others write but the values of the policy.
-SIMPLE = ("door", "careful")
-CAREFUL = ("door", "simple", "recheck")
+# The epoch is stepped in a row that is locked already, right before the stop of the write.
+SIMPLE = ("door", "careful", "epoch")
+CAREFUL = ("door", "guess", "simple", "recheck", "epoch")
 
 
 def claims(demand: int = 1, skips: tuple[str, ...] = SIMPLE, *, only: tuple[str, ...] = ()) -> Operation:

@@ -23,7 +23,8 @@ def connect(database: str) -> psycopg.Connection[Any]:
     found = connection.get_connection_params() | {"dbname": database}
     for django_only in ("pool", "context", "cursor_factory", "prepare_threshold"):
         found.pop(django_only, None)
-    return psycopg.connect(**found, autocommit=True)
+    # A driver that has prepared anything deallocates all at the next DROP, the stage's own statements too.
+    return psycopg.connect(**found, autocommit=True, prepare_threshold=None)
 
 
 @contextmanager

@@ -195,3 +195,12 @@ FORGERIES: dict[str, tuple[str, dict[str, Told]]] = {
 def test_what_sessions_were_told_is_judged(stage: Stage, name: str) -> None:
     number, told = FORGERIES[name]
     assert number in {problem.split()[0] for problem in judged(stage, **told)}
+
+
+def test_stage_keeps_its_statements_when_a_case_without_a_row_gate_follows_many_with_one(
+    stage: Stage,
+) -> None:
+    for _ in range(10):
+        stage.control.execute(gates.ROW_GATE)
+    stage.control.execute(gates.NO_ROW_GATE)
+    assert json.loads(stage.look())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 from psycopg import sql
@@ -15,14 +15,16 @@ from tests.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
 pytestmark = pytest.mark.django_db
 
 IDLE_CHECK = load("due_work_exists").replace("clock_timestamp()", f"timestamptz '{NOW.isoformat()}'")
-ROWS = 200_000
+SMALL, LARGE = 50_000, 200_000
 PER_INSPECTION, PER_OUTCOME = 12, 60
 # Where expired or poisoned rows are in sight, all 16 candidates of a page are locked and rechecked.
-PER_CAREFUL_INSPECTION = 175
+PER_CAREFUL_INSPECTION = 160
 # A full scope's admitted rows are counted, up to its cap of 10: by a guess that is wrong, and by the probe.
-PER_FULL_INSPECTION = 44
+PER_FULL_INSPECTION = 40
+# What these two come to in the large tables.
+IN_LARGE = {PER_CAREFUL_INSPECTION: 175, PER_FULL_INSPECTION: 44}
 # It looks at up to 64 scopes.
-PER_IDLE_CHECK = 64 * 40
+PER_IDLE_CHECK = 64 * PER_FULL_INSPECTION
 # The policy row, the door and what a call costs when it finds nothing.
 PER_CALL = 60
 TABLES = ("policy", "partition", "schedule", "run", "pending")
@@ -43,7 +45,7 @@ SPENT = {"claim_attempts": "CASE WHEN n % 3 = 0 THEN 5 ELSE 1 END"}
 
 @dataclass(frozen=True)
 class Shape:
-    fill: Callable[[Bench], None]
+    fill: Callable[[Bench, int], None]
     cap: int = 10
     outcomes: tuple[int, int, int] = (1, 8, 50)
     per_inspection: int = PER_INSPECTION
@@ -57,53 +59,53 @@ def fill(bench: Bench, tenant: str, columns: dict[str, str], rows: int) -> None:
     )
 
 
-def finished_and_ten_due(bench: Bench) -> None:
-    fill(bench, "'t' || n % 10", FINISHED, ROWS)
+def finished_and_ten_due(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 10", FINISHED, rows)
     fill(bench, "'t' || n % 10", QUEUED, 10)
 
 
-def future_and_one_due(bench: Bench) -> None:
-    fill(bench, "'future'", FUTURE, ROWS)
+def future_and_one_due(bench: Bench, rows: int) -> None:
+    fill(bench, "'future'", FUTURE, rows)
     fill(bench, "'due'", QUEUED, 1)
 
 
-def many_tenants(bench: Bench) -> None:
-    fill(bench, "'t' || n % 2000", QUEUED, ROWS)
+def many_tenants(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 2000", QUEUED, rows)
 
 
-def deep_queue_at_the_cap(bench: Bench) -> None:
+def deep_queue_at_the_cap(bench: Bench, rows: int) -> None:
     bench.claimed("a", 10)
-    fill(bench, "'a'", QUEUED, ROWS)
+    fill(bench, "'a'", QUEUED, rows)
 
 
-def idle_scopes(bench: Bench) -> None:
-    fill(bench, "'t' || n", QUEUED, ROWS // 10)
+def idle_scopes(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n", QUEUED, rows // 10)
     bench.db.execute("DELETE FROM tenantfair_run")
     for number in range(10):
-        bench.queued(f"t{ROWS // 10 - number}", 9)
+        bench.queued(f"t{rows // 10 - number}", 9)
 
 
-def deep_queue(bench: Bench) -> None:
-    fill(bench, "'a'", QUEUED, ROWS)
+def deep_queue(bench: Bench, rows: int) -> None:
+    fill(bench, "'a'", QUEUED, rows)
 
 
-def deep_debt(bench: Bench) -> None:
-    fill(bench, "'a'", READY, ROWS)
+def deep_debt(bench: Bench, rows: int) -> None:
+    fill(bench, "'a'", READY, rows)
     fill(bench, "'a'", QUEUED, 100)
 
 
-def deep_expiry(bench: Bench) -> None:
-    fill(bench, "'t' || n % 10", EXPIRED | SPENT, ROWS // 2)
+def deep_expiry(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 10", EXPIRED | SPENT, rows // 2)
     fill(bench, "'t' || n % 10", QUEUED, 1000)
 
 
-def deep_poison(bench: Bench) -> None:
-    fill(bench, "'t' || n % 10", QUEUED | SPENT, ROWS // 2)
+def deep_poison(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 10", QUEUED | SPENT, rows // 2)
 
 
-def live_claims_and_full_queues(bench: Bench) -> None:
-    fill(bench, "'t' || n % 50", LIVE, ROWS // 5)
-    fill(bench, "'t' || n % 50", QUEUED, ROWS)
+def live_claims_and_full_queues(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 50", LIVE, rows // 5)
+    fill(bench, "'t' || n % 50", QUEUED, rows)
 
 
 SHAPES = {
@@ -144,14 +146,19 @@ def analyze(bench: Bench) -> None:
         bench.db.execute(f"VACUUM ANALYZE tenantfair_{table}")
 
 
+@pytest.mark.parametrize("rows", [SMALL, LARGE])
 @pytest.mark.parametrize("shape", SHAPES)
-def test_pages_touched_are_bounded_by_inspections_and_outcomes(domain: Bench, shape: str) -> None:
+def test_pages_touched_are_bounded_by_inspections_and_outcomes(domain: Bench, shape: str, rows: int) -> None:
     """In a session that planned on tiny tables, in a new one with their statistics, in one with true ones."""
     kind = SHAPES[shape]
     domain.policy(cap=kind.cap)
     old_plans = domain.session()
     use_every_statement(domain, old_plans)
-    kind.fill(domain)
+    kind.fill(domain, rows)
+    if rows == LARGE:
+        kind = replace(kind, per_inspection=IN_LARGE.get(kind.per_inspection, kind.per_inspection))
+        # Whoever first comes by the index entries of so many deleted rows marks them, once for all.
+        domain.db.execute(IDLE_CHECK)
     assert_bounded(old_plans, kind, "plans of tiny tables")
     assert_bounded(domain.session(), kind, "statistics of tiny tables")
     analyze(domain)
@@ -186,8 +193,6 @@ def use_every_statement(bench: Bench, caller: Session) -> None:
 
 
 def assert_bounded(caller: Session, shape: Shape, session: str) -> None:
-    # Whoever first comes by the index entries of deleted rows marks them, once for all.
-    caller.execute(IDLE_CHECK)
     assert pages(caller, sql.SQL(IDLE_CHECK)) <= PER_IDLE_CHECK, session
     for demand, outcomes in zip((1, 8, 50), shape.outcomes, strict=True):
         touched, inspections, granted = measured(caller, demand)

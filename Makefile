@@ -8,6 +8,7 @@ PY := $(VENV)/bin/python
 PEERS := .peers
 ARGS ?=
 export TENANTFAIR_PEERS_PYTHON ?= $(CURDIR)/$(PEERS)/bin/python
+export ABSURD_SQL ?= $(CURDIR)/$(PEERS)/absurd.sql
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_NO_INPUT := 1
@@ -99,6 +100,7 @@ $(VENV)/.stamp: pyproject.toml
 $(PEERS)/.stamp: tests/benchmarks/peers.txt $(VENV)/.stamp
 	@$(PY) -m venv --clear $(PEERS)
 	@$(PEERS)/bin/python -m pip install -qq -r tests/benchmarks/peers.txt
+	@$(PEERS)/bin/python -c 'import absurdctl; print(absurdctl.BUNDLED_SCHEMA_SQL)' > $(PEERS)/absurd.sql
 	@touch $@
 
 $(VENV)/.lint: $(VENV)/.stamp

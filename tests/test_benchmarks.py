@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.benchmarks import page, peers, plots, table
+from tests.benchmarks import drain, page, peers, plots, table, turns
 from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, at_least, at_most, make_row
 from tests.docs_pages import ROOT
@@ -72,6 +72,45 @@ def test_peers_that_are_not_there_are_said_not_to_have_run(smallest: Any) -> Non
     (row,) = [row for row in rows if row["workload"] == "peers"]
     assert (row["case"], row["note"], row["met"]) == ("all: not run", "TENANTFAIR_PEERS is not set", None)
     assert "not run" in printed
+
+
+PEER = """
+def setup(url): ...
+def seed(url, groups): ...
+def claimer(url, demand):
+    return lambda: [("tenant", 1)] * demand
+"""
+
+
+def test_a_peer_takes_turns_with_us_and_a_broken_one_is_named(tmp_path: Path) -> None:
+    (tmp_path / "peer_with_air.py").write_text(PEER)
+    (tmp_path / "peer_broken.py").write_text("raise RuntimeError('not installed')")
+    rows, _ = run(
+        tmp_path,
+        "--quick",
+        "--only",
+        "w2",
+        "--peers",
+        TENANTFAIR_PEERS=str(tmp_path),
+        TENANTFAIR_PEERS_PYTHON=sys.executable,
+    )
+    cells = [
+        (row["workload"], row["demand"]) for row in rows if row["case"] == "peer with-air" and row["floor"]
+    ]
+    assert cells == [("W1", 1), ("W1", 8), ("W1", 32), ("W2", 8)]
+    assert [row["note"] for row in rows if row["workload"] == "peers"] == ["RuntimeError: not installed"] * 2
+
+
+def test_what_a_turn_takes_beyond_its_share_is_taken_off_the_next() -> None:
+    turn = turns.prepare(lambda: lambda: range(8), runs=12, seconds=3600)
+    assert [turn().claimed for _ in range(4)] == [16, 8, 16, 8]
+
+
+def test_a_rate_counts_all_of_each_turn_and_nothing_between() -> None:
+    def turn(began: float, ended: float) -> turns.Turn:
+        return turns.Turn(first=0, claimed=10, began=began, ended=ended, calls=[0.1], refused=0)
+
+    assert drain.rate([[turn(0, 2), turn(1, 3)], [turn(50, 51), turn(50, 52)]]).per_second == 40 / 5
 
 
 def test_the_table_is_printed_and_the_results_are_named(smallest: Any) -> None:

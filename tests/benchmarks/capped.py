@@ -110,7 +110,9 @@ def _written(session: Connection) -> int:
 
 
 def run_w4(bench: Bench) -> None:
-    template = seeds.make(bench.databases, "seed_w4", _groups(), _occupy)
+    template = seeds.make(
+        bench.databases, "seed_w4", crowd() + [(f"f{number}", BACKLOG) for number in range(FREE)], occupy
+    )
     for budget, first_ms in _FIRST_MS.items():
         bench.say(f"W4: S = {budget}")
         samples = []
@@ -158,12 +160,11 @@ def run_w4(bench: Bench) -> None:
     bench.databases.drop(template)
 
 
-def _groups() -> seeds.Groups:
-    crowd = [(f"c{number}", BACKLOG + 1) for number in range(CROWD)]
-    return crowd + [(f"f{number}", BACKLOG) for number in range(FREE)]
+def crowd() -> seeds.Groups:
+    return [(f"c{number}", BACKLOG + 1) for number in range(CROWD)]
 
 
-def _occupy(connection: Connection) -> None:
+def occupy(connection: Connection) -> None:
     """One run of each crowded tenant is claimed, and the default cap is one."""
     connection.execute(
         """

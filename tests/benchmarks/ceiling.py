@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from tests.benchmarks import seeds
 from tests.benchmarks.bench import Bench
 from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH, VARIANTS
-from tests.benchmarks.drain import Rate, drain
+from tests.benchmarks.drain import Rate, drain, ours
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, Target, at_least, at_most, make_row
 from tests.benchmarks.server import Connection
 
@@ -16,6 +16,7 @@ ONE, CAPPED, MANY = "one tenant", "one tenant, cap 15,000", "2,000 tenants"
 CAP = 15_000
 
 _OF_THE_FLOOR = {1: 0.40, 8: 0.33, 32: 0.33}
+_RUNS = {"seed_w1": seeds.size(seeds.one_tenant()), "seed_w2": seeds.size(seeds.many_tenants())}
 _KEPT = 0.9
 _LONGEST_MS = {8: 20.0, 32: 60.0}
 
@@ -59,17 +60,18 @@ def run_w2(bench: Bench) -> None:
 def _samples(
     bench: Bench, template: str, demand: int, crowds: Sequence[int], variants: Sequence[str] = VARIANTS
 ) -> dict[int, list[dict[str, Rate]]]:
-    """Samples by number of clients; each round goes through all of them and all variants."""
+    """Samples by number of clients; in each round all of them and all variants take turns."""
     samples: dict[int, list[dict[str, Rate]]] = {clients: [] for clients in crowds}
     for _ in range(bench.rounds):
         bench.say(f"{template}: demand {demand}, {crowds} clients")
+        contenders = {
+            (variant, clients): ours(bench, template, variant, clients)
+            for variant in variants
+            for clients in crowds
+        }
+        rates = drain(bench, contenders, demand=demand, runs=_RUNS[template])
         for clients in crowds:
-            samples[clients].append(
-                {
-                    variant: drain(bench, template, variant, demand=demand, clients=clients)
-                    for variant in variants
-                }
-            )
+            samples[clients].append({variant: rates[variant, clients] for variant in variants})
     return samples
 
 

@@ -72,6 +72,12 @@ def claimer(variant: str, url: str, demand: int) -> Claim:
     return lambda: session.execute(statement, [demand]).fetchall()
 
 
+def repeater(variant: str, url: str, demand: int, calls: int) -> Callable[[], list[int]]:
+    """Return a callable that makes so many claims, and tells how many runs each was granted."""
+    claim = claimer(variant, url, demand)
+    return lambda: [len(claim() or []) for _ in range(calls)]
+
+
 def walker(variant: str, url: str, demand: int, *, most_calls: int) -> Walk:
     """Return a callable that claims until something is granted, as a worker's dispatcher does."""
     if variant == FACADE:
@@ -98,13 +104,14 @@ def finisher(variant: str, url: str) -> Finish:
 
 def rehearse(url: str) -> None:
     """Let a worker's session claim from the last position and undo it, so that it has its plans."""
+    site.use_as_worker(url)
     from django.db import connection, transaction
 
     from tenantfair.claim import claim_due
+    from tenantfair.models import MAX_SCAN_BUDGET
 
-    site.use_as_worker(url)
-    # After a call that passed nobody in vain, a claim has other statements.
-    for fruitless in (0, 1):
+    # After a call that passed nobody in vain, or everybody, a claim has other statements.
+    for fruitless in (0, MAX_SCAN_BUDGET):
         with transaction.atomic():
             with connection.cursor() as cursor:
                 cursor.execute(

@@ -1,55 +1,39 @@
-"""Claims until nothing is left or the time is up; nothing completes."""
+"""Contenders claim until nothing is left or their time is up; nothing completes.
+
+Each has a fresh copy of its database, and they take short turns: a shared machine changes its speed within
+seconds, so cells that follow one another would compare two machines.
+"""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
 
+from tests.benchmarks import turns
 from tests.benchmarks.bench import Bench
-from tests.benchmarks.claimers import claimer
+from tests.benchmarks.claimers import Claim, claimer
+from tests.benchmarks.clients import Clients, Go
 from tests.benchmarks.rows import percentile
 
-_EMPTY_CALLS = 3
+Name = TypeVar("Name")
+
+# Turns are no shorter than this, so that how they begin and end weighs little.
+_TURN_SECONDS = 0.1
+_TURN_CALLS = 60
 
 
 @dataclass(frozen=True, slots=True)
-class Drained:
-    """What one client did: seconds of its first call, of each later one with a grant, and of its run."""
+class Contender:
+    """So many `clients` of `processes`, each with a `claimer(url, demand)` on one copy of `template`."""
 
-    first: float
-    claimed: int
-    seconds: float
-    calls: list[float]
-    refused: int
-
-
-def prepare(variant: str, url: str, demand: int, seconds: float) -> Callable[[], Drained]:
-    """Run in a client process: connect, and return the measurement."""
-    claim = claimer(variant, url, demand)
-    # A session makes its plans at its first call; here it has done so before the clients start together.
-    first = time.perf_counter()
-    claim()
-    first = time.perf_counter() - first
-
-    def measure() -> Drained:
-        calls: list[float] = []
-        claimed = empty = refused = 0
-        start = last = time.perf_counter()
-        while empty < _EMPTY_CALLS and (before := time.perf_counter()) - start < seconds:
-            found = claim()
-            if found is None:
-                refused += 1
-            elif not found:
-                empty += 1
-            else:
-                last = time.perf_counter()
-                calls.append(last - before)
-                claimed += len(found)
-                empty = 0
-        return Drained(first, claimed, last - start, calls, refused)
-
-    return measure
+    template: str
+    claimer: Callable[[str, int], Claim]
+    processes: Clients
+    clients: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,22 +45,49 @@ class Rate:
     refused: int
 
 
-def drain(bench: Bench, template: str, variant: str, *, demand: int, clients: int) -> Rate:
-    """Drain a fresh copy of `template` with that many client processes."""
-    with bench.databases.copy(template) as name:
-        url = bench.databases.url(name)
-        call = {"variant": variant, "url": url, "demand": demand, "seconds": bench.seconds}
-        return _rate(bench.clients.run(prepare, [call] * clients))
+def ours(bench: Bench, template: str, variant: str, clients: int = 1) -> Contender:
+    return Contender(template, partial(claimer, variant), bench.clients, clients)
 
 
-def _rate(found: Sequence[Drained]) -> Rate:
-    calls = [seconds for drained in found for seconds in drained.calls]
+def drain(bench: Bench, contenders: Mapping[Name, Contender], *, demand: int, runs: int) -> dict[Name, Rate]:
+    """Return the rate of each over all of its turns; every template holds `runs`."""
+    number = max(1, min(round(bench.seconds / _TURN_SECONDS), runs // demand // _TURN_CALLS))
+    with ExitStack() as stack:
+        # It would have the turns of all others to clean up in, at their cost.
+        stack.enter_context(bench.databases.without_autovacuum())
+        copies = {
+            name: stack.enter_context(bench.databases.copy(each.template))
+            for name, each in contenders.items()
+        }
+        prepared: dict[Name, Go] = {}
+        used: Counter[Clients] = Counter()
+        for name, each in contenders.items():
+            call = {
+                "claimer": partial(each.claimer, bench.databases.url(copies[name]), demand),
+                "runs": (runs / each.clients - demand) / number,
+                "seconds": bench.seconds / number,
+            }
+            prepared[name] = each.processes.prepare(
+                turns.prepare, [call] * each.clients, first=used[each.processes]
+            )
+            used[each.processes] += each.clients
+        made = [{name: go() for name, go in prepared.items()} for _ in range(number)]
+    return {name: rate([lap[name] for lap in made]) for name in contenders}
+
+
+def rate(made: Sequence[Sequence[turns.Turn]]) -> Rate:
+    """Sum up turns, each of all clients: one lasts from the first one's start to the last one's grant."""
+    each = [turn for together in made for turn in together]
+    calls = [seconds for turn in each for seconds in turn.calls]
     if not calls:
         raise RuntimeError("nothing was claimed")
+    seconds = sum(
+        max(turn.ended for turn in together) - min(turn.began for turn in together) for together in made
+    )
     return Rate(
-        per_second=sum(drained.claimed for drained in found) / max(drained.seconds for drained in found),
-        first_ms=percentile([drained.first for drained in found], 0.5) * 1e3,
+        per_second=sum(turn.claimed for turn in each) / seconds,
+        first_ms=percentile([turn.first for turn in each], 0.5) * 1e3,
         p50_ms=percentile(calls, 0.5) * 1e3,
         p99_ms=percentile(calls, 0.99) * 1e3,
-        refused=sum(drained.refused for drained in found),
+        refused=sum(turn.refused for turn in each),
     )

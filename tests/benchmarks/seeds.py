@@ -13,6 +13,10 @@ EMPTY = "seed_empty"
 Groups = Iterable[tuple[str, int]]
 
 
+def size(groups: Groups) -> int:
+    return sum(runs for _, runs in groups)
+
+
 def make_empty(databases: Databases) -> str:
     """Make the template that all others are copied from: migrated, its engine switched on."""
     databases.create(EMPTY)

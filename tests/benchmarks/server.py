@@ -33,7 +33,6 @@ OPTIONS: dict[str, str | int] = {
     "checkpoint_timeout": "15min",
     "random_page_cost": "1.1",
     "jit": "off",
-    "autovacuum": "on",
     "autovacuum_naptime": "10s",
     "max_connections": 200,
     "log_min_messages": "warning",
@@ -81,6 +80,16 @@ class Databases:
             yield name
         finally:
             self.drop(name)
+
+    @contextmanager
+    def without_autovacuum(self) -> Iterator[None]:
+        self._admin.execute("ALTER SYSTEM SET autovacuum = off")
+        self._admin.execute("SELECT pg_reload_conf()")
+        try:
+            yield
+        finally:
+            self._admin.execute("ALTER SYSTEM RESET autovacuum")
+            self._admin.execute("SELECT pg_reload_conf()")
 
     def settle(self, name: str) -> None:
         """Vacuum, analyse and checkpoint, so that every cell starts alike."""

@@ -96,7 +96,7 @@ def error_record(exc: BaseException) -> dict[str, str]:
 
 
 def _flat(value: object, max_bytes: int) -> str | None:
-    """Return the text of a short flat list or object, which is what most payloads are; None for all others.
+    """Return the text of a scalar or a short flat list or object, as most payloads are; None for others.
 
     A shortcut that only ever agrees with `_Writer`: whatever it doubts, it leaves to it.
     """
@@ -107,7 +107,7 @@ def _flat(value: object, max_bytes: int) -> str | None:
         elif (type(value) is list or type(value) is tuple) and len(value) <= _FLAT_ITEMS:
             text = "[" + ",".join([_scalar(item, max_bytes) for item in value]) + "]"
         else:
-            return None
+            text = _scalar(value, max_bytes)
         size = size_of(text)
     except (ValueError, RuntimeError):  # among them lone surrogates, and a container that changes meanwhile
         return None

@@ -40,6 +40,9 @@ __all__ = [
 APP: Final = "tenantfair"
 MIN_SERVER_VERSION: Final = 150_000
 
+# What the claim function reads by; each is planned into the statement that asks.
+CLAIM_STEPS: Final = ("tenantfair_skim", "tenantfair_probe", "tenantfair_grantable", "tenantfair_heads")
+
 # Argument types as schema_shape.sql prints them.
 FUNCTIONS: Final = {
     "tenantfair_claim": (
@@ -47,6 +50,9 @@ FUNCTIONS: Final = {
     ),
     "tenantfair_claim_lap": "timestamp with time zone, integer, text, bigint, bigint, interval, text[]",
     "tenantfair_fold": "",
+    "tenantfair_grantable": (
+        "text, integer, integer, integer, timestamp with time zone, timestamp with time zone, integer"
+    ),
     "tenantfair_heads": (
         "text[], integer[], integer, timestamp with time zone, timestamp with time zone, integer, boolean"
     ),
@@ -57,6 +63,10 @@ FUNCTIONS: Final = {
         "smallint, text, integer, integer, integer, integer, integer, bigint, bigint, bigint, smallint,"
         " timestamp with time zone"
     ),
+    "tenantfair_probe": (
+        "bigint, boolean, integer, integer, integer, integer, integer, timestamp with time zone,"
+        " timestamp with time zone, integer"
+    ),
     "tenantfair_run_deleted": "",
     "tenantfair_run_inserted": "",
     "tenantfair_run_shape": (
@@ -66,6 +76,7 @@ FUNCTIONS: Final = {
     ),
     "tenantfair_run_updated": "",
     "tenantfair_schedule_guard": "",
+    "tenantfair_skim": "bigint, integer, integer, timestamp with time zone, timestamp with time zone",
     "tenantfair_tenant_is_well_formed": "text",
     "tenantfair_truncate_guard": "",
 }

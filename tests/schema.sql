@@ -178,7 +178,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 dd3aeb6d3f9cc4c656c0e0f7d99f3d85
+--     body md5 6d46c2292f4e58bab0aa1bf25e02e29c
 
 -- FUNCTION tenantfair_claim_lap(IN p_now timestamp with time zone,
 --         IN p_demand integer,
@@ -189,7 +189,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         INOUT p_rows text[])
 --     RETURNS nothing
 --     plpgsql, kind p, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 ddfa856efda4ec730592944cbf9a4dab
+--     body md5 00746d5e879bb71d08e56ffa365c84e8
 
 -- FUNCTION tenantfair_fold()
 --     RETURNS void
@@ -199,6 +199,17 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
 --     body md5 f6e01255fa79ae3c6eae08ed142987cd
+
+-- FUNCTION tenantfair_grantable(p_scope text,
+--         p_depth integer,
+--         p_page integer,
+--         p_default_cap integer,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone,
+--         p_max_attempts integer)
+--     RETURNS TABLE(outcomes bigint)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 22f1e7449ddefdc4d851143691a16e69
 
 -- FUNCTION tenantfair_heads(p_scopes text[],
 --         p_quanta integer[],
@@ -246,6 +257,20 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 038c0750306d59096af654fa6a6b0e56
 
+-- FUNCTION tenantfair_probe(p_after bigint,
+--         p_wraps boolean,
+--         p_limit integer,
+--         p_demand integer,
+--         p_quantum integer,
+--         p_page integer,
+--         p_default_cap integer,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone,
+--         p_max_attempts integer)
+--     RETURNS TABLE(positions bigint[], scopes text[], found integer[])
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 a686b8ec11ad62579fa3a3bb678a0f30
+
 -- FUNCTION tenantfair_run_deleted()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
@@ -288,6 +313,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
 --     body md5 243f46035f91337e118b4a458ba65074
+
+-- FUNCTION tenantfair_skim(p_after bigint,
+--         p_limit integer,
+--         p_default_cap integer,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone)
+--     RETURNS TABLE(positions bigint[], scopes text[], found integer[])
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 db0e7e7e3831ea46ac7c796fa78969ab
 
 -- FUNCTION tenantfair_tenant_is_well_formed(p_tenant_id text)
 --     RETURNS boolean

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
-from tests.claim_support import MAX_ATTEMPTS, NOW, SHIPPED, Bench, bench, inserted
+from tenantfair import schema
+from tests.claim_support import MAX_ATTEMPTS, SHIPPED, Bench, at, bench, inserted
 
 pytestmark = pytest.mark.django_db
 
@@ -32,7 +35,7 @@ def test_backlog_is_claimed_without_a_probe(domain: Bench, ring: str, demand: in
     domain.policy(cap=20)
     for scope in ring:
         domain.queued(scope, 20)
-    text = inserted(SHIPPED, "RAISE 'probed';", after="WHILE NOT v_guessed LOOP")
+    text = inserted(SHIPPED, "RAISE 'probed';", before="v_want := ")
     function = domain.function("claim_without_probe", text)
     assert ["".join(domain.claim(demand, function=function).scopes) for _ in calls] == calls
 
@@ -134,10 +137,51 @@ def test_queue_that_is_emptied_behind_the_probe_is_granted_nothing(domain: Bench
     assert (domain.epoch("a"), domain.epoch("b")) == (0, 2)
 
 
-def test_heads_are_a_part_of_the_statement_that_asks(domain: Bench) -> None:
-    """Called as a function, they would be planned again at every claim before PostgreSQL 18."""
-    plan = domain.db.execute(
-        "EXPLAIN SELECT * FROM tenantfair_heads('{a}', '{1}', 10, %s, %s, 5, false)", [NOW, NOW]
-    ).fetchall()
+def test_both_writes_store_and_return_the_same(domain: Bench) -> None:
+    """That for heads, and that for any outcome: every column, but for what is drawn anew by each call."""
+    for scope in ("", "a"):
+        for workers in ([], {"no": "list"}, [str(number) for number in range(32)]):
+            domain.queued(scope, worker_ids=json.dumps(workers))
+        domain.queued(
+            scope,
+            wake=-50,
+            started_at=at(-900),
+            last_attempted_at=at(-800),
+            claim_attempts=1,
+            claim_abandons=4,
+            failures=5,
+            checkpoint_seq=6,
+            args="[1]",
+            kwargs='{"a": 2}',
+            state="3",
+            pending_signals="[4]",
+            errors="[5]",
+            queue_name="queue",
+            backend="backend",
+        )
+    caller = domain.session(application_name="writer")
+
+    def written(function: str) -> list[dict[str, Any]]:
+        with caller.transaction(force_rollback=True):
+            returned = domain.claim(8, by=caller, function=function).outcomes
+            stored = caller.execute("SELECT * FROM tenantfair_run ORDER BY id").fetchall()
+        assert len({row.claim_token for row in returned}) == 8
+        drawn = dict.fromkeys(["claim_token", "call_token", "transaction_id"])
+        return [row._asdict() | drawn for row in (*returned, *stored)]
+
+    heads = inserted(SHIPPED, "RAISE 'the other write';", after="ELSIF v_count > 0 THEN")
+    other = inserted(SHIPPED, "v_ordinal := '{1,2}';", before="IF v_whole AND v_ordinal IS NULL")
+    assert written(domain.function("claim_heads", heads)) == written(domain.function("claim_any", other))
+
+
+@pytest.mark.parametrize("step", schema.CLAIM_STEPS)
+def test_steps_are_a_part_of_the_statement_that_asks(domain: Bench, step: str) -> None:
+    """Called as functions, they would be planned again at every claim before PostgreSQL 18."""
+    numbers = range(1, schema.FUNCTIONS[step].count(",") + 2)
+    domain.db.execute("SET plan_cache_mode = force_generic_plan")
+    domain.db.execute(
+        f"PREPARE asks AS SELECT * FROM {step}({', '.join(f'${number}' for number in numbers)})"
+    )
+    plan = domain.db.execute(f"EXPLAIN EXECUTE asks ({', '.join('NULL' for _ in numbers)})").fetchall()
     assert "tenantfair_run" in str(plan)
     assert "Function Scan" not in str(plan)

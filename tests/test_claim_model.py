@@ -64,6 +64,11 @@ def test_guessed_plans_are_those_of_the_model(domain: Bench, block: int) -> None
     compare_block(domain, block, compare_backlog)
 
 
+@pytest.mark.parametrize("block", range(0, STATES, BLOCK))
+def test_skimmed_stretches_are_those_of_the_model(domain: Bench, block: int) -> None:
+    compare_block(domain, block, compare_standstill)
+
+
 @pytest.mark.parametrize("seed", [11394, 48408, 82067])
 def test_poison_far_behind_admitted_runs_comes_first_in_its_own_lap(domain: Bench, seed: int) -> None:
     """One scope alone on the ring, with more admitted runs than a page; found by 100,000 states."""
@@ -100,6 +105,13 @@ def compare_backlog(bench: Bench, seed: int, places: dict[str, int]) -> None:
     chance = random.Random(seed)
     domain = a_backlog(chance, places)
     store(bench, domain, fruitless=0)
+    compare_calls(bench, chance, domain)
+
+
+def compare_standstill(bench: Bench, seed: int, places: dict[str, int]) -> None:
+    chance = random.Random(seed)
+    domain = a_standstill(chance, places)
+    store(bench, domain, fruitless=domain.budget)
     compare_calls(bench, chance, domain)
 
 
@@ -180,6 +192,37 @@ def a_backlog(chance: random.Random, places: dict[str, int]) -> model.Domain:
         budget=chance.choice((1, 2, 5, 32, 32, 32, 40)),
         max_attempts=MAX_ATTEMPTS,
         cursor=chance.choice((0, *places.values(), max(places.values()) + 7)),
+        laps=chance.randint(0, 3),
+    )
+
+
+def a_standstill(chance: random.Random, places: dict[str, int]) -> model.Domain:
+    """Everybody full or dormant: where a skim passes all, or must not for one row more or less."""
+    scopes = chance.sample(list(places), chance.choice((1, 2, 3, 9, 40)))
+    cap = chance.choice((1, 2, 3))
+    overrides = {scope: chance.choice((1, 2, 4)) for scope in scopes if chance.random() < 0.3}
+    rows = []
+    for scope in scopes:
+        full = ["live"] * overrides.get(scope, cap) + ["queued"] * chance.randint(0, 2)
+        dormant = chance.choices(("live", "later", "waiting", "poisoned"), k=2)
+        rows += [a_row(chance, scope, kind) for kind in chance.choice((full, full, dormant))]
+    if chance.random() < 0.3:
+        rows.pop(chance.randrange(len(rows)))
+    rows += [
+        a_row(chance, chance.choice(scopes), kind) for kind in chance.choices(KINDS, k=chance.randint(0, 2))
+    ]
+    for row in rows:
+        if row.parked is None:
+            row.attempts = chance.randint(0, MAX_ATTEMPTS)
+    return model.Domain(
+        positions=places,
+        rows=rows,
+        cap=cap,
+        overrides=overrides,
+        locked_scopes=set(),
+        budget=chance.choice((1, 2, 5, 32, 32, 40, 100)),
+        max_attempts=MAX_ATTEMPTS,
+        cursor=chance.choice((0, min(places.values()), chance.choice(list(places.values())))),
         laps=chance.randint(0, 3),
     )
 

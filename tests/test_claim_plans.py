@@ -166,6 +166,29 @@ def test_pages_touched_are_bounded_by_inspections_and_outcomes(domain: Bench, sh
     assert_bounded(old_plans, kind, "true statistics, old session")
 
 
+def full_and_dormant(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 1000 * 2", LIVE, 2000)
+    fill(bench, "'t' || n % 1000 * 2", QUEUED, rows // 2)
+    fill(bench, "'t' || n % 2000", FUTURE, rows // 2)
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [Shape(full_and_dormant, cap=2, outcomes=(0, 0, 0)), SHAPES["at the cap"], SHAPES["live claims"]],
+    ids=["full and dormant", "at the cap", "in debt"],
+)
+def test_a_skim_keeps_within_the_same_pages(domain: Bench, kind: Shape) -> None:
+    """After a call that was all in vain; where there is debt, the probe comes on top."""
+    domain.policy(cap=kind.cap, fruitless=32)
+    old_plans = domain.session()
+    use_every_statement(domain, old_plans)
+    kind.fill(domain, LARGE)
+    assert_bounded(old_plans, kind, "plans of tiny tables")
+    assert_bounded(domain.session(), kind, "statistics of tiny tables")
+    analyze(domain)
+    assert_bounded(domain.session(), kind, "true statistics")
+
+
 def use_every_statement(bench: Bench, caller: Session) -> None:
     """Make the session plan all that the function can do, on a handful of rows that are gone afterwards."""
     bench.queued("a")

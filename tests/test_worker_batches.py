@@ -34,13 +34,13 @@ def domain() -> None:
 class Storing:
     """A completer in a thread of its own, and the sizes of the batches that it stores."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, places: int) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, places: int, **options: Any) -> None:
         self.sizes: list[int] = []
         self.connections_of = WorkerConnections("default", "stores")
         self.connections_of.probe()
         self.holdings = Holdings(places=places)
         self.completer = Completer(
-            connections_of=self.connections_of, holdings=self.holdings, worker_id="stores"
+            connections_of=self.connections_of, holdings=self.holdings, worker_id="stores", **options
         )
         settle = runs.settle
 

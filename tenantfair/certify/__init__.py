@@ -47,7 +47,7 @@ def certify(
     alias = using or get_settings().database
     recording = recorder.make(alias, limits or Limits(), stop or Unstoppable())
     sources = schema.function_sources(alias)
-    source = sources.get("tenantfair_claim", "") + sources.get("tenantfair_heads", "")
+    source = "".join(sources.get(name, "") for name in ("tenantfair_claim", *schema.CLAIM_STEPS))
     return _certificate(alias, recording, failures, sha256(source.encode()).hexdigest())
 
 

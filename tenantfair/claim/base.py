@@ -94,8 +94,7 @@ class ClaimBatch:
     earlier: Sequence[Call] = ()
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Plan:
+class Plan(NamedTuple):
     """One statement and its parameters. A `lap` answers for several calls, with one array of rows."""
 
     sql: str
@@ -103,8 +102,7 @@ class Plan:
     lap: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(NamedTuple):
     """The rows of a claim statement as the driver hands them over, JSON as text, and their columns' names."""
 
     columns: Sequence[str]

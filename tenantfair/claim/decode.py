@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import fields
-from functools import lru_cache
+from functools import lru_cache, wraps
 from operator import itemgetter
-from typing import Any, Final
+from typing import Any, Final, ParamSpec, TypeVar
 
 from tenantfair.claim.base import Answer, Lease, Poisoned
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 # The server writes nothing around a value, so none of what `json.loads` does about that is needed.
 _read: Final = json.JSONDecoder().raw_decode
@@ -25,13 +27,17 @@ _JSON_PLACES: Final = [
 _ARGS: Final = Lease._fields.index("args")
 
 
-@contextmanager
-def known_shape() -> Iterator[None]:
+def known_shape(read: Callable[P, T]) -> Callable[P, T]:
     """Raise `SchemaMismatch` where rows lack what this version reads: another version's function answered."""
-    try:
-        yield
-    except (KeyError, TypeError, ValueError) as error:
-        raise another_shape(repr(error)) from error
+
+    @wraps(read)
+    def reading(*args: P.args, **kwargs: P.kwargs) -> T:
+        try:
+            return read(*args, **kwargs)
+        except (KeyError, TypeError, ValueError) as error:
+            raise another_shape(repr(error)) from error
+
+    return reading
 
 
 def another_shape(what: str) -> SchemaMismatch:

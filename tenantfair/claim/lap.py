@@ -18,7 +18,7 @@ _IDS: Final = ("run_id", "claim_token")
 _TIMES: Final = ("claimed_at", "enqueued_at", "started_at", "eligible_at", "poisoned_at")
 
 
-@known_shape()
+@known_shape
 def answers(answer: Answer, zone: tzinfo) -> list[Answer]:
     """Return one answer for each call, in order, of what `tenantfair_claim_lap` has returned.
 

@@ -25,7 +25,7 @@ class Legacy:
         """Return the claim statement; age alone decides, whatever `preference` says, and there is no ring."""
         return Plan(sql=load("legacy_claim"), params={"now": now, "demand": demand})
 
-    @known_shape()
+    @known_shape
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
         """Return the outcomes; `ClaimUnavailable` for an error row."""
         refuse_error_row(answer)

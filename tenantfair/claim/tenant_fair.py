@@ -38,7 +38,7 @@ class TenantFair:
             lap=True,
         )
 
-    @known_shape()
+    @known_shape
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
         """Return outcomes and the call's own row; `ClaimUnavailable` for an error row."""
         refuse_error_row(answer)

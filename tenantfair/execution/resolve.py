@@ -33,7 +33,7 @@ def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyT
     alias that this host does not have.
     """
     module_name, _, name = task_path.rpartition(".")
-    if not module_name or not all(part.isidentifier() for part in task_path.split(".")):
+    if not module_name or not all(map(str.isidentifier, task_path.split("."))):
         raise UnknownTask(f"{task_path!r} is not the dotted path of a module and a task in it")
     allowed = get_settings().task_modules
     if allowed is not None and not any(_is_within(module_name, prefix) for prefix in allowed):

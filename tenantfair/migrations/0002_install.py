@@ -5,7 +5,7 @@ from django.db import migrations
 from tenantfair.sql import install, load
 
 CLAIM = "tenantfair_claim(timestamptz, timestamptz, integer, integer, text, boolean)"
-HEADS = "tenantfair_heads(text[], integer[], integer, timestamptz, timestamptz, integer, boolean)"
+CLAIM_STEPS = ("tenantfair_skim", "tenantfair_probe", "tenantfair_grantable", "tenantfair_heads")
 CLAIM_LAP = "tenantfair_claim_lap(timestamptz, integer, text, bigint, bigint, interval, text[])"
 
 
@@ -41,7 +41,7 @@ class Migration(migrations.Migration):
         migrations.RunSQL(
             install("tenantfair_truncate_guard.v1"), "DROP FUNCTION tenantfair_truncate_guard() CASCADE"
         ),
-        migrations.RunSQL(install("tenantfair_heads.v1"), f"DROP FUNCTION {HEADS}"),
+        *(migrations.RunSQL(install(f"{step}.v1"), f"DROP FUNCTION {step}") for step in CLAIM_STEPS),
         migrations.RunSQL(install("tenantfair_claim.v1"), f"DROP FUNCTION {CLAIM}"),
         migrations.RunSQL(install("tenantfair_claim_lap.v1"), f"DROP PROCEDURE {CLAIM_LAP}"),
     ]

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from tenantfair import payloads
@@ -32,8 +31,7 @@ _ABANDONED_AS: Final = "builtins.ImportError"
 _PATH_BYTES: Final = 512
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Write:
+class Write(NamedTuple):
     """One row, in the names of the statement's parameters.
 
     `checkpoint_seq` is the fence where saved state moves, None where it does not.

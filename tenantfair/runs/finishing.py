@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
 
@@ -26,7 +26,6 @@ logger = logging.getLogger("tenantfair.runs")
 _BUSY_SECONDS: Final = 2.0
 _BUSY_PAUSE: Final = 0.05
 
-_COLUMNS: Final = tuple(field.name for field in fields(Write))
 # Classes of SQLSTATE that say nothing about a run: the connection, the state of the transaction, conflicts,
 # resources, operators, the system; then what the statement is made of is missing, as it would be for others.
 _ABOUT_NO_RUN: Final = (
@@ -164,7 +163,7 @@ def _store(alias: str, name: str, params: Mapping[str, Any]) -> Settlement:
 def _statement(batch: Sequence[Write], *, bounded: bool) -> tuple[str, Mapping[str, Any]]:
     """Return the name and the parameters of the statement that stores `batch`."""
     if any(single.kind != "completed" for single in batch):
-        columns = {name: [getattr(single, name) for single in batch] for name in _COLUMNS}
+        columns = {name: [getattr(single, name) for single in batch] for name in Write._fields}
         return "finish_runs", {**columns, "bounded": bounded}
     return "complete_runs", {
         "run_id": prepared.uuid_array([single.run_id for single in batch]),

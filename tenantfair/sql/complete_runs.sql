@@ -49,6 +49,8 @@ held AS MATERIALIZED (
 accepted AS (
     UPDATE tenantfair_run AS run
     SET
+        -- No change: named here, the generated scope_key is compiled once, not for each row.
+        tenant_id = run.tenant_id,
         status = 'completed',
         wake_at = NULL,
         claim_token = NULL,

@@ -69,6 +69,8 @@ held AS MATERIALIZED (
 accepted AS (
     UPDATE tenantfair_run AS run
     SET
+        -- No change: named here, the generated scope_key is compiled once, not for each row.
+        tenant_id = run.tenant_id,
         status = CASE
             WHEN held.step IN ('completed', 'failed', 'waiting') THEN held.step
             ELSE 'running'

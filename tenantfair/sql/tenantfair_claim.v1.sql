@@ -14,6 +14,9 @@
 -- one by one, since their order depends on what the call has served before. The first plan of a call is guessed
 -- where the last call met work everywhere (decision 0019).
 --
+-- Each expression that a call comes to is compiled again in its transaction, a variable's default too. So what a guessed
+-- plan does not need starts as null, and is set where it is used (decision 0020).
+--
 -- Never: admits above a cap, bypasses a queue's head, takes a second page within a visit, re-reads p_now.
 
 CREATE OR REPLACE FUNCTION tenantfair_claim(
@@ -85,22 +88,9 @@ CREATE OR REPLACE FUNCTION tenantfair_claim(
 AS $tenantfair_claim$
 #variable_conflict use_column
 DECLARE
-    c_quantum   CONSTANT integer := 8;
-    c_page      CONSTANT integer := 16;
-    c_grants    CONSTANT integer := 32;
-    c_unlimited CONSTANT integer := 2147483647;
-    -- Written out, since most claims deny nobody. A default without its cast would be parsed at every call.
-    c_no_denials CONSTANT jsonb :=
-        '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}'::jsonb;
-    c_places    CONSTANT integer[] :=
-        '{1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31,32}'::integer[];
-
-    -- What the probe finds at a position: 0 nothing; -1 queued work and no slot for it; from 1 to the quantum, so much
-    -- queued work and nothing else. More than that is a sum: how much there is, that admitted work is among it, that
-    -- expired or poisoned runs are, and that queued work is.
-    c_mixed   CONSTANT integer := 16;
-    c_careful CONSTANT integer := 32;
-    c_queue   CONSTANT integer := 64;
+    c_quantum CONSTANT integer := 8;
+    c_page    CONSTANT integer := 16;
+    c_grants  CONSTANT integer := 32;
 
     v_call_token     CONSTANT uuid := gen_random_uuid();
     -- Claim tokens are told apart by their end: asking the system for random bytes takes as long as to write the row.
@@ -108,7 +98,7 @@ DECLARE
     v_worker         CONSTANT text := current_setting('application_name');
     v_workers        CONSTANT jsonb := jsonb_build_array(v_worker);
     v_caller_timeout CONSTANT text := current_setting('lock_timeout');
-    v_patience       interval := v_caller_timeout::interval;
+    v_patience       interval;
     v_give_up_at     timestamptz;
     v_setting        text;
     v_door           bigint;
@@ -125,17 +115,16 @@ DECLARE
     v_cursor      bigint;
     v_laps        bigint;
     v_from        bigint;
-    v_ready_served   boolean := false;
-    v_expired_served boolean := false;
-    v_empty     integer := 0;
-    v_capped    integer := 0;
-    v_skipped   integer := 0;
-    v_missed    integer := 0;
-    v_stale     integer := 0;
-    v_denied    integer := 0;
+    v_ready_served   boolean;
+    v_expired_served boolean;
+    -- of the fruitless visits: how many the probe found at their caps, and the dispositions of those that were planned
+    v_capped integer;
+    v_failed text[];
+    v_reason text;
 
     -- the ring ahead as it was seen, and of it the positions that can be granted something
     v_snapshot   text;
+    v_skims      boolean;
     v_want       integer;
     v_chunk      integer;
     v_position   bigint[];
@@ -144,14 +133,13 @@ DECLARE
     v_before     record;
     v_seen       integer;
     v_seen_to    bigint;
+    -- their places among those seen; null where these are all planned
     v_ordinal    integer[];
     v_can        integer[];
     v_scope      text[];
     v_careful    boolean[];
     v_has_queue  boolean[];
     v_plain      boolean;
-    v_code       integer;
-    v_queued     boolean;
 
     -- the plan: one element per planned visit
     v_guessed     boolean;
@@ -183,7 +171,7 @@ DECLARE
     v_slots  integer;
     v_rank   integer;
 
-    -- the outcomes of the plan; without class and poison they are healthy heads of queues
+    -- the outcomes of the plan; class and poison only the long way
     v_out_visit    integer[];
     v_out_row      tid[];
     v_out_class    text[];
@@ -218,8 +206,7 @@ BEGIN
             PERFORM tenantfair_fold();
         END IF;
 
-        IF v_patience = interval '0' OR v_patience > interval '250 milliseconds' THEN
-            v_patience := interval '250 milliseconds';
+        IF v_caller_timeout = '0' OR v_caller_timeout::interval > interval '250 milliseconds' THEN
             v_setting := set_config('lock_timeout', '250ms', true);
         END IF;
 
@@ -227,6 +214,7 @@ BEGIN
         -- stand in blocks of their own, because a row locked inside one would cost a multixact at every claim.
         v_door := 8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint;
         IF NOT pg_try_advisory_xact_lock(v_door) THEN
+            v_patience := current_setting('lock_timeout');
             v_give_up_at := clock_timestamp() + v_patience;
             BEGIN
                 PERFORM pg_advisory_xact_lock(v_door);
@@ -238,9 +226,11 @@ BEGIN
         END IF;
         IF v_error IS NULL THEN
             -- From the end, where the newest version is: under somebody's old snapshot the others pile up before it.
-            SELECT policy.*, policy.ctid AS row INTO v_policy FROM tenantfair_policy AS policy
+            SELECT ctid AS row, admission_mode, max_active, scan_budget, scan_ring_position, scan_laps, scan_fruitless, initialized_at
+            INTO v_policy FROM tenantfair_policy AS policy
             WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
-            IF v_policy.id IS NULL THEN
+            IF NOT FOUND THEN
+                v_patience := current_setting('lock_timeout');
                 BEGIN
                     IF v_give_up_at IS NOT NULL THEN
                         v_setting := set_config(
@@ -249,7 +239,8 @@ BEGIN
                             true
                         );
                     END IF;
-                    SELECT policy.*, policy.ctid AS row INTO v_policy FROM tenantfair_policy AS policy
+                    SELECT ctid AS row, admission_mode, max_active, scan_budget, scan_ring_position, scan_laps, scan_fruitless, initialized_at
+                    INTO v_policy FROM tenantfair_policy AS policy
                     WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1 FOR NO KEY UPDATE;
                     v_setting := set_config('lock_timeout', extract(milliseconds FROM v_patience)::integer || 'ms', true);
                 EXCEPTION
@@ -263,27 +254,23 @@ BEGIN
             THEN
                 v_phase := 'policy_readiness';
                 v_error := CASE
-                    WHEN v_policy.id IS NULL OR v_policy.admission_mode = 'tenant_fair' THEN 'malformed_policy'
+                    WHEN v_policy.row IS NULL OR v_policy.admission_mode = 'tenant_fair' THEN 'malformed_policy'
                     WHEN v_policy.initialized_at IS NULL THEN 'not_initialized'
                     ELSE 'inactive_engine'
                 END;
             END IF;
         END IF;
-        IF v_error IS NOT NULL THEN
-            v_setting := set_config('lock_timeout', v_caller_timeout, true);
-        END IF;
     END IF;
 
     call_token := v_call_token;
     demand := p_demand;
-    IF p_trace OR v_error IS NOT NULL THEN
-        outcome_count := 0;
-        epoch_delta := 0;
-    END IF;
     IF v_error IS NOT NULL THEN
+        v_setting := set_config('lock_timeout', v_caller_timeout, true);
         row_kind := 'error';
         error_reason := v_error;
         disposition := v_phase;
+        outcome_count := 0;
+        epoch_delta := 0;
         transaction_id := pg_current_xact_id_if_assigned()::text::bigint;
         RETURN NEXT;
         RETURN;
@@ -296,13 +283,12 @@ BEGIN
     v_from := v_cursor;
 
     <<plans>>
-    WHILE v_demand > 0 AND v_visits > 0 AND v_grants > 0 LOOP
+    LOOP
         ------------------------------------------------------------------------------------------------
         -- Guess: under a backlog each of the next positions has its even share at the head of its queue. If so, that
         -- is the plan that the probe would come to, and its heads. Not tried when the last call passed any in vain.
         ------------------------------------------------------------------------------------------------
         v_snapshot := pg_current_snapshot();
-        v_guessed := false;
         IF v_inspections = 0 AND v_policy.scan_fruitless = 0 THEN
             v_chunk := least(v_demand, v_grants, v_visits);
             LOOP
@@ -331,344 +317,158 @@ BEGIN
                 FROM tenantfair_heads(
                     v_scope, v_quantum, v_policy.max_active, p_now, p_expired_before, p_max_attempts, false
                 ) AS head;
-                v_guessed := (cardinality(array_remove(v_out_row, NULL)) = v_demand) IS TRUE;
+                v_guessed := cardinality(array_remove(v_out_row, NULL)) = v_demand;
             END IF;
         END IF;
 
-        ------------------------------------------------------------------------------------------------
-        -- Probe: look further ahead until the plan can use no more positions, the lap ends or the visits do.
-        ------------------------------------------------------------------------------------------------
         IF v_guessed THEN
-            v_seen := v_planned;
-            v_seen_scope := v_scope;
-            v_ordinal := c_places;
+            v_walked := v_planned;
+            v_laps := v_laps + (v_from < v_cursor)::integer;
         ELSE
+            ------------------------------------------------------------------------------------------------
+            -- Probe: look further ahead until the plan can use no more positions, the lap ends or the visits do.
+            ------------------------------------------------------------------------------------------------
             v_want := least(v_demand, v_grants);
             -- As many as are wanted, and more where the last call passed some in vain: then one look may do for two.
             v_chunk := least(v_want + least(v_policy.scan_fruitless, c_grants), v_visits);
             v_seen := 0;
             v_seen_to := v_from;
-        END IF;
-        WHILE NOT v_guessed LOOP
-            SELECT
-                array_agg(look.ring_position),
-                array_agg(look.scope_key),
-                array_agg(
-                    CASE
-                        WHEN look.claimed[1] < p_expired_before OR p_max_attempts <= ANY (look.ready || look.queue)
-                        THEN c_careful + CASE WHEN look.queued THEN c_queue ELSE 0 END
-                        WHEN 0 <= ANY (look.ready)
-                        THEN c_mixed + CASE WHEN look.queued THEN c_queue ELSE 0 END + least(
-                            c_quantum,
-                            cardinality(look.ready) - cardinality(array_positions(look.ready, -1)) + look.promotable
-                        )
-                        WHEN look.promotable > 0 THEN least(c_quantum, look.promotable)
-                        WHEN look.queued THEN -1
-                        ELSE 0
-                    END
-                )
-            INTO v_position, v_seen_scope, v_found
-            FROM (
-                SELECT
-                    ring.*,
-                    cardinality(ring.queue) > 0 AS queued,
-                    CASE
-                        WHEN ring.fits THEN cardinality(ring.queue)
-                        ELSE least(
-                            cardinality(ring.queue),
-                            greatest(ring.cap - cardinality(ring.claimed) - coalesce(cardinality(ring.ready), 0), 0)
-                        )
-                    END AS promotable
-                FROM (
-                    SELECT
-                        ahead.*,
-                        -- Arrays, because starting an aggregate takes longer than reading what it would count.
-                        ARRAY (
-                            SELECT run.claimed_at
-                            FROM tenantfair_run AS run
-                            WHERE run.scope_key = ahead.scope_key
-                                AND run.claim_token IS NOT NULL
-                                AND run.tenant_admitted_at IS NOT NULL
-                                AND run.claimed_at <= CASE WHEN ahead.fits THEN p_expired_before ELSE 'infinity' END
-                            ORDER BY run.claimed_at, run.id
-                            LIMIT CASE WHEN ahead.fits THEN 1 ELSE ahead.cap END
-                        ) AS claimed,
-                        CASE
-                            -- Mostly nobody has any, and one look tells.
-                            WHEN EXISTS (
-                                SELECT
-                                FROM tenantfair_run AS anybody
-                                WHERE anybody.wake_at IS NOT NULL AND anybody.tenant_admitted_at IS NOT NULL
-                                ORDER BY anybody.scope_key, anybody.wake_at, anybody.id
-                                LIMIT 1
-                            )
-                            THEN ARRAY (
-                                SELECT CASE WHEN run.wake_at <= p_now THEN run.claim_attempts ELSE -1 END
-                                FROM tenantfair_run AS run
-                                WHERE run.scope_key = ahead.scope_key
-                                    AND run.wake_at <= CASE WHEN ahead.fits THEN p_now ELSE 'infinity' END
-                                    AND run.tenant_admitted_at IS NOT NULL
-                                ORDER BY run.wake_at, run.id
-                                LIMIT CASE WHEN ahead.fits THEN c_page ELSE greatest(ahead.cap, c_page) END
-                            )
-                        END AS ready
-                    FROM (
-                        SELECT
-                            next.*,
-                            -- Nothing to promote, or as much as anybody likes: then there is nothing to count.
-                            next.cap = c_unlimited OR next.queue = '{}' AS fits
-                        FROM (
-                            SELECT
-                                schedule.ring_position,
-                                schedule.scope_key,
-                                ARRAY (
-                                    SELECT head.claim_attempts
-                                    FROM (
-                                        -- All of an index page that fits the condition is read, so it is one that is soon checked.
-                                        SELECT run.wake_at, run.claim_attempts
-                                        FROM tenantfair_run AS run
-                                        WHERE run.scope_key = schedule.scope_key
-                                            AND run.wake_at IS NOT NULL
-                                            AND run.tenant_admitted_at IS NULL
-                                        ORDER BY run.wake_at, run.id
-                                        LIMIT least(v_demand, c_quantum)
-                                    ) AS head
-                                    WHERE head.wake_at <= p_now
-                                ) AS queue,
-                                CASE
-                                    -- In an index of its own, in which mostly nobody is.
-                                    WHEN EXISTS (
-                                        SELECT
-                                        FROM tenantfair_partition AS anybody
-                                        WHERE anybody.max_active IS NOT NULL
-                                        ORDER BY anybody.scope_key
-                                        LIMIT 1
-                                    )
-                                    THEN coalesce(
-                                        (
-                                            SELECT part.max_active
-                                            FROM tenantfair_partition AS part
-                                            WHERE part.scope_key = schedule.scope_key AND part.max_active IS NOT NULL
-                                            LIMIT 1
-                                        ),
-                                        v_policy.max_active
-                                    )
-                                    ELSE v_policy.max_active
-                                END AS cap
-                            FROM tenantfair_schedule AS schedule
-                            WHERE schedule.in_ring
-                                AND schedule.ring_position > coalesce(
-                                    (
-                                        SELECT v_seen_to
-                                        FROM tenantfair_schedule AS next
-                                        WHERE next.in_ring AND next.ring_position > v_seen_to
-                                        ORDER BY next.ring_position
-                                        LIMIT 1
-                                    ),
-                                    -- With nobody left ahead the next lap begins, unless this one has been looked at.
-                                    CASE WHEN v_seen = 0 THEN 0 ELSE v_seen_to END
-                                )
-                            ORDER BY schedule.ring_position
-                            LIMIT v_chunk - v_seen
-                        ) AS next
-                        -- These keep what is worked out here from being worked out wherever it is used.
-                        OFFSET 0
-                    ) AS ahead
-                    OFFSET 0
-                ) AS ring
-                OFFSET 0
-            ) AS look;
-            IF v_seen > 0 THEN
-                -- Looked further: behind what was seen before.
-                v_position := v_before.position || v_position;
-                v_seen_scope := v_before.scope || v_seen_scope;
-                v_found := v_before.found || v_found;
-            END IF;
-            EXIT plans WHEN v_position IS NULL;
-            v_seen := cardinality(v_position);
+            -- After a call that was all in vain, most likely this one is too, and that is told sooner.
+            v_skims := v_inspections = 0 AND v_policy.scan_fruitless >= v_visits;
+            LOOP
+                IF v_skims THEN
+                    SELECT * INTO v_position, v_seen_scope, v_found
+                    FROM tenantfair_skim(v_seen_to, v_chunk - v_seen, v_policy.max_active, p_now, p_expired_before);
+                    v_skims := FOUND;
+                END IF;
+                IF NOT v_skims THEN
+                    SELECT * INTO v_position, v_seen_scope, v_found
+                    FROM tenantfair_probe(
+                        v_seen_to, v_seen = 0, v_chunk - v_seen, v_demand, c_quantum, c_page,
+                        v_policy.max_active, p_now, p_expired_before, p_max_attempts
+                    );
+                END IF;
+                IF v_seen > 0 THEN
+                    -- Looked further: behind what was seen before.
+                    v_position := v_before.position || v_position;
+                    v_seen_scope := v_before.scope || v_seen_scope;
+                    v_found := v_before.found || v_found;
+                END IF;
+                EXIT plans WHEN v_position IS NULL;
+                v_seen := cardinality(v_position);
 
-            v_plain := c_quantum >= ALL (v_found);
-            IF v_plain AND v_seen <= v_want AND 0 < ALL (v_found) THEN
-                v_planned := v_seen;
-                v_ordinal := c_places;
-                v_can := v_found;
-                v_scope := v_seen_scope;
-                v_careful := array_fill(false, ARRAY[v_planned]);
-                v_has_queue := array_fill(true, ARRAY[v_planned]);
-            ELSE
-                v_planned := 0;
-                v_ordinal := '{}';
-                v_can := '{}';
-                v_scope := '{}';
-                v_careful := '{}';
-                v_has_queue := '{}';
-                FOR v_place IN 1..CASE WHEN 0 >= ALL (v_found) THEN 0 ELSE v_seen END LOOP
-                    v_code := v_found[v_place];
-                    CONTINUE WHEN v_code <= 0;
-                    v_count := v_code % c_mixed;
-                    v_queued := v_code < c_mixed OR v_code >= c_queue;
-                    IF v_code & c_careful > 0 THEN
-                        -- Poison frees slots, or uses none: what fits has to be counted out.
-                        WITH part AS (
-                            SELECT coalesce(found.max_active, v_policy.max_active) AS cap
-                            FROM tenantfair_partition AS found
-                            WHERE found.scope_key = v_seen_scope[v_place]
-                        ),
-                        admitted AS (
-                            SELECT
-                                part.cap,
-                                (
-                                    SELECT count(*)
-                                    FROM (
-                                        SELECT
-                                        FROM tenantfair_run AS run
-                                        WHERE run.scope_key = v_seen_scope[v_place]
-                                            AND run.claim_token IS NOT NULL
-                                            AND run.tenant_admitted_at IS NOT NULL
-                                        LIMIT part.cap::bigint + c_page
-                                    ) AS admitted_claimed
-                                )
-                                + (
-                                    SELECT count(*)
-                                    FROM (
-                                        SELECT
-                                        FROM tenantfair_run AS run
-                                        WHERE run.scope_key = v_seen_scope[v_place]
-                                            AND run.wake_at IS NOT NULL
-                                            AND run.tenant_admitted_at IS NOT NULL
-                                        LIMIT part.cap::bigint + c_page
-                                    ) AS admitted_ready
-                                ) AS n
-                            FROM part
-                        ),
-                        served AS (
-                            (
-                                SELECT run.claim_attempts
-                                FROM tenantfair_run AS run
-                                WHERE run.scope_key = v_seen_scope[v_place]
-                                    AND run.wake_at <= p_now
-                                    AND run.tenant_admitted_at IS NOT NULL
-                                ORDER BY run.wake_at, run.id
-                                LIMIT c_page
-                            )
-                            UNION ALL
-                            (
-                                SELECT run.claim_attempts
-                                FROM tenantfair_run AS run
-                                WHERE run.scope_key = v_seen_scope[v_place]
-                                    AND run.claim_token IS NOT NULL
-                                    AND run.claimed_at < p_expired_before
-                                    AND run.tenant_admitted_at IS NOT NULL
-                                ORDER BY run.claimed_at, run.id
-                                LIMIT c_page
-                            )
-                        ),
-                        queue AS (
-                            SELECT
-                                coalesce(
-                                    sum((head.claim_attempts < p_max_attempts)::integer) OVER (
-                                        ORDER BY head.wake_at, head.id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING
-                                    ),
-                                    0
-                                ) AS used
-                            FROM (
-                                SELECT run.wake_at, run.id, run.claim_attempts
-                                FROM tenantfair_run AS run
-                                WHERE run.scope_key = v_seen_scope[v_place]
-                                    AND run.wake_at <= p_now
-                                    AND run.tenant_admitted_at IS NULL
-                                ORDER BY run.wake_at, run.id
-                                LIMIT least(c_quantum, v_demand)
-                            ) AS head
-                        ),
-                        freed AS (
-                            SELECT
-                                count(*) AS n,
-                                count(*) FILTER (WHERE served.claim_attempts >= p_max_attempts) AS poison
-                            FROM served
-                        )
-                        SELECT
-                            freed.n + (
-                                SELECT count(*)
-                                FROM queue
-                                WHERE queue.used < admitted.cap - admitted.n + freed.poison
-                            )
-                        INTO v_count
-                        FROM admitted, freed;
-                    END IF;
-                    IF v_count = 0 THEN
-                        v_found[v_place] := -v_queued::integer;
-                        CONTINUE;
-                    END IF;
-                    v_planned := v_planned + 1;
-                    v_ordinal[v_planned] := v_place;
-                    v_can[v_planned] := least(v_count, c_quantum);
-                    v_scope[v_planned] := v_seen_scope[v_place];
-                    v_careful[v_planned] := v_code & c_careful > 0;
-                    v_has_queue[v_planned] := v_queued;
-                    EXIT WHEN v_planned = v_want;
-                END LOOP;
-            END IF;
+                v_plain := c_quantum >= ALL (v_found);
+                IF 0 >= ALL (v_found) THEN
+                    v_planned := 0;
+                ELSIF v_plain AND v_seen <= v_want AND 0 < ALL (v_found) THEN
+                    v_planned := v_seen;
+                    v_ordinal := NULL;
+                    v_can := v_found;
+                    v_scope := v_seen_scope;
+                    v_careful := array_fill(false, ARRAY[v_planned]);
+                    v_has_queue := array_fill(true, ARRAY[v_planned]);
+                ELSE
+                    v_planned := 0;
+                    v_ordinal := '{}';
+                    v_can := '{}';
+                    v_scope := '{}';
+                    v_careful := '{}';
+                    v_has_queue := '{}';
+                    DECLARE
+                        -- The parts of what tenantfair_probe finds.
+                        c_mixed   CONSTANT integer := 16;
+                        c_careful CONSTANT integer := 32;
+                        c_queue   CONSTANT integer := 64;
+                        v_code    integer;
+                        v_queued  boolean;
+                    BEGIN
+                        FOR v_place IN 1..v_seen LOOP
+                            v_code := v_found[v_place];
+                            CONTINUE WHEN v_code <= 0;
+                            v_count := v_code % c_mixed;
+                            v_queued := v_code < c_mixed OR v_code >= c_queue;
+                            IF v_code & c_careful > 0 THEN
+                                SELECT * INTO v_count
+                                FROM tenantfair_grantable(
+                                    v_seen_scope[v_place], least(c_quantum, v_demand), c_page,
+                                    v_policy.max_active, p_now, p_expired_before, p_max_attempts
+                                );
+                            END IF;
+                            IF v_count = 0 THEN
+                                v_found[v_place] := -v_queued::integer;
+                                CONTINUE;
+                            END IF;
+                            v_planned := v_planned + 1;
+                            v_ordinal[v_planned] := v_place;
+                            v_can[v_planned] := least(v_count, c_quantum);
+                            v_scope[v_planned] := v_seen_scope[v_place];
+                            v_careful[v_planned] := v_code & c_careful > 0;
+                            v_has_queue[v_planned] := v_queued;
+                            EXIT WHEN v_planned = v_want;
+                        END LOOP;
+                    END;
+                END IF;
 
-            EXIT WHEN v_planned = v_want OR v_seen < v_chunk OR v_chunk = v_visits;
-            v_chunk := least(v_chunk * 32, v_visits);
-            IF v_from = 0 OR v_position[1] <= v_from THEN
-                -- From the start again: of a lap that one snapshot shows whole, the next laps are known too.
-                v_seen := 0;
-            ELSE
-                v_seen_to := v_position[v_seen];
-                SELECT v_position AS position, v_seen_scope AS scope, v_found AS found INTO v_before;
-            END IF;
-        END LOOP;
+                EXIT WHEN v_planned = v_want OR v_seen < v_chunk OR v_chunk = v_visits;
+                v_chunk := least(v_chunk * 32, v_visits);
+                IF v_from = 0 OR v_position[1] <= v_from THEN
+                    -- From the start again: of a lap that one snapshot shows whole, the next laps are known too.
+                    v_seen := 0;
+                ELSE
+                    v_seen_to := v_position[v_seen];
+                    SELECT v_position AS position, v_seen_scope AS scope, v_found AS found INTO v_before;
+                END IF;
+            END LOOP;
 
-        -- This look has found the lap at its end, or an earlier one has.
-        IF v_position[1] <= v_cursor OR v_from < v_cursor THEN
-            v_laps := v_laps + 1;
-            v_from := 0;
-        END IF;
-
-        ------------------------------------------------------------------------------------------------
-        -- Nothing admissible ahead: the walk runs on through the lap, touching neither partitions nor runs.
-        ------------------------------------------------------------------------------------------------
-        IF v_planned = 0 THEN
-            -- A whole lap seen at once and nothing in it: every further lap of this call is the same.
-            v_walked := CASE WHEN v_from = 0 AND v_seen < v_chunk THEN v_visits ELSE v_seen END;
-            IF p_trace THEN
-                FOR v_visit IN 1..v_walked LOOP
-                    v_place := (v_visit - 1) % v_seen + 1;
-                    row_kind := 'inspection';
-                    visit_ordinal := v_inspections + v_visit;
-                    cursor_before := v_cursor;
-                    cursor_after := v_position[v_place];
-                    ring_position := v_position[v_place];
-                    scope_key := v_seen_scope[v_place];
-                    disposition := CASE WHEN v_found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
-                    v_cursor := cursor_after;
-                    RETURN NEXT;
-                END LOOP;
-            END IF;
-            v_place := (v_walked - 1) % v_seen + 1;
-            v_count := cardinality(array_positions(v_found[:v_place], -1));
-            IF v_walked > v_seen THEN
-                v_count := v_count + cardinality(array_positions(v_found, -1)) * ((v_walked - 1) / v_seen);
-                v_laps := v_laps + (v_walked - 1) / v_seen;
-            END IF;
-            v_capped := v_capped + v_count;
-            v_empty := v_empty + v_walked - v_count;
-            v_cursor := v_position[v_place];
-            v_from := v_cursor;
-            v_inspections := v_inspections + v_walked;
-            v_visits := v_visits - v_walked;
-            IF v_seen < v_chunk THEN
+            -- This look has found the lap at its end, or an earlier one has.
+            IF v_position[1] <= v_cursor OR v_from < v_cursor THEN
+                v_laps := v_laps + 1;
                 v_from := 0;
             END IF;
-            CONTINUE;
-        END IF;
 
-        ------------------------------------------------------------------------------------------------
-        -- Plan: the first admissible positions, each with its share of what is still wanted.
-        ------------------------------------------------------------------------------------------------
-        IF NOT v_guessed THEN
+            ------------------------------------------------------------------------------------------------
+            -- Nothing admissible ahead: the walk runs on through the lap, touching neither partitions nor runs.
+            ------------------------------------------------------------------------------------------------
+            IF v_planned = 0 THEN
+                -- A whole lap seen at once and nothing in it: every further lap of this call is the same.
+                v_walked := CASE WHEN v_from = 0 AND v_seen < v_chunk THEN v_visits ELSE v_seen END;
+                IF p_trace THEN
+                    outcome_count := 0;
+                    epoch_delta := 0;
+                    FOR v_visit IN 1..v_walked LOOP
+                        v_place := (v_visit - 1) % v_seen + 1;
+                        row_kind := 'inspection';
+                        visit_ordinal := v_inspections + v_visit;
+                        cursor_before := v_cursor;
+                        cursor_after := v_position[v_place];
+                        ring_position := v_position[v_place];
+                        scope_key := v_seen_scope[v_place];
+                        disposition := CASE WHEN v_found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
+                        v_cursor := cursor_after;
+                        RETURN NEXT;
+                    END LOOP;
+                END IF;
+                v_place := (v_walked - 1) % v_seen + 1;
+                v_count := cardinality(array_positions(v_found[:v_place], -1));
+                IF v_walked > v_seen THEN
+                    v_count := v_count + cardinality(array_positions(v_found, -1)) * ((v_walked - 1) / v_seen);
+                    v_laps := v_laps + (v_walked - 1) / v_seen;
+                END IF;
+                v_capped := coalesce(v_capped, 0) + v_count;
+                v_cursor := v_position[v_place];
+                v_inspections := v_inspections + v_walked;
+                v_visits := v_visits - v_walked;
+                EXIT WHEN v_visits <= 0;
+                v_from := v_cursor;
+                IF v_seen < v_chunk THEN
+                    v_from := 0;
+                END IF;
+                CONTINUE;
+            END IF;
+
+            ------------------------------------------------------------------------------------------------
+            -- Plan: the first admissible positions, each with its share of what is still wanted.
+            ------------------------------------------------------------------------------------------------
             v_left := v_demand;
             IF v_planned = v_demand THEN
                 v_quantum := array_fill(1, ARRAY[v_planned]);
@@ -697,8 +497,12 @@ BEGIN
                     v_scope, v_quantum, v_policy.max_active, p_now, p_expired_before, p_max_attempts, true
                 ) AS head;
             END IF;
+            v_walked := coalesce(v_ordinal[v_planned], v_planned);
+            IF v_walked > v_planned THEN
+                -- Between the planned positions lie those that nothing can be granted to.
+                v_capped := coalesce(v_capped, 0) + cardinality(array_positions(v_found[:v_walked], -1));
+            END IF;
         END IF;
-        v_walked := v_ordinal[v_planned];
         v_repeat := 1;
 
         ------------------------------------------------------------------------------------------------
@@ -706,7 +510,6 @@ BEGIN
         -- of all queues; then, in a fresh snapshot, see that they are the heads still and fit below the caps. All of it
         -- stands, or these heads are all that the visits, made the long way below, have to choose from.
         ------------------------------------------------------------------------------------------------
-        v_whole := false;
         v_tried := NULL;
         IF v_heads IS NOT NULL AND v_known_scope IS NULL THEN
             v_partitions := ARRAY (
@@ -736,10 +539,8 @@ BEGIN
         END IF;
 
         IF v_whole THEN
-            v_granted := v_quantum;
-            v_ready_served := true;
             IF v_alone THEN
-                v_granted[1] := v_count;
+                v_quantum[1] := v_count;
                 v_repeat := (v_count + c_quantum - 1) / c_quantum;
             END IF;
             v_grants := v_grants - v_planned * v_repeat;
@@ -797,7 +598,7 @@ BEGIN
                     SELECT
                         CASE
                             WHEN visit.admitted IS NOT NULL THEN visit.admitted
-                            WHEN visit.cap = c_unlimited OR NOT visit.has_queue THEN NULL
+                            WHEN visit.cap = 2147483647 OR NOT visit.has_queue THEN NULL
                             ELSE
                                 (
                                     SELECT count(*)
@@ -966,7 +767,7 @@ BEGIN
             FOR v_visit IN 1..v_planned LOOP
                 IF v_cap[v_visit] IS NULL THEN
                     v_disposition[v_visit] := 'partition_lock_skip';
-                    v_skipped := v_skipped + 1;
+                    v_failed := v_failed || v_disposition[v_visit];
                     CONTINUE;
                 END IF;
 
@@ -1109,15 +910,15 @@ BEGIN
                                     -- the head of a class this call has not served, when it can be served at all
                                     p_demand > 1
                                         AND candidate.head
-                                        AND NOT CASE
+                                        AND CASE
                                             WHEN candidate.class = 'expired' THEN v_expired_served
                                             ELSE v_ready_served
-                                        END
+                                        END IS NOT TRUE
                                         AND (
                                             candidate.class <> 'queued_ready'
                                             OR v_slots + coalesce(
                                                 (
-                                                    SELECT (other.poison AND NOT v_expired_served)::integer
+                                                    SELECT (other.poison AND v_expired_served IS NOT TRUE)::integer
                                                     FROM candidate AS other
                                                     WHERE other.head AND other.class = 'expired'
                                                 ),
@@ -1246,33 +1047,95 @@ BEGIN
                     END IF;
                 END IF;
 
-                CASE v_disposition[v_visit]
-                    WHEN 'grant' THEN v_grants := v_grants - v_repeat;
-                    WHEN 'empty_page' THEN v_empty := v_empty + 1;
-                    WHEN 'cap_debt_denial' THEN v_capped := v_capped + 1;
-                    WHEN 'lock_miss' THEN v_missed := v_missed + 1;
-                    WHEN 'stale' THEN v_stale := v_stale + 1;
-                    ELSE v_denied := v_denied + 1;
-                END CASE;
+                IF v_granted[v_visit] > 0 THEN
+                    v_grants := v_grants - v_repeat;
+                ELSE
+                    v_failed := v_failed || v_disposition[v_visit];
+                END IF;
             END LOOP;
             v_partitions := ARRAY (
                 SELECT visit.partition
                 FROM unnest(v_partitions, v_granted) AS visit (partition, granted)
                 WHERE visit.granted > 0
             );
+            v_count := cardinality(v_out_row);
         END IF;
 
         ------------------------------------------------------------------------------------------------
         -- Write: one step of every granting scope's epoch, and one statement for all outcomes of the plan.
         ------------------------------------------------------------------------------------------------
-        v_count := cardinality(v_out_row);
         IF v_count > 0 THEN
             UPDATE tenantfair_partition AS part
             SET
                 admission_epoch = part.admission_epoch + v_repeat,
                 updated_at = p_now
             WHERE part.ctid = ANY (v_partitions);
+        END IF;
 
+        IF v_whole AND v_ordinal IS NULL AND v_repeat = 1 THEN
+            -- The write below, for healthy heads of positions in a row: less to compile.
+            RETURN QUERY
+            UPDATE tenantfair_run AS run
+            SET
+                tenant_id = run.tenant_id,
+                wake_at = NULL,
+                claim_token = (v_tokens || (1000 + v_outcomes + place)::text)::uuid,
+                claimed_at = p_now,
+                claimed_by = v_worker,
+                tenant_admitted_at = p_now,
+                claim_attempts = run.claim_attempts + 1,
+                started_at = coalesce(run.started_at, p_now),
+                last_attempted_at = p_now,
+                worker_ids = CASE
+                    WHEN run.worker_ids = '[]' OR jsonb_typeof(run.worker_ids) <> 'array' THEN v_workers
+                    ELSE run.worker_ids - (-32) || v_workers
+                END
+            FROM generate_series(1, v_count) AS place
+            WHERE run.ctid = v_out_row[place]
+            RETURNING
+                'outcome',
+                NULL::text,
+                run.run_id,
+                run.tenant_id,
+                run.task_path,
+                run.args,
+                run.kwargs,
+                run.state,
+                run.pending_signals,
+                run.checkpoint_seq,
+                run.failures,
+                run.retry_limit::integer,
+                run.claim_abandons,
+                run.queue_name,
+                run.backend,
+                run.enqueued_at,
+                run.started_at,
+                run.errors,
+                run.worker_ids,
+                run.claim_token,
+                run.claimed_at,
+                run.claim_attempts,
+                run.poisoned_at,
+                run.poison_reason,
+                'queued_ready',
+                v_out_eligible[place],
+                v_call_token,
+                transaction_id,
+                p_demand,
+                v_inspections + v_out_visit[place],
+                place + 1 - array_position(v_out_visit, v_out_visit[place]),
+                NULL::bigint,
+                coalesce(v_position[v_out_visit[place] - 1], v_cursor),
+                NULL::bigint,
+                v_position[v_out_visit[place]],
+                v_position[v_out_visit[place]],
+                run.scope_key,
+                'queued_promotion',
+                NULL::integer,
+                1::bigint,
+                NULL::integer,
+                NULL::jsonb;
+        ELSIF v_count > 0 THEN
             RETURN QUERY
             UPDATE tenantfair_run AS run
             SET
@@ -1281,7 +1144,7 @@ BEGIN
                 wake_at = NULL,
                 claim_token = CASE
                     WHEN outcome.poison THEN NULL
-                    ELSE (v_tokens || lpad((v_outcomes + outcome.place)::text, 4, '0'))::uuid
+                    ELSE (v_tokens || (1000 + v_outcomes + outcome.place)::text)::uuid
                 END,
                 claimed_at = CASE WHEN outcome.poison THEN NULL ELSE p_now END,
                 claimed_by = CASE WHEN outcome.poison THEN NULL ELSE v_worker END,
@@ -1300,16 +1163,17 @@ BEGIN
                     ELSE run.worker_ids - (-32) || v_workers
                 END
             FROM (
-                -- In the select list, arrays are read side by side without being stored as tables first.
                 SELECT
-                    generate_series(1, v_count) AS place,
-                    unnest(v_out_row) AS row,
-                    unnest(v_out_class) AS class,
-                    unnest(v_out_poison) AS poison,
-                    unnest(v_out_eligible) AS eligible,
-                    v_ordinal[unnest(v_out_visit)] AS walked,
+                    place,
+                    v_out_row[place] AS row,
+                    v_out_class[place] AS class,
+                    v_out_poison[place] AS poison,
+                    v_out_eligible[place] AS eligible,
+                    coalesce(v_ordinal[v_out_visit[place]], v_out_visit[place]) AS walked,
                     -- Outcomes of the same position before this one.
-                    generate_series(1, v_count) - array_position(v_out_visit, unnest(v_out_visit)) AS earlier
+                    place - array_position(v_out_visit, v_out_visit[place]) AS earlier
+                FROM generate_series(1, v_count) AS place
+                OFFSET 0
             ) AS outcome
             WHERE run.ctid = outcome.row
             RETURNING
@@ -1364,48 +1228,46 @@ BEGIN
         IF p_trace THEN
             v_rank := 1;
             FOR v_visit IN 1..v_walked + v_repeat - 1 LOOP
-                v_place := least(v_visit, v_seen);
+                v_place := least(v_visit, v_walked);
                 row_kind := 'inspection';
                 visit_ordinal := v_inspections + v_visit;
                 cursor_before := CASE WHEN v_visit = 1 THEN v_cursor ELSE cursor_after END;
                 cursor_after := v_position[v_place];
                 ring_position := v_position[v_place];
-                scope_key := v_seen_scope[v_place];
-                IF v_ordinal[v_rank] = v_place THEN
+                IF coalesce(v_ordinal[v_rank], v_rank) = v_place THEN
+                    scope_key := v_scope[v_rank];
                     disposition := CASE WHEN v_whole THEN 'grant' ELSE v_disposition[v_rank] END;
-                    outcome_count := v_granted[v_rank];
+                    outcome_count := CASE WHEN v_whole THEN v_quantum[v_rank] ELSE v_granted[v_rank] END;
                     IF v_repeat > 1 THEN
                         outcome_count := least(c_quantum, outcome_count - c_quantum * (v_visit - 1));
                     END IF;
                     v_rank := least(v_rank + 1, v_planned);
                 ELSE
+                    scope_key := v_seen_scope[v_place];
                     disposition := CASE WHEN v_found[v_place] < 0 THEN 'cap_debt_denial' ELSE 'empty_page' END;
                     outcome_count := 0;
                 END IF;
                 epoch_delta := (outcome_count > 0)::integer;
                 RETURN NEXT;
             END LOOP;
-            outcome_count := 0;
-            epoch_delta := 0;
         END IF;
 
-        IF v_walked > v_planned THEN
-            -- Between the planned positions lie those that nothing can be granted to.
-            v_count := cardinality(array_positions(v_found[:v_walked], -1));
-            v_capped := v_capped + v_count;
-            v_empty := v_empty + v_walked - v_planned - v_count;
-        END IF;
         v_outcomes := v_outcomes + cardinality(v_out_row);
-        v_demand := v_demand - cardinality(v_out_row);
         v_inspections := v_inspections + v_walked + v_repeat - 1;
         v_laps := v_laps + v_repeat - 1;
         v_cursor := v_position[v_walked];
-        EXIT WHEN v_demand = 0;
+        EXIT WHEN v_count = v_demand;
+
+        v_demand := v_demand - v_count;
         v_visits := v_visits - (v_walked + v_repeat - 1);
+        EXIT WHEN v_visits <= 0 OR v_grants <= 0;
+        v_ready_served := v_ready_served OR v_whole;
+        v_guessed := NULL;
+        v_whole := NULL;
         v_out_class := NULL;
         v_out_poison := NULL;
         v_from := v_cursor;
-        IF v_walked = v_seen AND v_seen < v_chunk THEN
+        IF v_walked = cardinality(v_position) AND v_walked < v_chunk THEN
             v_from := 0;
         END IF;
     END LOOP;
@@ -1435,17 +1297,16 @@ BEGIN
     cursor_before := v_policy.scan_ring_position;
     laps_after := v_laps;
     cursor_after := v_cursor;
+    denials := '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}'::jsonb;
     IF v_inspections + v_grants > c_grants THEN
-        denials := jsonb_build_object(
-            'partition_lock_skip', v_skipped,
-            'empty_page', v_empty,
-            'lock_miss', v_missed,
-            'stale', v_stale,
+        v_capped := coalesce(v_capped, 0);
+        denials := denials || jsonb_build_object(
             'cap_debt_denial', v_capped,
-            'denied', v_denied
+            'empty_page', v_inspections + v_grants - c_grants - v_capped - coalesce(cardinality(v_failed), 0)
         );
-    ELSE
-        denials := c_no_denials;
+        FOREACH v_reason IN ARRAY coalesce(v_failed, '{}') LOOP
+            denials[v_reason] := to_jsonb(denials[v_reason]::integer + 1);
+        END LOOP;
     END IF;
     RETURN NEXT;
 END

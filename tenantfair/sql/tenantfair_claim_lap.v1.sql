@@ -30,6 +30,7 @@ DECLARE
     v_timeout    interval := current_setting('statement_timeout');
     v_preference text := p_preference;
     v_claimed    record;
+    v_row        text;
     v_setting    text;
     v_goes_on    boolean;
 BEGIN
@@ -56,18 +57,18 @@ BEGIN
                 false
             ) AS claimed
         LOOP
-            p_rows := p_rows || (CASE
-                WHEN v_claimed.row_kind = 'outcome' THEN
-                    to_jsonb(v_claimed) || jsonb_build_object(
-                        'args', v_claimed.args::text,
-                        'kwargs', v_claimed.kwargs::text,
-                        'state', v_claimed.state::text,
-                        'signals', v_claimed.signals::text,
-                        'errors', v_claimed.errors::text,
-                        'worker_ids', v_claimed.worker_ids::text
-                    )
+            IF v_claimed.row_kind = 'outcome' THEN
+                v_row := to_jsonb(v_claimed) || jsonb_build_object(
+                    'args', v_claimed.args::text,
+                    'kwargs', v_claimed.kwargs::text,
+                    'state', v_claimed.state::text,
+                    'signals', v_claimed.signals::text,
+                    'errors', v_claimed.errors::text,
+                    'worker_ids', v_claimed.worker_ids::text
+                );
+            ELSE
                 -- Many of them, so only what is read.
-                ELSE jsonb_build_object(
+                v_row := json_build_object(
                     'row_kind', v_claimed.row_kind,
                     'error_reason', v_claimed.error_reason,
                     'disposition', v_claimed.disposition,
@@ -78,8 +79,9 @@ BEGIN
                     'cursor_before', v_claimed.cursor_before,
                     'laps_after', v_claimed.laps_after,
                     'cursor_after', v_claimed.cursor_after
-                )
-            END)::text;
+                );
+            END IF;
+            p_rows := p_rows || v_row;
             v_goes_on := v_claimed.row_kind = 'call'
                 AND v_claimed.outcome_count = 0
                 AND v_claimed.inspections > 0

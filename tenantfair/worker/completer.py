@@ -70,6 +70,9 @@ class _Pending:
 class Completer:
     """Takes outcomes by `put()`; frees the holding's place at the first answer, drops it at the final one.
 
+    While `has_plenty()`, the places of tasks that ended together are free as soon as their outcomes are on
+    the way, so that the next claim is made meanwhile (decision 0021).
+
     `report` is called as `report("run_settled", ...)` for each accepted outcome.
     """
 
@@ -80,12 +83,14 @@ class Completer:
         holdings: Holdings,
         worker_id: str,
         counts_releases: bool = True,
+        has_plenty: Callable[[], bool] = lambda: False,
         report: Report = lambda event, **_: None,
     ) -> None:
         self._connections = connections_of
         self._holdings = holdings
         self._worker_id = worker_id
         self._counts_releases = counts_releases
+        self._has_plenty = has_plenty
         self._report = report
         self._changed = threading.Condition()
         self._queue: deque[_Pending] = deque()
@@ -139,6 +144,8 @@ class Completer:
         with self._connections.own():
             while batch := self._next_batch():
                 try:
+                    if len(batch) > 1 and self._has_plenty():
+                        self._holdings.vacate(*(pending.holding for pending in batch))
                     self._settle(batch)
                 except Exception:  # the last resort: without this thread no outcome is ever stored again
                     self._keep(batch)

@@ -88,6 +88,7 @@ class Crew:
             holdings=self.holdings,
             worker_id=plan.worker_id,
             counts_releases=plan.settings.engine == "tenant_fair",
+            has_plenty=self._has_plenty,
             report=report,
         )
         self.executor = Executor(using=plan.using, worker_id=plan.worker_id, on_outcome=self.completer.put)
@@ -220,6 +221,9 @@ class Crew:
         return time.monotonic() - oldest < _STALE_SECONDS and all(
             thread.is_alive() for name, thread in self._threads.items() if name != "listener"
         )
+
+    def _has_plenty(self) -> bool:
+        return self.dispatcher.has_plenty
 
     def _poll(self) -> None:
         self.dispatcher.request()

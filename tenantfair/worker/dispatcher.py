@@ -122,6 +122,11 @@ class Dispatcher:
         """Whether no further lease may be started."""
         return self._stopping
 
+    @property
+    def has_plenty(self) -> bool:
+        """Whether a claim is likely to be filled without the slots that this worker is about to give back."""
+        return self._calls.has_plenty
+
     def run(self) -> None:
         """Poll until `stop()`, a fatal error, or the end of what was to be done."""
         with self._connections.own():

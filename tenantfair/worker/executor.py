@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from django.db import Error, connections, reset_queries
+from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
@@ -142,8 +142,8 @@ class Executor:
 
 def _tidy_connections() -> None:
     """Leave each connection of this thread as a request would, and none inside a transaction."""
-    reset_queries()
     for connection in connections.all(initialized_only=True):
+        connection.queries_log.clear()
         try:
             if not _is_in_transaction(connection):
                 connection.close_if_unusable_or_obsolete()

@@ -1,7 +1,8 @@
 """The leases this worker holds, from their claim to the moment their outcome is settled or their fence lost.
 
-A holding occupies one of the worker's places from launch until its task has ended and its outcome was
-tried to be stored. It is renewed until the outcome is settled, which may be later when a row is locked.
+A holding occupies one of the worker's places from launch until its task has ended and its outcome is
+being stored, as a rule until that was tried. It is renewed until the outcome is settled, which may be later
+when a row is locked.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ class Holdings:
     """All holdings of a worker; safe to use from any thread.
 
     Keyed by claim token, not by run: a worker may claim a run again that it has lost but not yet let go of.
-    `on_freed` is called, outside the lock, whenever a place has become free.
+    `on_freed` is called, outside the lock, whenever a place has become free, and when a holding goes that had
+    none any more: its tenant may have a free slot now.
     """
 
     def __init__(
@@ -77,19 +79,21 @@ class Holdings:
             holding.ended = True
             return self._running
 
-    def vacate(self, holding: Holding) -> None:
-        """Free the place of a holding that is still to be settled.
+    def vacate(self, *unsettled: Holding) -> None:
+        """Free the places of holdings that are still to be settled.
 
         Not while as many are without one as there are places: when nothing can be stored, no more is begun.
         """
+        freed = False
         with self._changed:
-            freed = len(self._held) - self._occupied < self._places and self._vacate(holding)
+            for holding in unsettled:
+                if len(self._held) - self._occupied < self._places:
+                    freed = self._vacate(holding) or freed
         if freed:
             self._on_freed()
 
     def drop(self, *settled: Holding) -> None:
         """Forget holdings that are settled or lost, and free their places."""
-        freed = False
         with self._changed:
             for holding in settled:
                 self._held.pop(holding.lease.claim_token, None)
@@ -97,10 +101,9 @@ class Holdings:
                     self._write_place(holding.place, None)
                     self._rows.append(holding.place)
                     holding.place = None
-                freed = self._vacate(holding) or freed
+                self._vacate(holding)
             self._changed.notify_all()
-        if freed:
-            self._on_freed()
+        self._on_freed()
 
     def _vacate(self, holding: Holding) -> bool:
         freed, holding.occupies = holding.occupies, False

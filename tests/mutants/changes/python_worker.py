@@ -234,8 +234,8 @@ MUTANTS = (
     Mutant(
         name="worker-more-without-a-place-than-places",
         file="worker/holdings.py",
-        old="            freed = len(self._held) - self._occupied < self._places and self._vacate(holding)\n",
-        new="            freed = len(self._held) < 2 * self._places and self._vacate(holding)\n",
+        old="len(self._held) - self._occupied < self._places",
+        new="len(self._held) < 2 * self._places",
         breaks="no more outcomes wait without a place than there are places",
         killed_by=("test_worker_batches.py::test_no_more_give_their_place_back_than_there_are_places",),
     ),
@@ -351,5 +351,23 @@ MUTANTS = (
         killed_by=(
             "test_listener.py::test_a_lost_listener_comes_back_and_wakes_for_what_it_may_have_missed",
         ),
+    ),
+    Mutant(
+        name="worker-frees-the-place-of-a-lone-outcome",
+        file="worker/completer.py",
+        old="len(batch) > 1 and self._has_plenty()",
+        new="self._has_plenty()",
+        breaks="with one place, an outcome is stored before the next task begins (decision 0021)",
+        killed_by=(
+            "test_worker_plenty.py::test_places_are_free_while_several_outcomes_are_stored_amid_plenty",
+        ),
+    ),
+    Mutant(
+        name="worker-sees-plenty-at-a-cap",
+        file="worker/calls.py",
+        old=' and not batch.call.denials.get("cap_debt_denial")',
+        new="",
+        breaks="a tenant at its cap has its slots back before the next claim (decision 0021)",
+        killed_by=("test_worker_plenty.py::test_plenty_ends_with_a_call_that_is_hindered",),
     ),
 )

@@ -48,43 +48,37 @@ MUTANTS = (
     Mutant(
         name="claim-waits-for-ever",
         file=CLAIM,
-        old="IF v_patience = interval '0' OR v_patience >",
-        new="IF v_patience >",
+        old="IF v_caller_timeout = '0' OR v_caller_timeout::interval >",
+        new="IF v_caller_timeout::interval >",
         breaks="a lock_timeout of 0 counts as 250 ms (item 35)",
         killed_by=("test_claim_arguments.py::test_locked_policy_is_contention_and_changes_nothing",),
     ),
     Mutant(
         name="claim-waits-as-long-as-the-caller",
         file=CLAIM,
-        old="IF v_patience = interval '0' OR v_patience > interval '250 milliseconds' THEN",
-        new="IF v_patience = interval '0' THEN",
+        old="IF v_caller_timeout = '0' OR v_caller_timeout::interval > interval '250 milliseconds' THEN",
+        new="IF v_caller_timeout = '0' THEN",
         breaks="the wait is the smaller of the caller's lock_timeout and 250 ms (item 35)",
         killed_by=("test_claim_arguments.py::test_locked_policy_is_contention_and_changes_nothing",),
     ),
     Mutant(
         name="claim-waits-three-seconds",
         file=CLAIM,
-        old="interval '250 milliseconds' THEN\n"
-        "            v_patience := interval '250 milliseconds';\n"
-        "            v_setting := set_config('lock_timeout', '250ms', true);",
-        new="interval '3 seconds' THEN\n"
-        "            v_patience := interval '3 seconds';\n"
-        "            v_setting := set_config('lock_timeout', '3s', true);",
+        old="interval '250 milliseconds' THEN\n            v_setting := set_config('lock_timeout', '250ms', true);",
+        new="interval '3 seconds' THEN\n            v_setting := set_config('lock_timeout', '3s', true);",
         breaks="no wait of a claim is longer than 250 ms (item 35)",
         killed_by=(
-            "test_claim_arguments.py"
-            "::test_the_policy_row_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most",
+            "test_claim_arguments.py::test_the_policy_row_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most",
         ),
     ),
     Mutant(
         name="claim-waits-longer-than-its-caller",
         file=CLAIM,
-        old="IF v_patience = interval '0' OR v_patience > interval '250 milliseconds' THEN",
+        old="IF v_caller_timeout = '0' OR v_caller_timeout::interval > interval '250 milliseconds' THEN",
         new="IF true THEN",
         breaks="a caller's lock_timeout below 250 ms is kept (item 35)",
         killed_by=(
-            "test_claim_arguments.py"
-            "::test_the_door_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most",
+            "test_claim_arguments.py::test_the_door_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most",
         ),
     ),
     Mutant(
@@ -152,8 +146,9 @@ MUTANTS = (
     Mutant(
         name="claim-lock-timeout-not-restored-after-an-error",
         file=CLAIM,
-        old="            v_setting := set_config('lock_timeout', v_caller_timeout, true);\n        END IF;\n    END IF;\n",
-        new="            v_setting := '';\n        END IF;\n    END IF;\n",
+        after="IF v_error IS NOT NULL THEN",
+        old="set_config('lock_timeout', v_caller_timeout, true)",
+        new="''",
         breaks="the caller's lock_timeout is restored after a refusal too (item 36)",
         killed_by=("test_claim_arguments.py::test_lock_timeout_is_as_before",),
     ),
@@ -176,50 +171,26 @@ MUTANTS = (
     Mutant(
         name="claim-33-grants",
         file=CLAIM,
-        old="c_grants    CONSTANT integer := 32;",
-        new="c_grants    CONSTANT integer := 33;",
+        old="c_grants  CONSTANT integer := 32;",
+        new="c_grants  CONSTANT integer := 33;",
         breaks="at most 32 grants a call (item 59)",
         killed_by=("test_claim_visits.py::test_call_makes_at_most_32_grants_of_8",),
     ),
     Mutant(
         name="claim-quantum-of-nine",
         file=CLAIM,
-        old="c_quantum   CONSTANT integer := 8;",
-        new="c_quantum   CONSTANT integer := 9;",
+        old="c_quantum CONSTANT integer := 8;",
+        new="c_quantum CONSTANT integer := 9;",
         breaks="at most 8 outcomes a grant (item 58)",
         killed_by=("test_claim_visits.py::test_visit_grants_at_most_eight_and_no_more_than_is_wanted",),
     ),
     Mutant(
         name="claim-page-of-seventeen",
         file=CLAIM,
-        old="c_page      CONSTANT integer := 16;",
-        new="c_page      CONSTANT integer := 17;",
+        old="c_page    CONSTANT integer := 16;",
+        new="c_page    CONSTANT integer := 17;",
         breaks="at most 16 run locks an inspection: the 17th row is not tried (item 53)",
         killed_by=("test_claim_visits.py::test_locked_page_is_not_replaced_by_what_stands_behind_it",),
-    ),
-    Mutant(
-        name="claim-ring-backwards",
-        file=CLAIM,
-        old="ORDER BY schedule.ring_position\n",
-        new="ORDER BY schedule.ring_position DESC\n",
-        breaks="the ring is walked in the order of positions (item 41)",
-        killed_by=("test_claim_ring.py::test_fruitless_call_inspects_a_whole_budget_of_distinct_scopes",),
-    ),
-    Mutant(
-        name="claim-begins-at-its-last-position-again",
-        file=CLAIM,
-        old="AND schedule.ring_position > coalesce(",
-        new="AND schedule.ring_position >= coalesce(",
-        breaks="a call goes on behind the stored cursor (item 44)",
-        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
-    ),
-    Mutant(
-        name="claim-looks-past-the-end-of-its-lap",
-        file=CLAIM,
-        old="CASE WHEN v_seen = 0 THEN 0 ELSE v_seen_to END",
-        new="0",
-        breaks="a plan takes positions of one lap",
-        killed_by=("test_claim_ring.py::test_probe_that_looks_further_never_looks_past_the_end_of_its_lap",),
     ),
     Mutant(
         name="claim-looks-further-from-where-it-began",
@@ -244,14 +215,6 @@ MUTANTS = (
         new="            IF false THEN\n",
         breaks="in each lap every admissible position is tried afresh",
         killed_by=("test_claim_ring.py::test_laps_of_one_call_are_told_from_one_look_at_the_whole_ring",),
-    ),
-    Mutant(
-        name="claim-visits-the-finished",
-        file=CLAIM,
-        old="WHERE schedule.in_ring\n",
-        new="WHERE true\n",
-        breaks="the ring is exactly the scopes with unfinished runs (item 42)",
-        killed_by=("test_claim_ring.py::test_finished_scope_is_never_visited_and_keeps_its_position",),
     ),
     Mutant(
         name="claim-cursor-stays-on-a-miss",
@@ -299,8 +262,8 @@ MUTANTS = (
     Mutant(
         name="claim-walks-on-past-its-plan",
         file=CLAIM,
-        old="        v_walked := v_ordinal[v_planned];\n",
-        new="        v_walked := v_seen;\n",
+        old="v_walked := coalesce(v_ordinal[v_planned], v_planned);",
+        new="v_walked := v_seen;",
         breaks="a plan's walk ends at its last planned position (item 45)",
         killed_by=(
             "test_claim_ring.py::test_walk_ends_at_the_last_position_of_its_plan_however_far_the_probe_has_looked",
@@ -309,12 +272,11 @@ MUTANTS = (
     Mutant(
         name="claim-plans-again-from-the-end-of-its-look",
         file=CLAIM,
-        old="        v_from := v_cursor;\n        IF v_walked = v_seen AND v_seen < v_chunk THEN",
-        new="        v_from := v_position[v_seen];\n        IF v_walked = v_seen AND v_seen < v_chunk THEN",
+        old="        v_from := v_cursor;\n        IF v_walked",
+        new="        v_from := v_position[cardinality(v_position)];\n        IF v_walked",
         breaks="what is open is planned again from the last planned position, in a fresh look (item 48)",
         killed_by=(
-            "test_claim_ring.py"
-            "::test_scope_that_joins_ahead_under_a_plan_is_visited_when_the_call_plans_again",
+            "test_claim_ring.py::test_scope_that_joins_ahead_under_a_plan_is_visited_when_the_call_plans_again",
         ),
     ),
     Mutant(
@@ -366,14 +328,6 @@ MUTANTS = (
         killed_by=("test_claim_engines.py::test_lease_and_attempts_are_the_domains",),
     ),
     Mutant(
-        name="claim-plans-by-the-default-cap",
-        file=CLAIM,
-        old="WHERE part.scope_key = schedule.scope_key AND part.max_active IS NOT NULL",
-        new="WHERE part.scope_key = schedule.scope_key AND part.max_active IS NULL",
-        breaks="an override replaces the default cap, upwards too (item 61)",
-        killed_by=("test_claim_visits.py::test_override_beats_the_default_and_null_inherits_it",),
-    ),
-    Mutant(
         name="claim-remembers-no-fruitless-walk",
         file=CLAIM,
         old="scan_fruitless = v_inspections - c_grants + v_grants,",
@@ -384,36 +338,11 @@ MUTANTS = (
         ),
     ),
     Mutant(
-        name="probe-counts-one-admitted-run",
-        file=CLAIM,
-        old="LIMIT CASE WHEN ahead.fits THEN 1 ELSE ahead.cap END",
-        new="LIMIT 1",
-        breaks="a position without a free slot is passed without a visit",
-        killed_by=("test_claim_visits.py::test_full_scope_is_denied_without_locking_anything_of_it",),
-    ),
-    Mutant(
         name="probe-forgets-a-poisoned-queue-without-a-slot",
         file=CLAIM,
         old="v_found[v_place] := -v_queued::integer;",
         new="v_found[v_place] := 0;",
         breaks="queued work that finds no slot is a cap or debt denial",
         killed_by=("test_claim_classes.py::test_queued_poison_needs_a_slot_and_blocks_what_is_behind_it",),
-    ),
-    Mutant(
-        name="probe-calls-capped-work-none",
-        file=CLAIM,
-        old="WHEN look.queued THEN -1\n",
-        new="WHEN look.queued THEN 0\n",
-        breaks="queued work that finds no slot is a cap or debt denial",
-        killed_by=("test_claim_visits.py::test_full_scope_is_denied_without_locking_anything_of_it",),
-    ),
-    Mutant(
-        name="probe-calls-future-work-queued",
-        file=CLAIM,
-        after="-- All of an index page that fits the condition is read",
-        old="WHERE head.wake_at <= p_now\n",
-        new="WHERE head.wake_at IS NOT NULL\n",
-        breaks="queued is due: future work is not",
-        killed_by=("test_claim_visits.py::test_full_scope_with_future_work_alone_is_denied_nothing",),
     ),
 )

@@ -111,8 +111,8 @@ MUTANTS = (
     Mutant(
         name="guess-holds-with-less-than-the-demand",
         file=CLAIM,
-        old="NULL)) = v_demand) IS TRUE",
-        new="NULL)) > 0) IS TRUE",
+        old="NULL)) = v_demand;",
+        new="NULL)) > 0;",
         breaks="a guessed plan is the one of D2",
         killed_by=("test_claim_model.py::test_guessed_plans_are_those_of_the_model",),
     ),
@@ -149,5 +149,37 @@ MUTANTS = (
         killed_by=(
             "test_claim_guess.py::test_guess_changes_no_trace_where_poison_stands_behind_a_locked_head",
         ),
+    ),
+    Mutant(
+        name="heads-get-no-marker",
+        file=CLAIM,
+        old="tenant_admitted_at = p_now,",
+        new="",
+        breaks="batching changes no outcome (D7)",
+        killed_by=("test_claim_guess.py::test_both_writes_store_and_return_the_same",),
+    ),
+    Mutant(
+        name="heads-spend-no-start",
+        file=CLAIM,
+        old="claim_attempts = run.claim_attempts + 1,",
+        new="",
+        breaks="batching changes no outcome (D7)",
+        killed_by=("test_claim_guess.py::test_both_writes_store_and_return_the_same",),
+    ),
+    Mutant(
+        name="heads-forget-their-first-start",
+        file=CLAIM,
+        old="started_at = coalesce(run.started_at, p_now),",
+        new="started_at = p_now,",
+        breaks="batching changes no outcome (D7)",
+        killed_by=("test_claim_guess.py::test_both_writes_store_and_return_the_same",),
+    ),
+    Mutant(
+        name="heads-come-from-the-wrong-place",
+        file=CLAIM,
+        old="v_out_visit[place] - 1]",
+        new="v_out_visit[place]]",
+        breaks="batching changes no outcome (D7)",
+        killed_by=("test_claim_guess.py::test_both_writes_store_and_return_the_same",),
     ),
 )

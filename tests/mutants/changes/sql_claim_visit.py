@@ -196,12 +196,4 @@ MUTANTS = (
         breaks="a head that somebody else has locked is not granted, and nothing behind it (item 55)",
         killed_by=("test_claim_visits.py::test_locked_row_sends_the_demand_to_the_next_scope",),
     ),
-    Mutant(
-        name="probe-trusts-the-count-of-the-schedule",
-        file=CLAIM,
-        old="next.cap = c_unlimited OR next.queue = '{}' AS fits",
-        new="next.cap >= (\n                                SELECT unfinished_count FROM tenantfair_schedule AS s WHERE s.scope_key = next.scope_key\n                            ) AS fits",
-        breaks="a cap rests on the rows alone (item 64)",
-        killed_by=("test_claim_cap.py::test_cap_rests_on_the_rows_whatever_the_schedule_counts",),
-    ),
 )

@@ -1,0 +1,102 @@
+"""Amid plenty of work and no cap in the way, a worker claims while it stores outcomes (decision 0021)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tenantfair import policy, runs
+from tenantfair.models import Run
+from tenantfair.worker import Worker, calls, completer
+from tenantfair.worker.calls import Calls
+from tenantfair.worker.holdings import Holdings
+from tests.factories import claimed_lease, policy_in_force
+from tests.tasks_for_tests import add
+from tests.test_worker_batches import Storing
+from tests.test_worker_outcomes import before_settling
+from tests.worker_parts import NEVER, until
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture(autouse=True)
+def domain(monkeypatch: pytest.MonkeyPatch) -> None:
+    policy_in_force()
+    monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
+    monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
+    monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
+
+
+def backlog(tenant_id: str, number: int, *, cap: int = 100) -> None:
+    policy.put_override(tenant_id, cap)
+    runs.enqueue_many(runs.NewRun(task=add, args=[1, 2], tenant_id=tenant_id) for _ in range(number))
+
+
+@pytest.mark.parametrize(("plenty", "places", "free"), [(True, 3, 3), (False, 3, 0), (True, 1, 0)])
+def test_places_are_free_while_several_outcomes_are_stored_amid_plenty(
+    monkeypatch: pytest.MonkeyPatch, plenty: bool, places: int, free: int
+) -> None:
+    """Their leases are renewed all the same."""
+    storing = Storing(monkeypatch, places, has_plenty=lambda: plenty)
+    seen: list[tuple[int, int]] = []
+    before_settling(
+        monkeypatch, lambda _: seen.append((storing.holdings.free, len(storing.holdings.to_renew())))
+    )
+
+    with storing.running():
+        for holding in storing.take(places):
+            storing.end(holding)
+        until(lambda: len(storing.holdings) == 0, "all outcomes are stored")
+
+    assert seen == [(free, places)]
+    assert storing.holdings.free == places
+
+
+@pytest.mark.parametrize(
+    ("others", "outcomes", "denials"), [(0, 8, 0), (20, 9, 1)], ids=["unfilled", "at a cap"]
+)
+def test_plenty_ends_with_a_call_that_is_hindered(others: int, outcomes: int, denials: int) -> None:
+    backlog("a", 40)
+    asking = Calls("default")
+    for _ in range(32):
+        assert not asking.has_plenty
+        asking.claim(1, asks=False)
+    assert asking.has_plenty
+
+    if others:
+        policy.put_override("a", 32)
+        backlog("b", others)
+    call = asking.claim(9, asks=False).call
+    assert (call.outcomes, call.denials["cap_debt_denial"]) == (outcomes, denials)
+    assert not asking.has_plenty
+
+
+def test_an_outcome_that_is_stored_after_its_place_was_freed_asks_for_a_poll() -> None:
+    """The claim for its place may have found the tenant's slot still taken."""
+    polls: list[int] = []
+    holdings = Holdings(places=1, on_freed=lambda: polls.append(len(holdings)))
+    holding = holdings.take(claimed_lease())
+    holdings.vacate(holding)
+    holdings.drop(holding)
+    assert polls == [1, 0]
+
+
+def test_a_worker_claims_beside_its_outcomes_and_starts_each_run_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(calls, "_PLENTY_CALLS", 1)
+    backlog("a", 12)
+    held: list[int] = []
+
+    def wait_for_the_next_claim(outcomes: list[Any]) -> None:
+        if not held:
+            claimed = Run.objects.filter(claim_token__isnull=False)
+            until(lambda: claimed.count() > 3, "more is claimed")
+            held.append(claimed.count())
+
+    before_settling(monkeypatch, wait_for_the_next_claim)
+    assert Worker(concurrency=3, until_idle=True, listen=False).run() == 0
+
+    assert held == [6]
+    assert [(run.status, len(run.worker_ids)) for run in Run.objects.all()] == [("completed", 1)] * 12

@@ -178,7 +178,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 6d46c2292f4e58bab0aa1bf25e02e29c
+--     body md5 4ba4048bd7f4532c664b626281555f3b
 
 -- FUNCTION tenantfair_claim_lap(IN p_now timestamp with time zone,
 --         IN p_demand integer,

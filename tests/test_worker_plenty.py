@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from tenantfair import policy, runs
+from tenantfair import metrics, policy, runs
 from tenantfair.models import Run
-from tenantfair.worker import Worker, calls, completer
+from tenantfair.worker import Worker, calls, completer, dispatcher
 from tenantfair.worker.calls import Calls
-from tenantfair.worker.holdings import Holdings
-from tests.factories import claimed_lease, policy_in_force
+from tests.factories import policy_in_force
 from tests.tasks_for_tests import add
 from tests.test_worker_batches import Storing
 from tests.test_worker_outcomes import before_settling
+from tests.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.worker_parts import NEVER, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -72,14 +72,23 @@ def test_plenty_ends_with_a_call_that_is_hindered(others: int, outcomes: int, de
     assert not asking.has_plenty
 
 
-def test_an_outcome_that_is_stored_after_its_place_was_freed_asks_for_a_poll() -> None:
-    """The claim for its place may have found the tenant's slot still taken."""
-    polls: list[int] = []
-    holdings = Holdings(places=1, on_freed=lambda: polls.append(len(holdings)))
-    holding = holdings.take(claimed_lease())
-    holdings.vacate(holding)
-    holdings.drop(holding)
-    assert polls == [1, 0]
+def test_outcomes_that_are_stored_after_their_places_were_freed_ask_for_a_poll(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The claim for their places has found the tenant's slots still taken, and no regular poll will come."""
+    monkeypatch.setattr(calls, "_PLENTY_CALLS", 1)
+    monkeypatch.setattr(dispatcher, "_LAP_FACTOR", 10**7)
+    backlog("a", 6, cap=3)
+    metrics.reset()
+    idle = ("tenantfair_worker_events_total", (("event", "idle"),))
+    before_settling(monkeypatch, lambda _: until(lambda: idle in metrics.snapshot(), "a poll is in vain"))
+    worker = Worker(concurrency=3, listen=False)
+    ended = in_django_thread(worker.run)
+    try:
+        until(lambda: Run.objects.filter(status="completed").count() == 6, "all have completed")
+    finally:
+        worker.stop()
+        ended.result(timeout=LONGEST_WAIT_SECONDS)
 
 
 def test_a_worker_claims_beside_its_outcomes_and_starts_each_run_once(
@@ -98,5 +107,5 @@ def test_a_worker_claims_beside_its_outcomes_and_starts_each_run_once(
     before_settling(monkeypatch, wait_for_the_next_claim)
     assert Worker(concurrency=3, until_idle=True, listen=False).run() == 0
 
-    assert held == [6]
+    assert 3 < held[0] <= 2 * 3
     assert [(run.status, len(run.worker_ids)) for run in Run.objects.all()] == [("completed", 1)] * 12

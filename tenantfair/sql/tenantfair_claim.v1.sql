@@ -226,7 +226,7 @@ BEGIN
         END IF;
         IF v_error IS NULL THEN
             -- From the end, where the newest version is: under somebody's old snapshot the others pile up before it.
-            SELECT ctid AS row, admission_mode, max_active, scan_budget, scan_ring_position, scan_laps, scan_fruitless, initialized_at
+            SELECT policy.ctid AS row, admission_mode, max_active, scan_budget, scan_ring_position, scan_laps, scan_fruitless, initialized_at
             INTO v_policy FROM tenantfair_policy AS policy
             WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
             IF NOT FOUND THEN
@@ -239,7 +239,7 @@ BEGIN
                             true
                         );
                     END IF;
-                    SELECT ctid AS row, admission_mode, max_active, scan_budget, scan_ring_position, scan_laps, scan_fruitless, initialized_at
+                    SELECT policy.ctid AS row, admission_mode, max_active, scan_budget, scan_ring_position, scan_laps, scan_fruitless, initialized_at
                     INTO v_policy FROM tenantfair_policy AS policy
                     WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1 FOR NO KEY UPDATE;
                     v_setting := set_config('lock_timeout', extract(milliseconds FROM v_patience)::integer || 'ms', true);

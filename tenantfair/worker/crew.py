@@ -74,6 +74,7 @@ class Crew:
             places=plan.concurrency,
             write_place=self.keeper.write_place if self.keeper else None,
             on_freed=self._poll,
+            on_settled_late=self._poll,
         )
         self.heartbeat = Heartbeat(
             connections_of=connections_of,

@@ -34,8 +34,8 @@ class Holdings:
     """All holdings of a worker; safe to use from any thread.
 
     Keyed by claim token, not by run: a worker may claim a run again that it has lost but not yet let go of.
-    `on_freed` is called, outside the lock, whenever a place has become free, and when a holding goes that had
-    none any more: its tenant may have a free slot now.
+    `on_freed` is called, outside the lock, whenever a place has become free; `on_settled_late` when holdings
+    go that had none any more: their tenants may have free slots now.
     """
 
     def __init__(
@@ -44,11 +44,13 @@ class Holdings:
         places: int,
         write_place: Callable[[int, Lease | None], None] | None = None,
         on_freed: Callable[[], None] = lambda: None,
+        on_settled_late: Callable[[], None] = lambda: None,
     ) -> None:
         self.draining = threading.Event()
         self._places = places
         self._write_place = write_place
         self._on_freed = on_freed
+        self._on_settled_late = on_settled_late
         self._changed = threading.Condition()
         self._held: dict[UUID, Holding] = {}
         self._occupied = 0
@@ -94,6 +96,7 @@ class Holdings:
 
     def drop(self, *settled: Holding) -> None:
         """Forget holdings that are settled or lost, and free their places."""
+        freed = False
         with self._changed:
             for holding in settled:
                 self._held.pop(holding.lease.claim_token, None)
@@ -101,9 +104,12 @@ class Holdings:
                     self._write_place(holding.place, None)
                     self._rows.append(holding.place)
                     holding.place = None
-                self._vacate(holding)
+                freed = self._vacate(holding) or freed
             self._changed.notify_all()
-        self._on_freed()
+        if freed:
+            self._on_freed()
+        else:
+            self._on_settled_late()
 
     def _vacate(self, holding: Holding) -> bool:
         freed, holding.occupies = holding.occupies, False

@@ -370,4 +370,14 @@ MUTANTS = (
         breaks="a tenant at its cap has its slots back before the next claim (decision 0021)",
         killed_by=("test_worker_plenty.py::test_plenty_ends_with_a_call_that_is_hindered",),
     ),
+    Mutant(
+        name="worker-sleeps-on-a-late-outcome",
+        file="worker/crew.py",
+        old="            on_settled_late=self._poll,\n",
+        new="",
+        breaks="a slot that is given back is claimed for at once (decision 0021)",
+        killed_by=(
+            "test_worker_plenty.py::test_outcomes_that_are_stored_after_their_places_were_freed_ask_for_a_poll",
+        ),
+    ),
 )

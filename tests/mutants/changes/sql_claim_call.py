@@ -238,10 +238,7 @@ MUTANTS = (
         old="v_laps := v_laps + 1;",
         new="v_laps := v_laps + 0;",
         breaks="scan_laps is one more at each wrap",
-        killed_by=(
-            "test_claim_ring.py::test_short_ring_is_walked_round_until_the_budget_is_spent",
-            "test_claim_ring.py::test_any_cursor_is_a_place_to_go_on_from",
-        ),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="claim-laps-of-a-fruitless-call-not-counted",

@@ -182,4 +182,15 @@ MUTANTS = (
         breaks="batching changes no outcome (D7)",
         killed_by=("test_claim_guess.py::test_both_writes_store_and_return_the_same",),
     ),
+    Mutant(
+        name="guess-laps-not-counted",
+        file=CLAIM,
+        old="(v_from < v_cursor)::integer",
+        new="0",
+        breaks="scan_laps is one more at each wrap",
+        killed_by=(
+            "test_claim_ring.py::test_short_ring_is_walked_round_until_the_budget_is_spent",
+            "test_claim_ring.py::test_any_cursor_is_a_place_to_go_on_from",
+        ),
+    ),
 )

@@ -14,7 +14,7 @@ MUTANTS = (
         new="run.claimed_at <= p_expired_before",
         times=2,
         breaks="a claim exactly at the cutoff is live (item 97)",
-        killed_by=("test_claim_classes.py::test_lease_ends_one_microsecond_after_its_length",),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="poison-one-start-later",
@@ -148,7 +148,7 @@ MUTANTS = (
         old="coalesce(run.tenant_admitted_at, p_now)",
         new="run.tenant_admitted_at",
         breaks="promotion stamps the marker (item 79)",
-        killed_by=("test_claim_cap.py::test_promotion_marks_with_now_and_later_claims_keep_the_mark",),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="grant-spends-no-attempt",
@@ -156,7 +156,7 @@ MUTANTS = (
         old="claim_attempts = run.claim_attempts + CASE WHEN outcome.poison THEN 0 ELSE 1 END,",
         new="claim_attempts = greatest(run.claim_attempts, 1),",
         breaks="a start is counted: a task that kills its process starts exactly max_attempts times (item 95)",
-        killed_by=("test_claim_classes.py::test_run_is_started_exactly_max_attempts_times",),
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
     Mutant(
         name="grant-keeps-the-old-token",

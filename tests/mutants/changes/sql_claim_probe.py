@@ -3,6 +3,7 @@
 from tests.mutants.mutant import Mutant
 
 PROBE = "sql/tenantfair_probe.v1.sql"
+GRANTABLE = "sql/tenantfair_grantable.v1.sql"
 SKIM = "sql/tenantfair_skim.v1.sql"
 
 MUTANTS = (
@@ -166,5 +167,21 @@ MUTANTS = (
         new="",
         breaks="the cost of a call is bounded by the caps (D3)",
         killed_by=("test_claim_plans.py::test_a_skim_keeps_within_the_same_pages",),
+    ),
+    Mutant(
+        name="grantable-lease-ends-one-moment-early",
+        file=GRANTABLE,
+        old="run.claimed_at < p_expired_before",
+        new="run.claimed_at <= p_expired_before",
+        breaks="a claim exactly at the cutoff is live (item 97)",
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
+    ),
+    Mutant(
+        name="grantable-poison-one-start-later",
+        file=GRANTABLE,
+        old=" >= p_max_attempts",
+        new=" > p_max_attempts",
+        breaks="a row at the limit is poisoned: it is started exactly that often (item 95)",
+        killed_by=("test_claim_model.py::test_function_does_what_the_model_says",),
     ),
 )

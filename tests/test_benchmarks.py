@@ -6,13 +6,14 @@ import json
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
 import pytest
 
-from tests.benchmarks import drain, page, peers, plots, table, turns
+from tests.benchmarks import claimers, drain, page, peers, plots, table, turns
 from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, at_least, at_most, make_row
 from tests.docs_pages import ROOT
@@ -104,6 +105,19 @@ def test_a_peer_takes_turns_with_us_and_a_broken_one_is_named(tmp_path: Path) ->
 def test_what_a_turn_takes_beyond_its_share_is_taken_off_the_next() -> None:
     turn = turns.prepare(lambda: lambda: range(8), runs=12, seconds=3600)
     assert [turn().claimed for _ in range(4)] == [16, 8, 16, 8]
+
+
+def test_sessions_in_turn_have_each_claimed_once_before_a_call_counts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    names, calls = iter("abc"), []
+    monkeypatch.setattr(claimers, "claimer", lambda *_: partial(calls.append, next(names)))
+    claim = claimers.rotator(FUNCTION, 3, "url", 8)
+    turns.prepare(lambda: claim, runs=1, seconds=1)
+    assert sorted(calls) == list("abc")
+    for _ in range(4):
+        claim()
+    assert calls[3:] == list("bcab")
 
 
 def test_a_rate_counts_all_of_each_turn_and_nothing_between() -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from functools import partial
 
 from tests.benchmarks import seeds
 from tests.benchmarks.bench import Bench
@@ -17,6 +19,9 @@ SIZES = (5_000, 50_000)
 _STEPS = ("in", "finished", "deleted")
 _WHOLE = 1.5
 _SINGLES = 2.0
+# A statement cannot be cut into short turns, so it has more of them.
+_PAIRS_PER_ROUND = 3
+_TURN_STATEMENTS = 250
 
 _JOB: Mapping[str, str] = {
     "in": "INSERT INTO job (id, tenant, payload) SELECT n, 't0', 'x' FROM generate_series(1, {n}) AS n",
@@ -35,14 +40,20 @@ _RUN: Mapping[str, str] = {
     "finish one": "UPDATE tenantfair_run SET status = 'completed', wake_at = NULL, finished_at = now()"
     " WHERE id = (SELECT min(id) + %s - 1 FROM tenantfair_run)",
 }
+_STATEMENTS = {FLOOR: _JOB, OWN_FLOOR: _RUN, TRIGGERS: _RUN}
+
+Sessions = Mapping[str, Connection]
+# Milliseconds by step and variant.
+Times = dict[str, dict[str, float]]
 
 
 def run_bulk(bench: Bench) -> None:
     for size in SIZES[-1:] if bench.quick else SIZES:
         bench.say(f"bulk: {size:,} in one statement")
-        samples = _alternated(bench, lambda session, statements, size=size: _whole(session, statements, size))
+        pairs = bench.rounds * (1 if bench.quick else _PAIRS_PER_ROUND)
+        samples = [_sample(bench, partial(_whole, size=size)) for _ in range(pairs)]
         for step in _STEPS:
-            found = [{name: times[step] for name, times in sample.items()} for sample in samples]
+            found = [sample[step] for sample in samples]
             bench.add(
                 make_row(
                     "bulk",
@@ -56,9 +67,9 @@ def run_bulk(bench: Bench) -> None:
             )
     number = 2_000 if bench.quick else 10_000
     bench.say(f"bulk: {number:,} one by one")
-    samples = _alternated(bench, lambda session, statements: _one_by_one(session, statements, number))
+    samples = [_sample(bench, partial(_one_by_one, number=number)) for _ in range(bench.rounds)]
     for step in ("in", "finished"):
-        found = [{name: times[step] for name, times in sample.items()} for sample in samples]
+        found = [sample[step] for sample in samples]
         bench.add(
             make_row(
                 "bulk",
@@ -72,37 +83,43 @@ def run_bulk(bench: Bench) -> None:
         )
 
 
-Measure = Callable[[Connection, Mapping[str, str]], Mapping[str, float]]
+def _sample(bench: Bench, measure: Callable[[Sessions], Times]) -> Times:
+    """Measure with a database for each variant, all at hand, so that they can take turns."""
+    with ExitStack() as stack:
+        stack.enter_context(bench.databases.without_autovacuum())
+        sessions = {}
+        for variant in _STATEMENTS:
+            name = stack.enter_context(bench.databases.copy(seeds.EMPTY))
+            sessions[variant] = stack.enter_context(connect(bench.databases.url(name)))
+        sessions[OWN_FLOOR].execute("ALTER TABLE tenantfair_run DISABLE TRIGGER USER")
+        return measure(sessions)
 
 
-def _alternated(bench: Bench, measure: Measure) -> list[dict[str, Mapping[str, float]]]:
-    samples = []
-    for _ in range(bench.rounds):
-        sample = {}
-        for variant in (FLOOR, OWN_FLOOR, TRIGGERS):
-            with bench.databases.copy(seeds.EMPTY) as name, connect(bench.databases.url(name)) as session:
-                if variant == OWN_FLOOR:
-                    session.execute("ALTER TABLE tenantfair_run DISABLE TRIGGER USER")
-                sample[variant] = measure(session, _JOB if variant == FLOOR else _RUN)
-        samples.append(sample)
-    return samples
+def _whole(sessions: Sessions, size: int) -> Times:
+    return {
+        step: {
+            variant: _ms(session, _STATEMENTS[variant][step].format(n=size))
+            for variant, session in sessions.items()
+        }
+        for step in _STEPS
+    }
 
 
-def _whole(session: Connection, statements: Mapping[str, str], size: int) -> dict[str, float]:
-    times = {}
-    for step in _STEPS:
-        start = time.perf_counter()
-        session.execute(statements[step].format(n=size), prepare=False)
-        times[step] = (time.perf_counter() - start) * 1e3
-    return times
-
-
-def _one_by_one(session: Connection, statements: Mapping[str, str], number: int) -> dict[str, float]:
-    times = {}
+def _one_by_one(sessions: Sessions, number: int) -> Times:
+    times: Times = {}
+    places = range(1, number + 1)
     for step, statement in (("in", "one"), ("finished", "finish one")):
-        start = time.perf_counter()
-        with session.transaction():
-            for place in range(1, number + 1):
-                session.execute(statements[statement], [place])
-        times[step] = (time.perf_counter() - start) * 1e3
+        spent = times[step] = {variant: _ms(session, "BEGIN") for variant, session in sessions.items()}
+        for first in range(0, number, _TURN_STATEMENTS):
+            for variant, session in sessions.items():
+                for place in places[first : first + _TURN_STATEMENTS]:
+                    spent[variant] += _ms(session, _STATEMENTS[variant][statement], place)
+        for variant, session in sessions.items():
+            spent[variant] += _ms(session, "COMMIT")
     return times
+
+
+def _ms(session: Connection, statement: str, *values: int) -> float:
+    start = time.perf_counter()
+    session.execute(statement, values)
+    return (time.perf_counter() - start) * 1e3

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from tests.benchmarks import seeds
 from tests.benchmarks.bench import Bench
-from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH, VARIANTS
-from tests.benchmarks.drain import Rate, drain, ours
+from tests.benchmarks.claimers import FACADE, FUNCTION, SERIAL, THROUGH, VARIANTS, rotator
+from tests.benchmarks.drain import Contender, Rate, drain, ours
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, Target, at_least, at_most, make_row
 from tests.benchmarks.server import Connection
 
@@ -25,7 +26,8 @@ def run_w1(bench: Bench) -> None:
     template = seeds.make(bench.databases, "seed_w1", seeds.one_tenant())
     for demand in (8,) if bench.quick else (1, 8, 32):
         crowds = (1,) if demand == 1 else (1, 8) if bench.quick else (1, 4, 8)
-        samples = _samples(bench, template, demand, crowds)
+        has_controls = demand > 1 and not bench.quick
+        samples = _samples(bench, template, demand, crowds, (*VARIANTS, SERIAL) if has_controls else VARIANTS)
         for clients in crowds:
             target = at_least(_OF_THE_FLOOR[demand]) if clients == 1 else None
             rows = _rates(W1, ONE, samples[clients], demand, clients, target)
@@ -34,6 +36,8 @@ def run_w1(bench: Bench) -> None:
             if clients > 1:
                 rows += _kept(samples[clients], samples[1], demand, clients)
             bench.add(*rows)
+        if has_controls:
+            bench.add(_uncontended(bench, template, demand, sessions=crowds[-1]))
     bench.databases.drop(template)
     if bench.quick:
         return
@@ -123,21 +127,40 @@ def _kept(
     samples: Sequence[Mapping[str, Rate]], alone: Sequence[Mapping[str, Rate]], demand: int, clients: int
 ) -> list[Row]:
     """What more clients keep of the rate of one, and how long the slowest calls take."""
+    shares = [
+        {name: together[name].per_second / single[name].per_second for name in together}
+        for together, single in zip(samples, alone, strict=True)
+    ]
+    slowest = [{name: rate.p99_ms for name, rate in sample.items()} for sample in samples]
+    row = partial(make_row, W1, demand=demand, clients=clients)
+    kept = partial(row, f"{ONE}, kept of one client", shares, unit="x")
+    longest = partial(row, f"{ONE}, p99", slowest, unit="ms", target=at_most(_LONGEST_MS[demand]))
     rows = []
     for variant in (FUNCTION, FACADE):
-        shares = [
-            {name: together[name].per_second / single[name].per_second for name in VARIANTS}
-            for together, single in zip(samples, alone, strict=True)
-        ]
-        slowest = [{name: rate.p99_ms for name, rate in sample.items()} for sample in samples]
-        common = {"demand": demand, "clients": clients, "through": THROUGH[variant]}
-        kept = at_least(_KEPT, "value")
-        longest = at_most(_LONGEST_MS[demand])
-        rows.append(
-            make_row(W1, f"{ONE}, kept of one client", shares, variant, unit="x", target=kept, **common)
-        )
-        rows.append(make_row(W1, f"{ONE}, p99", slowest, variant, unit="ms", target=longest, **common))
+        rows.append(kept(variant, target=at_least(_KEPT, "value"), through=THROUGH[variant]))
+        rows.append(longest(variant, through=THROUGH[variant]))
+    if SERIAL in samples[0]:
+        rows.append(kept(SERIAL, through=THROUGH[SERIAL]))
     return rows
+
+
+def _uncontended(bench: Bench, template: str, demand: int, *, sessions: int) -> Row:
+    """What one client keeps that uses the sessions of a crowd: the loss that no lock has a part in."""
+    variants = (FLOOR, OWN_FLOOR, FUNCTION)
+    contenders = {
+        (variant, number): Contender(template, partial(rotator, variant, number), bench.clients)
+        for variant in variants
+        for number in (1, sessions)
+    }
+    shares = []
+    for _ in range(bench.rounds):
+        bench.say(f"{template}: demand {demand}, {sessions} sessions in turn")
+        rates = drain(bench, contenders, demand=demand, runs=_RUNS[template])
+        shares.append(
+            {name: rates[name, sessions].per_second / rates[name, 1].per_second for name in variants}
+        )
+    case = f"{ONE}, {sessions} sessions in turn, kept of one session"
+    return make_row(W1, case, shares, FUNCTION, unit="x", demand=demand, through=THROUGH[FUNCTION])
 
 
 def _times(rates: Sequence[Rate]) -> str:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import cycle
 from typing import Any, LiteralString
 
 from tests.benchmarks import site
@@ -12,9 +14,12 @@ from tests.benchmarks.server import connect
 FUNCTION = "function"
 FACADE = "facade"
 VARIANTS = (FLOOR, OWN_FLOOR, FUNCTION, FACADE)
+# The least that a claim does which lets no other in before its commit.
+SERIAL = "serial"
 THROUGH = {
     FLOOR: "one UPDATE on a one-index table",
     OWN_FLOOR: "one UPDATE on the run table",
+    SERIAL: "one UPDATE on the run table, behind a lock",
     FUNCTION: "tenantfair_claim, prepared by psycopg",
     FACADE: "claim_due(), a worker's session",
 }
@@ -45,6 +50,11 @@ OWN_FLOOR_CLAIM: LiteralString = """
     ))
     RETURNING tenant_id, id
 """
+_SERIAL_FUNCTION = f"""
+    CREATE FUNCTION pg_temp.serial_claim(demand integer) RETURNS TABLE (tenant text, run bigint)
+    LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+    AS $$ BEGIN PERFORM pg_advisory_xact_lock(1); RETURN QUERY {OWN_FLOOR_CLAIM % "demand"}; END $$
+"""
 # What a start needs, as the server has it.
 FUNCTION_CLAIM: LiteralString = """
     SELECT
@@ -68,8 +78,20 @@ def claimer(variant: str, url: str, demand: int) -> Claim:
     session = connect(url)
     if variant == FUNCTION:
         return lambda: _outcomes(session.execute(FUNCTION_CLAIM, [demand], binary=True).fetchall())
+    if variant == SERIAL:
+        session.execute(_SERIAL_FUNCTION)
+        return lambda: session.execute("SELECT * FROM pg_temp.serial_claim(%s)", [demand]).fetchall()
     statement = FLOOR_CLAIM if variant == FLOOR else OWN_FLOOR_CLAIM
     return lambda: session.execute(statement, [demand]).fetchall()
+
+
+def rotator(variant: str, sessions: int, url: str, demand: int) -> Claim:
+    """Return a callable that claims in so many sessions, one after the other; not for the facade."""
+    claims = [claimer(variant, url, demand) for _ in range(sessions)]
+    # The first one makes its plans at the call that is not counted.
+    for claim in claims[1:]:
+        claim()
+    return partial(next, (claim() for claim in cycle(claims)))
 
 
 def repeater(variant: str, url: str, demand: int, calls: int) -> Callable[[], list[int]]:

@@ -3,7 +3,8 @@
 `request()` is what an enqueue calls. A thread of this process, started when first needed, sends
 `NOTIFY` on a connection of its own: never in the host's transaction, the payload always empty, at most one
 every 50 ms for each database. A wake-up that cannot be sent is forgotten. `TENANTFAIR["LISTEN"] = False`
-turns all of it off.
+turns all of it off. While the thread is idle, whoever asks writes to its connection, and leaves the answer to
+the thread (decision 0022).
 
 The channel belongs to the domain: `tenantfair_` and the object id of its run table.
 """
@@ -13,15 +14,19 @@ from __future__ import annotations
 import atexit
 import logging
 import os
+import selectors
 import threading
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final
+from typing import Final
 
 import psycopg
 from django.db import connections, transaction
 from django.utils import timezone
+from psycopg.errors import error_from_result
+from psycopg.pq import ExecStatus, TransactionStatus
 
 from tenantfair.conf import get_settings
 from tenantfair.logs import log_safely
@@ -98,6 +103,36 @@ class _Hint:
             _sender.wake(self.alias)
 
 
+class _Line:
+    """A connection that sends wake-ups, for one thread at a time."""
+
+    def __init__(self, alias: str) -> None:
+        params = {"connect_timeout": 5, **connections[alias].get_connection_params()}
+        self.session = psycopg.connect(**params, autocommit=True)
+
+    def begin(self) -> None:
+        """Hand a wake-up to the socket, which never waits."""
+        self.session.pgconn.send_query(_NOTIFY_SQL.encode())
+
+    def send(self) -> None:
+        """Wait for the answer to a wake-up: the one that was begun, else a new one."""
+        pgconn = self.session.pgconn
+        if pgconn.transaction_status != TransactionStatus.ACTIVE:
+            self.begin()
+        if pgconn.flush():
+            raise psycopg.OperationalError("an idle connection has no room for a wake-up")
+        with selectors.DefaultSelector() as selector:
+            selector.register(pgconn.socket, selectors.EVENT_READ)
+            while True:
+                if pgconn.is_busy():
+                    selector.select()
+                    pgconn.consume_input()
+                elif (answer := pgconn.get_result()) is None:
+                    return
+                elif answer.status != ExecStatus.TUPLES_OK:
+                    raise error_from_result(answer)
+
+
 class _Sender:
     """The thread that sends. While one wake-up is on its way, any number of further ones become one."""
 
@@ -107,13 +142,21 @@ class _Sender:
     def _start_afresh(self) -> None:
         self._changed = threading.Condition()
         self._wanted: set[str] = set()
-        self._sending = False
+        self._sending: set[str] = set()
+        # The thread's lines while it has nothing to do.
+        self._lent: dict[str, _Line] = {}
         self._thread: threading.Thread | None = None
 
     def wake(self, alias: str) -> None:
         """Ask for a wake-up and return at once."""
         with self._changed:
-            self._wanted.add(alias)
+            if (line := self._lent.pop(alias, None)) is None:
+                self._wanted.add(alias)
+            else:
+                # The thread would first have to get the interpreter from a caller that goes on working.
+                self._sending.add(alias)
+                with suppress(psycopg.Error):  # the thread meets it again
+                    line.begin()
             if self._thread is None:
                 thread = threading.Thread(target=self._run, name="tenantfair-wakeups", daemon=True)
                 try:
@@ -130,43 +173,44 @@ class _Sender:
             return self._changed.wait_for(lambda: not self._wanted and not self._sending, timeout=seconds)
 
     def _run(self) -> None:
-        open_connections: dict[str, psycopg.Connection[Any]] = {}
+        lines: dict[str, _Line] = {}
         try:
-            while (aliases := self._next()) is not None:
+            while aliases := self._next(lines):
                 pause = _SPACING_SECONDS
                 for alias in aliases:
-                    if not _send(alias, open_connections):
+                    if not _send(alias, lines):
                         pause = _AFTER_FAILURE_SECONDS
                 with self._changed:
-                    self._sending = False
+                    self._sending = set()
                     self._changed.notify_all()
                 time.sleep(pause)
         finally:
-            for connection in open_connections.values():
-                connection.close()
+            for line in lines.values():
+                line.session.close()
 
-    def _next(self) -> set[str] | None:
-        """Return the databases to wake; None, to end the thread, once nothing was asked for in a while."""
+    def _next(self, lines: dict[str, _Line]) -> set[str]:
+        """Return the databases to wake; none, to end the thread, once nothing was asked for in a while."""
         with self._changed:
-            if not self._changed.wait_for(lambda: self._wanted, timeout=_LINGER_SECONDS):
+            self._lent = dict(lines)
+            if not self._changed.wait_for(lambda: self._wanted or self._sending, timeout=_LINGER_SECONDS):
                 self._thread = None
-                return None
-            aliases, self._wanted, self._sending = self._wanted, set(), True
-            return aliases
+            self._lent = {}
+            # A wake-up that was begun does not serve what was committed after it.
+            self._sending, self._wanted = self._sending | self._wanted, self._sending & self._wanted
+            return set(self._sending)
 
 
-def _send(alias: str, open_connections: dict[str, psycopg.Connection[Any]]) -> bool:
+def _send(alias: str, lines: dict[str, _Line]) -> bool:
     try:
-        if alias not in open_connections:
-            params = {"connect_timeout": 5, **connections[alias].get_connection_params()}
-            open_connections[alias] = psycopg.connect(**params, autocommit=True)
-        open_connections[alias].execute(_NOTIFY_SQL)
+        if alias not in lines:
+            lines[alias] = _Line(alias)
+        lines[alias].send()
     except Exception:  # polling finds the work; no failure here may matter
         log_safely(
             logger, logging.DEBUG, "a wake-up was not sent", exc_info=True, extra={"event": "wakeup_failed"}
         )
-        if (broken := open_connections.pop(alias, None)) is not None:
-            broken.close()
+        if (broken := lines.pop(alias, None)) is not None:
+            broken.session.close()
         return False
     return True
 

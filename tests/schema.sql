@@ -281,7 +281,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 a28e71a347b843a704b3a9bf45919644
+--     body md5 eef77e9348d37b09f8e0dec0c95e887f
 
 -- FUNCTION tenantfair_run_shape(p_tenant_id text,
 --         p_status text,

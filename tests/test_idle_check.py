@@ -6,11 +6,13 @@ import random
 from collections.abc import Iterator
 
 import pytest
+from psycopg import sql
 
 from tenantfair.claim import due_work_exists
 from tenantfair.sql import load
 from tests.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
 from tests.test_claim_model import a_domain, describe, store
+from tests.test_claim_plans import LIVE, analyze, fill, pages
 
 pytestmark = pytest.mark.django_db
 
@@ -102,6 +104,30 @@ def test_too_many_scopes_to_look_at_is_yes(domain: Bench) -> None:
         domain.queued(f"full{number:02}")
     domain.queued("zz")
     assert worth_a_claim(domain.db)
+
+
+def test_too_many_scopes_is_yes_also_where_none_of_those_looked_at_is_due(domain: Bench) -> None:
+    for number in range(70):
+        domain.queued(f"timer{number:02}", wake=1)
+    assert not worth_a_claim(domain.db)
+    domain.queued("zz")
+    assert worth_a_claim(domain.db)
+
+
+def test_a_free_slot_for_a_timer_is_no_beside_due_work_without_one(domain: Bench) -> None:
+    domain.policy(cap=1)
+    domain.queued("timer", wake=1)
+    domain.claimed("full")
+    domain.queued("full")
+    assert not worth_a_claim(domain.db)
+
+
+def test_yes_to_a_new_run_does_not_read_the_claims_of_others(domain: Bench) -> None:
+    domain.queued("a")
+    fill(domain, "'busy'", LIVE, 20_000)
+    analyze(domain)
+    assert worth_a_claim(domain.db)
+    assert pages(domain.db, sql.SQL(AT_NOW)) <= 20
 
 
 def test_check_reads_only_and_needs_no_lock(domain: Bench) -> None:

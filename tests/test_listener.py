@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import select
 import threading
 import time
@@ -17,6 +18,7 @@ import pytest
 from django.db import connection, transaction
 from django.utils import timezone
 from psycopg import sql
+from psycopg.pq import TransactionStatus
 
 from tenantfair import runs, wakeups
 from tenantfair.backend import for_tenant
@@ -302,6 +304,76 @@ def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(monkeypatch: pytest.Monk
 
     assert wakeups._sender.flush(LONGEST_WAIT_SECONDS)
     assert Run.objects.get().wake_at is not None
+
+
+@pytest.fixture
+def idle_line(monkeypatch: pytest.MonkeyPatch) -> Iterator[Session]:
+    """The sender's connection, while its thread waits for something to do."""
+    with monkeypatch.context() as patch:
+        patch.setattr(wakeups, "_LINGER_SECONDS", NEVER)
+        wakeups.request()
+        assert wakeups._sender.flush(LONGEST_WAIT_SECONDS)
+        until(lambda: "default" in wakeups._sender._lent, "the sender is idle")
+        yield wakeups._sender._lent["default"].session
+    # Ends the long wait.
+    wakeups.request()
+
+
+def test_a_wake_up_arrives_while_the_senders_thread_cannot_run(idle_line: Session, ear: Ear) -> None:
+    with wakeups._sender._changed:
+        enqueue()
+        assert list(ear.session.notifies(timeout=LONGEST_WAIT_SECONDS, stop_after=1))
+
+    assert ear.heard() == []
+
+
+@pytest.mark.conformance(170)
+def test_what_commits_behind_a_wake_up_that_is_under_way_gets_one_more(idle_line: Session, ear: Ear) -> None:
+    with wakeups._sender._changed:
+        for _ in range(4):
+            enqueue()
+
+    assert ear.heard() == ["", ""]
+
+
+@pytest.mark.conformance(170)
+def test_a_wake_up_of_another_database_begins_the_pause_for_both(idle_line: Session, ear: Ear) -> None:
+    with scratch_domain("neighbour") as neighbour, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(wakeups, "time", pauses := Pauses())
+        wakeups.request(neighbour)
+        pauses.await_one()
+        enqueue()
+        held_back = idle_line.info.transaction_status == TransactionStatus.IDLE
+    pauses.end_one()
+
+    assert held_back
+    assert ear.heard() == [""]
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_a_forked_child_leaves_the_senders_connection_to_its_parent(idle_line: Session, ear: Ear) -> None:
+    if (child := os.fork()) == 0:
+        os._exit(len(wakeups._sender._lent))
+
+    assert os.waitpid(child, 0) == (child, 0)
+    enqueue()
+    assert ear.heard() == [""]
+    assert not idle_line.closed
+
+
+@pytest.mark.parametrize("noticed", [False, True])
+def test_a_lost_connection_of_the_senders_costs_one_wake_up(
+    idle_line: Session, ear: Ear, noticed: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    ear.session.execute("SELECT pg_terminate_backend(%s, 30000)", [idle_line.info.backend_pid])
+    if noticed:
+        idle_line.close()
+
+    enqueue()
+    assert ear.heard() == []
+    enqueue()
+    assert ear.heard() == [""]
+    assert [record.message for record in caplog.records if record.levelname == "ERROR"] == []
 
 
 @contextmanager

@@ -40,6 +40,16 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
             USING ERRCODE = 'integrity_constraint_violation';
     END IF;
+    -- A lone enqueue has nothing to add up, and to start the aggregates below takes longer than to note it.
+    v_scopes := ARRAY (SELECT CASE WHEN finished_at IS NULL THEN scope_key END FROM new_runs LIMIT 2);
+    IF pg_catalog.cardinality(v_scopes) = 1
+        AND v_scopes[1] IS NOT NULL
+        AND tenantfair_tenant_is_well_formed(nullif(v_scopes[1], ''))
+    THEN
+        INSERT INTO tenantfair_pending (scope_key, delta)
+        VALUES (v_scopes[1], 1);
+        RETURN NULL;
+    END IF;
     SELECT
         pg_catalog.array_agg(inserted.scope_key) FILTER (WHERE inserted.unfinished > 0),
         pg_catalog.array_agg(inserted.unfinished) FILTER (WHERE inserted.unfinished > 0),

@@ -36,6 +36,7 @@ logger = logging.getLogger("tenantfair.worker")
 _LONGEST_BATCH: Final = 256
 _GATHER_SECONDS: Final = 0.002
 _SUCCESSION_SECONDS: Final = 0.0005
+_HEAD_START_SECONDS: Final = 0.00001
 _LONGEST_PAUSE: Final = 2.0
 # What gave the slot back, by outcome; the others keep it.
 _RELEASES: Final = {
@@ -146,6 +147,8 @@ class Completer:
                 try:
                     if len(batch) > 1 and self._has_plenty():
                         self._holdings.vacate(*(pending.holding for pending in batch))
+                        # The claim goes out first: tasks wait for that, and nobody for these (decision 0022).
+                        time.sleep(_HEAD_START_SECONDS)
                     self._settle(batch)
                 except Exception:  # the last resort: without this thread no outcome is ever stored again
                     self._keep(batch)

@@ -116,7 +116,9 @@ class Listener:
 
     def _hear(self, connection: psycopg.Connection[Any]) -> None:
         """Take what has arrived, without waiting: any number of notifications are one wake-up."""
-        if any(notification.payload == "" for notification in list(connection.notifies(timeout=0))):
+        # From libpq itself: the driver's way to them takes half as long again.
+        connection.pgconn.consume_input()
+        if b"" in [notification.extra for notification in iter(connection.pgconn.notifies, None)]:
             metrics.increment("tenantfair_worker_events_total", event="wakeup")
             self._on_wakeup()
 

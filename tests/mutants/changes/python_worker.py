@@ -329,8 +329,8 @@ MUTANTS = (
     Mutant(
         name="listener-deaf-to-a-payload",
         file="worker/listener.py",
-        old='notification.payload == ""',
-        new="notification.payload is not None",
+        old='if b"" in [notification',
+        new="if [notification",
         breaks="foreign wake-ups are ignored (item 171)",
         killed_by=("test_listener.py::test_notification_with_a_payload_is_not_ours",),
     ),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -51,6 +53,27 @@ def test_places_are_free_while_several_outcomes_are_stored_amid_plenty(
 
     assert seen == [(free, places)]
     assert storing.holdings.free == places
+
+
+@pytest.mark.parametrize(("plenty", "places", "pauses"), [(True, 3, 1), (False, 3, 0), (True, 1, 0)])
+def test_outcomes_give_way_to_a_claim_only_for_places_that_they_have_freed(
+    monkeypatch: pytest.MonkeyPatch, plenty: bool, places: int, pauses: int
+) -> None:
+    """The head start of decision 0022."""
+    storing = Storing(monkeypatch, places, has_plenty=lambda: plenty)
+    seen: list[dict[str, int]] = []
+
+    def pause(seconds: float) -> None:
+        seen.append({"free": storing.holdings.free, "stored": sum(storing.sizes)})
+
+    monkeypatch.setattr(completer, "time", SimpleNamespace(monotonic=time.monotonic, sleep=pause))
+
+    with storing.running():
+        for holding in storing.take(places):
+            storing.end(holding)
+        until(lambda: len(storing.holdings) == 0, "all outcomes are stored")
+
+    assert seen == [{"free": places, "stored": 0}] * pauses
 
 
 @pytest.mark.parametrize(

@@ -363,6 +363,16 @@ MUTANTS = (
         ),
     ),
     Mutant(
+        name="worker-gives-the-claim-no-head-start",
+        file="worker/completer.py",
+        old="time.sleep(_HEAD_START_SECONDS)",
+        new="pass",
+        breaks="amid plenty the claim sets out before the outcomes (decision 0022)",
+        killed_by=(
+            "test_worker_plenty.py::test_outcomes_give_way_to_a_claim_only_for_places_that_they_have_freed",
+        ),
+    ),
+    Mutant(
         name="worker-sees-plenty-at-a-cap",
         file="worker/calls.py",
         old=' and not batch.call.denials.get("cap_debt_denial")',

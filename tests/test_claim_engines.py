@@ -11,6 +11,7 @@ from tenantfair.claim import Engine, claim_due, get_engine
 from tenantfair.claim.legacy import Legacy
 from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable
+from tenantfair.sql import load
 from tests.claim_support import LEASE, MAX_ATTEMPTS, NOW, Bench, at, bench
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -249,6 +250,19 @@ def test_open_legacy_claim_keeps_the_other_engine_out(domain: Bench) -> None:
     with transaction.atomic():
         assert claim_due(1, engine=Legacy(), now=NOW, allow_in_transaction=True).leases
         assert domain.claim().error.error_reason == "lock_contention"
+
+
+def test_a_legacy_claim_overtakes_only_the_runs_that_another_has_locked(domain: Bench) -> None:
+    domain.pristine()
+    runs = domain.queued("a", 5)
+    slow = domain.session()
+
+    with slow.transaction():
+        held = slow.execute(load("legacy_claim"), {"now": NOW, "demand": 2, "unflushed": False}).fetchall()
+        overtaking = claim(Legacy(), 2)
+
+    assert sorted(ids(domain, held)) == runs[:2]
+    assert ids(domain, overtaking) == runs[2:4]
 
 
 @pytest.mark.conformance(139)

@@ -16,11 +16,13 @@ import psycopg
 import pytest
 from django.db import connection
 
-from example_project.demo import Load, failures
+from example_project.demo import THREADS, Load, failures
 from example_project.judge import Bound, Verdict, Window
 
 ROOT = Path(__file__).resolve().parent.parent
-SMALL = ("--noisy=60", "--quiet=12", "--each=3")
+# The demo asks for 20 windows. Only those of the first lap are certain, one for each customer: later ones
+# count only if nobody finishes meanwhile.
+SMALL = ("--noisy=60", "--quiet=20", "--each=3")
 
 
 @contextmanager
@@ -48,17 +50,22 @@ def leftovers(demo: subprocess.Popen[str]) -> list[str]:
         return [name for (name,) in rows]
 
 
-def test_the_demo_shows_both_engines_and_ends_well() -> None:
-    with demo_with(*SMALL) as demo:
+@pytest.mark.parametrize("workers", [1, 2])
+def test_the_demo_shows_both_engines_and_ends_well(workers: int) -> None:
+    # Legacy claims do not wait for each other, so one can overtake the runs that another has just locked.
+    overtaken = (workers - 1) * THREADS
+
+    with demo_with(*SMALL, f"--workers={workers}") as demo:
         output, _ = demo.communicate(timeout=300)
 
     assert demo.returncode == 0, output
     waits = dict(re.findall(r"^(quiet-\d\d) +(.*)$", output, re.MULTILINE))
-    assert len(waits) == 12
-    for line in waits.values():
+    assert len(waits) == 20
+    for quiet_before, line in enumerate(waits.values()):
         legacy, fair = (int(line.split()[column].replace(",", "")) for column in (0, 5))
-        assert legacy >= 60
-        assert fair < 60
+        assert legacy >= 60 + 3 * quiet_before - overtaken
+        # One run for each customer before it, but the lap's last call shares out all of its demand.
+        assert quiet_before < fair <= quiet_before + THREADS
     assert "Caps    never exceeded" in output
     assert "Bound   exceeded in none" in output
     assert "Both promises kept." in output

@@ -15,6 +15,7 @@ def main() -> int:
     parser.add_argument("--limit", type=int, default=12_870)
     parser.add_argument("--sample", type=int)
     parser.add_argument("--ends", nargs="*", default=["CC"], help="how A, B, C end: C, R or T for each")
+    parser.add_argument("--busy", action="store_true", help="a stranger commits before every step")
     options = parser.parse_args()
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "tests.settings")
     import django
@@ -39,7 +40,8 @@ def main() -> int:
     failures = 0
     with database(f"interleavings_{os.getpid()}") as name, Stage(name) as stage:
         for case, ends in product(chosen, options.ends):
-            explorer = Explorer(stage, case, dict(zip(case.sessions, map(parse, ends), strict=False)))
+            how = dict(zip(case.sessions, map(parse, ends), strict=False))
+            explorer = Explorer(stage, case, how, busy=options.busy)
             started = time.monotonic()
             walk = explorer.sample(options.sample, 1) if options.sample else explorer.all(options.limit)
             seconds = time.monotonic() - started

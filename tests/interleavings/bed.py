@@ -29,28 +29,33 @@ def connect(database: str) -> psycopg.Connection[Any]:
 
 @contextmanager
 def database(name: str) -> Iterator[str]:
-    """Make a database, install the app with gates in it, yield its name and drop it at the end.
-
-    Autovacuum leaves its tables alone: it would take locks of its own at moments of its own. The stage
-    vacuums.
-    """
+    """Make a database, furnish it, yield its name and drop it at the end."""
     drop = sql.SQL("DROP DATABASE IF EXISTS {} WITH (FORCE)").format(sql.Identifier(name))
     with connect("postgres") as administrator:
         administrator.execute(drop)
         administrator.execute(sql.SQL("CREATE DATABASE {}").format(sql.Identifier(name)))
     try:
-        _in_thread(name)
-        with connect(name) as session:
-            session.execute(GATE)
-            install(session)
-            # Schedules begin with runs whose ids no identity handed out; those of new runs are above them.
-            session.execute("SELECT setval(pg_get_serial_sequence('tenantfair_run', 'id'), 100)")
-            for table in _TABLES:
-                session.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
+        furnish(name)
         yield name
     finally:
         with connect("postgres") as administrator:
             administrator.execute(drop)
+
+
+def furnish(name: str) -> None:
+    """Install the app with gates in an empty database.
+
+    Autovacuum leaves its tables alone: it would take locks of its own at moments of its own. The stage
+    vacuums.
+    """
+    _in_thread(name)
+    with connect(name) as session:
+        session.execute(GATE)
+        install(session)
+        # Schedules begin with runs whose ids no identity handed out; those of new runs are above them.
+        session.execute("SELECT setval(pg_get_serial_sequence('tenantfair_run', 'id'), 100)")
+        for table in _TABLES:
+            session.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
 
 
 def install(session: psycopg.Connection[Any]) -> None:

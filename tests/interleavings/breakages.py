@@ -99,6 +99,12 @@ BREAKAGES = (
         "I1 ",
         claim(*NO_POLICY_LOCK, NO_HEADS, (re.compile(r" *-+\n *-- Partitions:"), f"{COUNT_TOO_EARLY}\\0")),
     ),
+    Breakage(
+        "the heads are looked at again if anybody has committed",
+        "S7",
+        "B had committed before A passed",
+        claim(("pg_current_snapshot()::text = v_snapshot", "pg_current_snapshot() IS NOT NULL")),
+    ),
     Breakage("the cursor moves", "S2", "I18", claim(("scan_ring_position = v_cursor,", ""))),
     Breakage(
         "a grant steps the epoch",

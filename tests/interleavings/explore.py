@@ -25,9 +25,17 @@ KEPT_AWAY = frozenset({"nothing", "busy", "held", "pruned 0"})
 
 
 class Explorer:
-    """Plays schedules of one case with given ends on a stage."""
+    """Plays schedules of one case with given ends on a stage.
 
-    def __init__(self, stage: Stage, case: Case, ends: Mapping[str, End] | None = None) -> None:
+    A claim saves its second look at the heads if nobody on the whole server has committed since the first.
+    With `busy` a stranger always has. Without, a schedule repeats itself only on a server where nothing else
+    commits, not even autovacuum.
+    """
+
+    def __init__(
+        self, stage: Stage, case: Case, ends: Mapping[str, End] | None = None, *, busy: bool = False
+    ) -> None:
+        self.busy = busy
         self.stage = stage
         self.case = case
         self._works = case.sessions
@@ -53,7 +61,9 @@ class Explorer:
         """See what each session does when it meets nobody, and in how many steps."""
         if not self._solo:
             for letter, work in self._works.items():
-                seen = self.stage.play({letter: work}, {letter: End(COMMIT)}, lambda _, movable: movable)
+                seen = self.stage.play(
+                    {letter: work}, {letter: End(COMMIT)}, lambda _, movable: movable, busy=self.busy
+                )
                 last = Domain(self._with_owners(seen.texts[-1], seen))
                 self._solo[letter] = seen.word(letter), last.words
                 self.steps[letter] = max(self.steps[letter], len(seen.order))
@@ -67,7 +77,7 @@ class Explorer:
     def play(self, choose: Callable[[int, str], str]) -> Seen:
         """Play one schedule, `choose` being given the step's number and who can be moved, and judge it."""
         looks_between = self.case.is_ring_judged
-        seen = self.stage.play(self._works, self.ends, choose, looks_between=looks_between)
+        seen = self.stage.play(self._works, self.ends, choose, looks_between=looks_between, busy=self.busy)
         problems = []
         for text in seen.texts:
             domain, broken = self._domain(self._with_owners(text, seen))
@@ -154,7 +164,7 @@ class Explorer:
             while path and len(path[-1]) == 1:
                 path.pop()
             if not path:
-                walk.is_whole = True
+                walk.is_whole = not walk.has_strayed
                 break
             path[-1].pop(0)
         return walk
@@ -209,22 +219,25 @@ class Explorer:
         walk.note(seen)
         aborted = [letter for letter, job in seen.jobs.items() if job.is_aborted]
         if aborted or all(end.how == COMMIT for end in self.ends.values()):
-            walk.keys.add(f"{self._ending(aborted)} {seen.key}")
+            walk.keys.add(f"{self._arguments(aborted)} {seen.key}")
         walk.outcomes.setdefault(self.case.outcome(seen), seen.order)
         if seen.problems:
             walk.failures.append(
-                Failure(self.case.name, seen.order, self._ending(self.ends), tuple(seen.problems), seen.key)
+                Failure(
+                    self.case.name, seen.order, self._arguments(self.ends), tuple(seen.problems), seen.key
+                )
             )
         if walk.played % 500 == 0:
             gc.collect()
 
-    def _ending(self, letters: Iterable[str]) -> str:
-        """Return the ends of these sessions that are no commits, as arguments of `replay`."""
+    def _arguments(self, letters: Iterable[str]) -> str:
+        """Return the ends of these sessions that are no commits, and `busy`, as arguments of `replay`."""
         named = {letter: self.ends[letter] for letter in letters if self.ends[letter].how != COMMIT}
-        return ", ".join(
+        ends = [
             f"{letter}=End({end.how!r}{'' if end.at is None else f', {end.at}'})"
             for letter, end in named.items()
-        )
+        ]
+        return ", ".join([*ends, "busy=True"] if self.busy else ends)
 
 
 def _next(path: list[list[str]], step: int, movable: str) -> str:

@@ -122,6 +122,12 @@ class Gated:
         return tuple(found)
 
 
+def snapshot_gate() -> str:
+    """Return the gate behind which a claim's way depends on whether any stranger has committed."""
+    (point,) = re.findall(rf"tests_gate\('(\w+)'\); {MARK}\n *{_LOOK}", gated_claim().text)
+    return point
+
+
 def without_gates(text: str) -> str:
     return "".join(line for line in text.splitlines(keepends=True) if not line.rstrip("\n").endswith(MARK))
 

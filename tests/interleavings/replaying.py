@@ -23,13 +23,13 @@ def on(stage: Stage) -> Iterator[None]:
         _stages.pop()
 
 
-def replay(case: str, order: str, **ends: End) -> Seen:
+def replay(case: str, order: str, *, busy: bool = False, **ends: End) -> Seen:
     """Play a schedule and fail if anything is wrong with it.
 
     A letter is a step of that session; steps of a session that waits or has ended are left out, and what is
     left in the end is played in the order of the letters. `ends` says how sessions end: `A=End("rollback",
-    3)`.
+    3)`. With `busy` a stranger commits before every step.
     """
-    seen = Explorer(_stages[-1], CASES[case], ends).replay(order)
+    seen = Explorer(_stages[-1], CASES[case], ends, busy=busy).replay(order)
     assert seen.problems == [], f"{order} of {case}, played as {seen.order}: {seen.key}"
     return seen

@@ -71,18 +71,21 @@ class Stage:
         choose: Callable[[int, str], str],
         *,
         looks_between: bool = True,
+        busy: bool = False,
     ) -> Seen:
         """Bring the domain to its first state, run the sessions to their ends in the order chosen, and
         look.
 
         `choose` is given the number of the step and the letters of the sessions that can be moved. The
         domain is looked at whenever a session has ended, or only after the last where one may have a whole
-        table locked.
+        table locked. With `busy` a stranger commits before every step.
         """
         self.reset()
         play = _Play(self, works, ends, looks_between)
         self.trace = play.seen.trace
         while movable := play.movable():
+            if busy:
+                self._checked(self.control.pgconn.exec_(b"SELECT pg_current_xact_id()"))
             play.step(choose(len(play.seen.order), movable))
         return play.seen
 

@@ -11,16 +11,18 @@ import pytest
 
 from tenantfair.claim.base import Call
 from tenantfair.sql import load
-from tests.interleavings import gates
+from tests.interleavings import gates, proof
 from tests.interleavings.bed import connect
 from tests.interleavings.case import Case
 from tests.interleavings.explore import Explorer, orders
 from tests.interleavings.look import Domain, violations
 from tests.interleavings.operations import LONG_AGO, Told, enqueues
 from tests.interleavings.replaying import replay
+from tests.interleavings.seen import Seen
 from tests.interleavings.specs import CASES
 from tests.interleavings.stage import Stage
 from tests.interleavings.state import State, runs
+from tests.interleavings.units import units
 from tests.interleavings.walk import Failure
 
 # Gates
@@ -76,12 +78,12 @@ def test_session_that_waits_for_another_goes_on_when_it_may(stage: Stage) -> Non
 
 
 def test_same_order_is_the_same_schedule(stage: Stage) -> None:
-    assert replay("S9", "ABBABABAAB").key == replay("S9", "ABBABABAAB").key
+    assert replay("S9", "ABBABABAAB", busy=True).key == replay("S9", "ABBABABAAB", busy=True).key
 
 
 def test_schedules_that_differ_in_a_waiting_step_only_are_one(stage: Stage) -> None:
-    assert replay("S1", "ABA").key == replay("S1", "AABA").key
-    assert replay("S1", "ABA").key != replay("S1", "BAB").key
+    assert replay("S1", "ABA", busy=True).key == replay("S1", "AABA", busy=True).key
+    assert replay("S1", "ABA", busy=True).key != replay("S1", "BAB", busy=True).key
 
 
 @pytest.mark.parametrize(("steps", "number"), [((8, 8), 12_870), ((4, 4, 4), 34_650)])
@@ -102,11 +104,34 @@ def test_walk_of_two_independent_sessions_meets_every_order(stage: Stage) -> Non
     assert len(walk.keys) == walk.played == orders([3, 3])
 
 
+def test_walk_is_not_whole_if_the_same_steps_lead_elsewhere(stage: Stage) -> None:
+    class Disturbed(Explorer):
+        def play(self, choose: Callable[[int, str], str]) -> Seen:
+            self.busy = not self.busy
+            return super().play(choose)
+
+    assert Explorer(stage, CASES["S20"], busy=True).all().is_whole
+    assert not Disturbed(stage, CASES["S20"]).all().is_whole
+
+
+def test_proof_walks_every_schedule_with_the_second_look_and_without(settings: Any) -> None:
+    settings.TENANTFAIR = dict(settings.TENANTFAIR)  # the proof changes it
+    others = frozenset(unit.name for unit in units()) - {"S7", "S20"}
+
+    found = {row.unit: row for row in proof.rows(quick=False, done=others)}
+
+    assert {unit: (row.done, row.of, row.failures) for unit, row in found.items()} == {
+        "S7": (286 + 364, 286 + 364, 0),
+        "S20": (20 + 21, 20 + 21, 0),
+    }
+
+
 def test_failing_schedule_prints_itself_as_a_test(stage: Stage) -> None:
     case = replace(CASES["S2"], outcomes=frozenset({"never"}))
-    failure = Explorer(stage, case).sample(1, 1).failures[0]
+    failure = Explorer(stage, case, busy=True).sample(1, 1).failures[0]
     source = failure.as_test()
     assert "outcome: " in source
+    assert source.endswith(", busy=True)\n")
     scope: dict[str, Any] = {"replay": replay}
     exec(source, scope)
     scope["test_schedule_of_s2"]()

@@ -10,6 +10,7 @@ from itertools import product
 from tests.interleavings.actors import COMMIT, ROLLBACK, TERMINATE
 from tests.interleavings.case import Case
 from tests.interleavings.explore import EXHAUSTIVE, Explorer
+from tests.interleavings.gates import snapshot_gate
 from tests.interleavings.seen import End
 from tests.interleavings.specs import CASES, spec_of
 from tests.interleavings.stage import Stage
@@ -75,11 +76,14 @@ def units() -> list[Unit]:
 
 
 def run(unit: Unit, stage: Stage, *, quick: bool) -> Row:
-    """Walk the schedules of one unit."""
+    """Walk the schedules of one unit on a quiet server, and on a busy one where a claim can tell."""
     case = CASES[unit.case]
     depth = QUICK if quick else FULL
     started = time.monotonic()
-    walks = list(_walks(unit, case, stage, depth))
+    walks = list(_walks(unit, Explorer(stage, case), depth))
+    gate = snapshot_gate()
+    if any(gate in key for walk, _ in walks for key in walk.keys):
+        walks += _walks(unit, Explorer(stage, case, busy=True), depth)
     total = Walk(is_whole=True)
     for walk, _ in walks:
         total += walk
@@ -101,9 +105,9 @@ def run(unit: Unit, stage: Stage, *, quick: bool) -> Row:
     )
 
 
-def _walks(unit: Unit, case: Case, stage: Stage, depth: Depth) -> Iterator[tuple[Walk, int]]:
+def _walks(unit: Unit, explorer: Explorer, depth: Depth) -> Iterator[tuple[Walk, int]]:
     """Yield each walk with the number of schedules that it was out of."""
-    explorer = Explorer(stage, case)
+    case = explorer.case
     if unit.kind == "commit":
         yield _walk(explorer, depth.whole, depth.sample)
     elif unit.kind == "last":

@@ -17,6 +17,8 @@ class Walk:
     failures: list[Failure] = field(default_factory=list)
     played: int = 0
     is_whole: bool = False
+    # The same steps did not lead to the same choice twice, so what was left out is not known.
+    has_strayed: bool = False
     # Which sessions could be moved, after each beginning of an order.
     _movable: dict[str, str] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
@@ -24,7 +26,7 @@ class Walk:
     def note(self, seen: Seen) -> None:
         self._ended.add(seen.order)
         for place, movable in enumerate(seen.enabled):
-            self._movable[seen.order[:place]] = movable
+            self.has_strayed |= self._movable.setdefault(seen.order[:place], movable) != movable
 
     def orders_covered(self, steps: Mapping[str, int]) -> int:
         """Return how many orders of so many steps each come to a schedule of this walk.
@@ -63,7 +65,7 @@ class Walk:
 class Failure:
     case: str
     order: str
-    ends: str
+    arguments: str
     problems: tuple[str, ...]
     trace: str = ""
 
@@ -71,6 +73,6 @@ class Failure:
         """Return the source of a test that plays this very schedule."""
         name = "".join(letter if letter.isalnum() else "_" for letter in self.case.lower())
         problems = "".join(f"    # {problem}\n" for problem in self.problems)
-        ends = f", {self.ends}" if self.ends else ""
-        call = f'replay("{self.case}", "{self.order}"{ends})'
+        arguments = f", {self.arguments}" if self.arguments else ""
+        call = f'replay("{self.case}", "{self.order}"{arguments})'
         return f"def test_schedule_of_{name}() -> None:\n{problems}    {call}\n"

@@ -144,6 +144,6 @@ def test_the_tutorial_works_as_it_is_written(reader: Reader) -> None:
     impatience.start()
     assert "quiet: statement 1\n" in worker.stdout
     impatience.cancel()
-    # Ctrl-C reaches the whole foreground group, the reloader as well.
+    # Ctrl-C reaches the whole foreground group.
     os.killpg(worker.pid, signal.SIGINT)
     assert worker.wait(SECONDS) == 0

@@ -20,7 +20,7 @@ from tenantfair.runs.holder import extend
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.database import WorkerConnections
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.holdings import Holdings
+from tenantfair.worker.holdings import Holding, Holdings
 from tenantfair.worker.keeper import Keeper
 from tenantfair.worker.keeper_process import cpu_time
 from tests.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
@@ -93,6 +93,34 @@ def test_an_ended_task_is_not_called_lost_when_its_outcome_is_just_being_stored(
     beating(holdings).renew()
 
     assert not holding.monitor.lost.is_set()
+
+
+def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    holdings = Holdings(places=1)
+    holding = holdings.take(claimed_lease())
+    Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
+    completer = Completer(
+        connections_of=WorkerConnections("default", "stores"), holdings=holdings, worker_id="stores"
+    )
+    heartbeat = beating(holdings)
+    report = heartbeat._report_loss
+
+    def end_and_report(lost: Holding) -> None:
+        completer.put(holding, runs.Completed(holding.lease, None), 0.0)
+        report(lost)
+
+    monkeypatch.setattr(heartbeat, "_report_loss", end_and_report)
+    heartbeat.renew()
+    ended = in_django_thread(completer.run)
+    assert holdings.wait_until_empty(LONGEST_WAIT_SECONDS)
+    completer.stop()
+    ended.result(timeout=LONGEST_WAIT_SECONDS)
+
+    assert (
+        sum(n for (name, _), n in metrics.snapshot().items() if name == "tenantfair_fences_lost_total") == 1
+    )
 
 
 def test_a_run_that_was_lost_and_claimed_again_is_held_twice_and_judged_by_its_tokens() -> None:

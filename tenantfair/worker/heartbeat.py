@@ -131,13 +131,11 @@ class Heartbeat:
                 if run_id in ours:
                     if not ours[run_id]:
                         skipped.append(holding)
-                # An ended task's fence goes when its outcome is stored; who stores it learns whether it held.
-                elif not holding.ended:
-                    self._lose(holding)
+                elif self._holdings.lose(holding):
+                    self._report_loss(holding)
         self._skipped = skipped
 
-    def _lose(self, holding: Holding) -> None:
-        holding.monitor.lost.set()
+    def _report_loss(self, holding: Holding) -> None:
         metrics.increment("tenantfair_fences_lost_total", operation="heartbeat")
         log_safely(
             logger,

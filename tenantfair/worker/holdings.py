@@ -81,6 +81,17 @@ class Holdings:
             holding.ended = True
             return self._running
 
+    def lose(self, holding: Holding) -> bool:
+        """Mark the lease of `holding` lost unless its task has ended; return whether it was marked.
+
+        An ended task's fence goes when its outcome is stored; who stores it learns whether it held.
+        """
+        with self._changed:
+            if holding.ended:
+                return False
+            holding.monitor.lost.set()
+            return True
+
     def vacate(self, *unsettled: Holding) -> None:
         """Free the places of holdings that are still to be settled.
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import time
+from concurrent.futures import ProcessPoolExecutor
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -74,3 +76,14 @@ def give_way(context: Any, gate: str) -> int:
 def die(context: Any) -> None:
     with ledger.execution(context):
         os.kill(os.getpid(), signal.SIGKILL)
+
+
+@cache
+def _pool() -> ProcessPoolExecutor:
+    return ProcessPoolExecutor(1)
+
+
+@task
+def use_pool() -> int:
+    """Return the id of a process that stays when the task has ended."""
+    return _pool().submit(os.getpid).result()

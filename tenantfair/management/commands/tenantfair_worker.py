@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import atexit
 import logging
 import os
 import sys
-import threading
 from argparse import ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from pathlib import Path
 from typing import Any, Final
 
 from django.conf import settings as django_settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser, DjangoHelpFormatter
-from django.utils import autoreload
 
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
+from tenantfair.management.reloading import Reloader, is_first_start
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
 
 _LONGEST_SECONDS: Final = 86_400.0
@@ -117,10 +115,9 @@ class Command(BaseCommand):
         if reloads is None:
             reloads = django_settings.DEBUG and not ends_by_itself
         if reloads:
-            if os.environ.get(autoreload.DJANGO_AUTORELOAD_ENV) != "true":
-                # The first start, before there is anything to wait beside.
+            if is_first_start():
                 _require_settings()
-            autoreload.run_with_reloader(self._work_until_reloaded, options)
+            self._work_until_reloaded(options)
         else:
             self._leave(self._run(self._worker(options)))
 
@@ -152,22 +149,18 @@ class Command(BaseCommand):
             raise
 
     def _work_until_reloaded(self, options: dict[str, Any]) -> None:
-        """Run beside the reloader, which ends the process under the worker: drain first."""
-        ending = threading.Event()
-        try:
-            worker = self._worker(options)
-
-            def drain() -> None:
-                ending.set()
-                worker.stop()
-                worker.finished.wait(timeout=worker.plan.drain_timeout)
-
-            atexit.register(drain)
-            code = self._run(worker)
-            if not ending.is_set():
+        code = EXIT_DRAINED
+        with Reloader() as reloader:
+            try:
+                worker = self._worker(options)
+                code = reloader.supervise(lambda: self._run(worker), worker.stop)
+            except CommandError as error:
+                self.stderr.write(self.style.ERROR(f"{error} Waiting for a change."))
+            if not reloader.should_restart:
                 self._leave(code)
-        except CommandError as error:
-            self.stderr.write(self.style.ERROR(f"{error} Waiting for a change."))
+            reloader.wait()
+        if reloader.should_restart:
+            reloader.restart(is_drained=code == EXIT_DRAINED)
 
     def _leave(self, code: int) -> None:
         if code == EXIT_DRAINED:

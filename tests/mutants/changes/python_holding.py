@@ -97,9 +97,9 @@ MUTANTS = (
     ),
     Mutant(
         name="heartbeat-loses-ended-tasks",
-        file="worker/heartbeat.py",
-        old="                elif not holding.ended:\n",
-        new="                else:\n",
+        file="worker/holdings.py",
+        old="            if holding.ended:\n",
+        new="            if False:\n",
         breaks="an ended task is judged by its outcome, not by the heartbeat",
         killed_by=(
             "test_worker_heartbeat.py::test_an_ended_task_is_not_called_lost_when_its_outcome_is_just_being_stored",
@@ -117,8 +117,8 @@ MUTANTS = (
     ),
     Mutant(
         name="heartbeat-loses-nobody",
-        file="worker/heartbeat.py",
-        old="        holding.monitor.lost.set()\n",
+        file="worker/holdings.py",
+        old="            holding.monitor.lost.set()\n",
         new="",
         breaks="a lost lease is marked once and renewed no more",
         killed_by=("test_worker_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",),

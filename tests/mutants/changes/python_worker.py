@@ -296,6 +296,24 @@ MUTANTS = (
         killed_by=("test_worker_runs.py::test_a_drained_worker_does_not_wait_for_what_has_nothing_to_lose",),
     ),
     Mutant(
+        name="reload-in-spite-of-a-signal",
+        file="management/reloading.py",
+        old=" and self._signals.count == 0",
+        new="",
+        breaks="a worker that was told to end does not start again",
+        killed_by=(
+            "processes/test_processes_reload.py::test_a_signal_and_a_change_together_neither_force_nor_start_again",
+        ),
+    ),
+    Mutant(
+        name="reload-without-exit-hooks",
+        file="management/reloading.py",
+        old="        if is_drained:",
+        new="        if False:",
+        breaks="no process of the old code outlives a reload",
+        killed_by=("processes/test_processes_reload.py::test_a_change_ends_the_process_pool_of_a_task",),
+    ),
+    Mutant(
         name="worker-fatal-error-hidden-by-75",
         file="worker/__init__.py",
         old="        return EXIT_UNFIT if code == EXIT_UNDRAINED and fatal is not None else code\n",

@@ -1,0 +1,104 @@
+"""Starting a worker again when code changes, in the same process.
+
+Django's watcher notices the change. Its `run_with_reloader` is not used: that works in a child, which it
+kills at SIGTERM and a quarter of a second after Ctrl-C, and a worker has to drain (decision 0024).
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, NoReturn, Self
+
+from django.utils import autoreload
+
+from tenantfair.worker.stopping import StopRequests
+
+_LOOK_SECONDS: Final = 1.0
+
+
+def is_first_start() -> bool:
+    """Return whether no change of code has started this command."""
+    return os.environ.get(autoreload.DJANGO_AUTORELOAD_ENV) != "true"
+
+
+class Reloader:
+    """Notes signals and changes of code while it is entered, which the main thread must do.
+
+    An error of the watcher stops the work as a change does, and is raised when the block ends.
+    """
+
+    def __init__(self) -> None:
+        self._signals = StopRequests()
+        # What has ended the watcher: SystemExit is how Django's tells of a change.
+        self._watcher_end: BaseException | None = None
+        # As they are before any task has run.
+        self._folder = os.getcwd()
+        self._environment = {**os.environ, autoreload.DJANGO_AUTORELOAD_ENV: "true"}
+
+    def __enter__(self) -> Self:
+        autoreload.ensure_echo_on()
+        self._signals.__enter__()
+        threading.Thread(target=self._watch, name="tenantfair-reloader", daemon=True).start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._signals.__exit__(None, None, None)
+        self._signals.close()
+        if isinstance(self._watcher_end, Exception):
+            raise self._watcher_end
+
+    @property
+    def should_restart(self) -> bool:
+        """Whether code has changed and nobody has asked the process to end."""
+        return isinstance(self._watcher_end, SystemExit) and self._signals.count == 0
+
+    def supervise(self, work: Callable[[], int], stop: Callable[[], None]) -> int:
+        """Return or raise what `work` does, run in a thread; `stop` is called once for each signal.
+
+        A change of code stands for the first signal, so it never makes one the second, which forces.
+        """
+        with ThreadPoolExecutor(1, thread_name_prefix="tenantfair-worker") as pool:
+            code = pool.submit(work)
+            code.add_done_callback(lambda _: self._signals.poke())
+            passed_on = 0
+            while not code.done():
+                while passed_on < self._requests:
+                    passed_on += 1
+                    stop()
+                self._signals.wait(_LOOK_SECONDS)
+        return code.result()
+
+    def wait(self) -> None:
+        """Return once there has been a signal or a change."""
+        while self._requests == 0:
+            self._signals.wait(_LOOK_SECONDS)
+
+    def restart(self, *, is_drained: bool) -> NoReturn:
+        """Replace this process, and any thread that still runs, by the same command line.
+
+        Exit hooks end the process pools of tasks. They run only if `is_drained`: they could wait for a task.
+        """
+        if is_drained:
+            # There are no public names for these; `multiprocessing` ends its children by the same.
+            threading._shutdown()  # type: ignore[attr-defined]
+            atexit._run_exitfuncs()
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os.chdir(self._folder)
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)  # noqa: S606
+
+    @property
+    def _requests(self) -> int:
+        return max(self._signals.count, int(self._watcher_end is not None))
+
+    def _watch(self) -> None:
+        try:
+            autoreload.get_reloader().run(threading.main_thread())
+        except BaseException as end:  # handed on to the main thread
+            self._watcher_end = end
+            self._signals.poke()

@@ -32,7 +32,11 @@ def domain(db: None) -> Iterator[Bench]:
 
 def claim_together(domain: Bench, session: Session, together: Barrier) -> tuple[int, set[str]]:
     together.wait(timeout=20)
-    found = domain.claim(by=session)
+    # On a slow machine those ahead can take longer than a claim waits.
+    for _ in range(20):
+        found = domain.claim(by=session)
+        if found.error is None or found.error.error_reason != "lock_contention":
+            break
     assert found.error is None
     return len(found.leases), set(found.dispositions) - {"grant"}
 

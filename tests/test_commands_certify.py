@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import json
-import threading
 from collections.abc import Iterator
 from io import StringIO
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connections
 
+from tenantfair.certify import recorder
 from tests.certify.demo_load import forgetful
 from tests.certify.scene import claim
 from tests.claim_support import Bench, bench
-from tests.rows import in_background, result
 
 pytestmark = pytest.mark.django_db(transaction=True)
-
-TRIGGERS = "SELECT count(*) = 8 FROM pg_trigger WHERE starts_with(tgname, 'tenantfair_certify_')"
 
 
 @pytest.fixture
@@ -43,35 +41,20 @@ def run(*arguments: str, expected: int = 0) -> str:
     return out.getvalue()
 
 
-class Claiming:
-    """Claims in a thread, as soon as something records."""
-
-    def __init__(self, domain: Bench, function: str, calls: int) -> None:
-        self.domain, self.function, self.left = domain, function, calls
-        self.given_up = threading.Event()
-
-    def __call__(self) -> None:
-        session = self.domain.session()
-        while not session.execute(TRIGGERS).fetchone()[0]:
-            if self.given_up.wait(0.01):
-                return
-        # The opening snapshot comes after the last trigger.
-        while self.left and not self.given_up.wait(0.02):
-            claim(self.domain, function=self.function, by=session)
-            self.left -= 1
-
-
 def beside(
     domain: Bench, *arguments: str, function: str = "tenantfair_claim", calls: int = 30, expected: int = 0
 ) -> str:
     """The command while somebody claims."""
-    claiming = Claiming(domain, function, calls)
-    background = in_background(claiming)
-    try:
-        return run("--seconds=2", *arguments, expected=expected)
-    finally:
-        claiming.given_up.set()
-        result(background)
+    wait = recorder._wait
+
+    def claim_and_wait(*given: Any) -> str:
+        session = domain.session()
+        for _ in range(calls):
+            claim(domain, function=function, by=session)
+        return wait(*given)
+
+    with patch.object(recorder, "_wait", claim_and_wait):
+        return run("--seconds=0.2", *arguments, expected=expected)
 
 
 def test_a_sound_domain_is_certified_and_exits_0(domain: Bench) -> None:

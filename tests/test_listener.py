@@ -425,10 +425,10 @@ def test_notification_with_a_payload_is_not_ours(payload: str, wakes: bool) -> N
 @pytest.mark.conformance(171)
 def test_a_lost_listener_comes_back_and_wakes_for_what_it_may_have_missed() -> None:
     with listening() as (listener, woken), sessions() as another:
-        killed = another().execute(
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
-            " WHERE application_name = 'listening test' AND datname = current_database()"
-        )
+        session = another()
+        its = "pg_stat_activity WHERE application_name = 'listening test' AND datname = current_database()"
+        until(lambda: session.execute(f"SELECT pid FROM {its}").rowcount == 1, "the trial's sender is gone")
+        killed = session.execute(f"SELECT pg_terminate_backend(pid) FROM {its}")
         assert killed.fetchall() == [(True,)]
         assert woken.acquire(timeout=LONGEST_WAIT_SECONDS)
         assert listener.hears.is_set()
@@ -472,6 +472,7 @@ class Deafness:
             return self._hears(listener, session)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(session, "notifies", lambda **_: iter(()))
+            patch.setattr("tenantfair.worker.listener._TRIAL_SECONDS", 0.1)
             return self._hears(listener, session)
 
 
@@ -483,7 +484,6 @@ def deaf(monkeypatch: pytest.MonkeyPatch) -> Deafness:
         return deafness.hears(listener, session)
 
     monkeypatch.setattr(Listener, "_hears", hears)
-    monkeypatch.setattr("tenantfair.worker.listener._TRIAL_SECONDS", 0.1)
     monkeypatch.setattr("tenantfair.worker.listener._DEAF_SECONDS", (0.02, 0.02))
     return deafness
 

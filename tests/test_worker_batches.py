@@ -224,7 +224,7 @@ def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.
 
     with Bench(places=2) as bench:
         bench.until_launched(1)
-        until(lambda: bench.dispatcher._latest > 0.0, "the poll ends")
+        bench.until_polled()
         called = len(bench.demands)
         bench.dispatcher.request()
         until(lambda: asking.times == 2, "a further poll asks")
@@ -239,7 +239,7 @@ def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch)
         run_in("queued")
 
     with Bench(places=1) as bench:
-        bench.until_launched(1)
+        bench.until_polled()
         bench.exit_one()
         bench.until_launched(2)
 
@@ -256,11 +256,12 @@ def test_places_whose_outcome_is_being_stored_are_claimed_for_together(
     soon = [0]
 
     with Bench(places=2, soon=lambda: soon[0]) as bench:
-        bench.until_launched(2)
+        bench.until_polled()
         soon[0] = 1
         bench.exit_one()
-        soon[0] = 0
-        bench.exit_one()
+        with bench.dispatcher._changed:  # in one step, as holdings do it
+            soon[0] = 0
+            bench.exit_one()
         bench.until_launched(4)
 
     assert bench.demands == [2, 2]
@@ -274,7 +275,7 @@ def test_stop_ends_the_wait_for_places(monkeypatch: pytest.MonkeyPatch) -> None:
     soon = [0]
 
     with Bench(places=2, soon=lambda: soon[0]) as bench:
-        bench.until_launched(2)
+        bench.until_polled()
         soon[0] = 1
         bench.exit_one()
 

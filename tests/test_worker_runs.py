@@ -268,6 +268,8 @@ def test_an_outcome_survives_the_loss_of_every_session_of_the_worker(other: Sess
         run = queue("meet", "sessions")
         GATES.wait("sessions started")
         mine = "application_name = 'loses its sessions' AND datname = current_database()"
+        listens = f"SELECT pid FROM pg_stat_activity WHERE {mine} AND query ~ '^LISTEN' AND query !~ 'trial'"
+        until(lambda: other.execute(listens).fetchall(), "the worker listens")
         query = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {mine}"
         assert len(other.execute(query).fetchall()) >= 3
         GATES["sessions"].set()
@@ -412,7 +414,6 @@ def test_a_drained_worker_does_not_wait_for_what_has_nothing_to_lose(
 ) -> None:
     """As when the listener, or the heartbeat, is still connecting to a server that does not answer."""
     test_ends = threading.Event()
-    monkeypatch.setattr("tenantfair.worker.crew._CLOSING_SECONDS", 0.2)
     monkeypatch.setattr(service, "run", lambda self: test_ends.wait(60))
     try:
         assert Worker(interval=0.05, until_idle=True, concurrency=1).run() == EXIT_DRAINED

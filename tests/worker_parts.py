@@ -21,7 +21,8 @@ from tenantfair.worker.holdings import Holdings
 from tests.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
 # Long enough that whatever a test sees happen was asked for, and not the timer's doing.
-NEVER = 3600.0
+# Seconds. A pause is a random part of its interval: of an hour, one in 3,600 would end within a second.
+NEVER = 1e9
 
 
 def until(condition: Callable[[], Any], what: str) -> Any:
@@ -96,6 +97,14 @@ class Bench:
             interval=interval,
             **options,
         )
+        self._polled = threading.Event()
+        poll = self.dispatcher._poll_safely
+
+        def poll_and_tell() -> None:
+            poll()
+            self._polled.set()
+
+        self.dispatcher._poll_safely = poll_and_tell
 
     def _launch(self, leases: Sequence[Lease], asked_at: float) -> int:
         self.live += leases
@@ -115,6 +124,10 @@ class Bench:
         """Let one live task end: its place is free, and the dispatcher is told."""
         self.live.pop()
         self.dispatcher.request()
+
+    def until_polled(self) -> None:
+        """Return when the first poll is over: until then it would claim for a place that becomes free."""
+        assert self._polled.wait(LONGEST_WAIT_SECONDS)
 
     def until_launched(self, count: int) -> None:
         until(lambda: len(self.launched) >= count, f"{count} leases are launched")

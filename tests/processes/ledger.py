@@ -67,7 +67,9 @@ class Ledger:
     def lines(self) -> list[dict[str, Any]]:
         if not self.path.exists():
             return []
-        return [json.loads(line) for line in self.path.read_text().splitlines()]
+        # A reader can see the first part of a line that is being appended.
+        *whole, _ = self.path.read_text().split("\n")
+        return [json.loads(line) for line in whole]
 
     def events(self, event: str) -> list[dict[str, Any]]:
         return [line for line in self.lines() if line["event"] == event]

@@ -28,6 +28,7 @@ class Crowd:
         from tenantfair.signals import claim_observed
         from tenantfair.worker.database import WorkerConnections
         from tenantfair.worker.dispatcher import Dispatcher
+        from tests.worker_parts import NEVER
 
         self.results: Counter[str] = Counter()
         self.launched: list[str] = []
@@ -50,7 +51,7 @@ class Crowd:
                 busy=lambda place=place: bool(self._held[place]),
                 launch=lambda leases, _, place=place: launch(place, leases),
                 prepare=lambda: None,
-                interval=3600.0,
+                interval=NEVER,
             )
             for place in range(size)
         ]

@@ -39,13 +39,11 @@ def test_an_idle_worker_ends_at_once(stage: Stage) -> None:
     worker.signal(signal.SIGTERM)
 
     assert worker.exit_code() == 0
-    assert (
-        stage.query(
-            "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
-            " AND application_name <> ''"
-        )
-        == []
+    sessions = (
+        "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
+        " AND application_name <> ''"
     )
+    until(lambda: stage.query(sessions) == [], "the server has noticed that all its sessions are closed")
 
 
 def test_a_task_that_sees_the_drain_yields_and_goes_on_elsewhere(stage: Stage) -> None:

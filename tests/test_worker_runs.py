@@ -421,6 +421,25 @@ def test_a_drained_worker_does_not_wait_for_what_has_nothing_to_lose(
         test_ends.set()
 
 
+def test_tasks_know_of_the_drain_before_the_log_does(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO, "tenantfair.worker")
+    was_logged = []
+    drain = Crew.drain
+
+    def drain_and_look(crew: Crew) -> None:
+        drain(crew)
+        was_logged.append("drains" in caplog.text)
+
+    monkeypatch.setattr(Crew, "drain", drain_and_look)
+    with running(Worker(concurrency=1)):
+        until(lambda: " started on " in caplog.text, "the worker has started")
+
+    assert was_logged == [False]
+    assert "drains" in caplog.text
+
+
 def test_a_worker_that_is_stopped_while_its_start_waits_ends_at_once_with_0(
     other: Session, observer: Session
 ) -> None:

@@ -229,8 +229,8 @@ class Worker:
         while True:
             if deadline is None and (self._requests.count > 0 or crew.dispatcher.fatal is not None):
                 deadline = time.monotonic() + self.plan.drain_timeout
-                self._log(logging.INFO, "worker_draining", "Worker %s drains", self.plan.worker_id)
                 crew.drain()
+                self._log(logging.INFO, "worker_draining", "Worker %s drains", self.plan.worker_id)
             if crew.wait_until_drained(_DRAIN_STEP_SECONDS) and not crew.failed:
                 break
             self._look_after(crew)

@@ -49,6 +49,7 @@ STATES: dict[str, dict[str, LiteralString]] = {
     "cancelled": {"status": "'cancelled'", "finished_at": "now()"},
 }
 FINISHED = frozenset({"completed", "failed", "cancelled"})
+TABLES = ("policy", "partition", "schedule", "run", "pending")
 
 _LONGEST_WAIT_SECONDS = 20
 
@@ -75,6 +76,23 @@ def sessions() -> Iterator[Callable[..., Session]]:
     finally:
         for session in opened:
             session.close()
+
+
+@contextmanager
+def without_autovacuum() -> Iterator[None]:
+    """Keep autovacuum off the app's tables, for a test that counts pages or depends on its plans.
+
+    It comes when it likes. Its pages count as the table's, its snapshot keeps dead rows, and after its
+    ANALYZE every session plans again, reading hundreds of pages of the catalogs.
+    """
+    with connect() as session:
+        for table in TABLES:
+            session.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
+        try:
+            yield
+        finally:
+            for table in TABLES:
+                session.execute(f"ALTER TABLE tenantfair_{table} RESET (autovacuum_enabled)")
 
 
 def script(session: Session, *statements: LiteralString) -> None:

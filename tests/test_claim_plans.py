@@ -11,6 +11,7 @@ from psycopg import sql
 
 from tenantfair.sql import load
 from tests.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
+from tests.rows import TABLES, without_autovacuum
 
 pytestmark = pytest.mark.django_db
 
@@ -27,7 +28,6 @@ IN_LARGE = {PER_CAREFUL_INSPECTION: 175, PER_FULL_INSPECTION: 44}
 PER_IDLE_CHECK = 64 * PER_FULL_INSPECTION
 # The policy row, the door and what a call costs when it finds nothing.
 PER_CALL = 60
-TABLES = ("policy", "partition", "schedule", "run", "pending")
 
 DUE = "timestamptz '2026-01-01' - n * interval '1 s'"
 FINISHED = {"status": "'completed'", "finished_at": "now()"}
@@ -124,9 +124,7 @@ SHAPES = {
 
 @pytest.fixture
 def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        for table in TABLES:
-            found.db.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
+    with without_autovacuum(), bench() as found:
         # What an earlier test left behind would be read too.
         found.db.execute(
             "TRUNCATE tenantfair_run, tenantfair_schedule, tenantfair_partition, tenantfair_pending"
@@ -136,8 +134,6 @@ def domain(db: None) -> Iterator[Bench]:
         found.db.execute(
             "TRUNCATE tenantfair_run, tenantfair_schedule, tenantfair_partition, tenantfair_pending"
         )
-        for table in TABLES:
-            found.db.execute(f"ALTER TABLE tenantfair_{table} RESET (autovacuum_enabled)")
         analyze(found)
 
 

@@ -6,26 +6,38 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.rows import FINISH_ALL, Session, assert_exact, counts, enqueue, script, sessions
+from tests.rows import (
+    FINISH_ALL,
+    Session,
+    assert_exact,
+    counts,
+    enqueue,
+    script,
+    sessions,
+    without_autovacuum,
+)
 
 
 @pytest.fixture
 def db(transactional_db: None) -> Iterator[Session]:
-    with sessions() as another:
+    with without_autovacuum(), sessions() as another:
         yield another()
 
 
 def measured(db: Session, work: Callable[[], None]) -> tuple[int, int]:
-    """Return how many buffers were touched during `work`, commits included, and how many counts moved."""
+    """Return how many buffers were touched during `work`, commits included, and how many counts moved.
+
+    Those of the app's tables: the database's own total has autovacuum's work on the catalogs in it.
+    """
 
     def reading() -> tuple[int, int]:
         db.execute("SELECT pg_stat_force_next_flush()")
         return db.execute("""
             SELECT
-                blks_hit + blks_read,
+                sum(pg_stat_get_blocks_fetched(oid))::bigint,
                 (SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'tenantfair_schedule')
-            FROM pg_stat_database
-            WHERE datname = current_database()
+            FROM pg_class
+            WHERE relname LIKE 'tenantfair%'
         """).fetchone()
 
     before = reading()

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tenantfair import policy
-from tests.rows import Session, enqueue, sessions
+from tests.rows import Session, enqueue, sessions, without_autovacuum
 
 CALLS = 300
 CLAIM = """
@@ -19,7 +19,7 @@ CLAIM = """
 @pytest.fixture
 def db(transactional_db: None) -> Iterator[Session]:
     policy.synchronize()
-    with sessions() as another:
+    with without_autovacuum(), sessions() as another:
         yield another()
 
 

@@ -13,6 +13,7 @@ from tenantfair.claim import claim_due, due_work_exists
 from tenantfair.models import Run
 from tenantfair.worker.database import WorkerConnections
 from tests.factories import LONG_AGO, policy_in_force, run_in
+from tests.rows import without_autovacuum
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -64,6 +65,7 @@ def test_a_session_keeps_no_list_of_its_statements_in_debug_mode(settings: Any) 
         assert list(own.queries_log) == []
 
 
+@without_autovacuum()
 def test_plans_made_on_an_empty_table_stay_right_when_it_has_grown() -> None:
     """Without a single row read in order: the statements of a session are planned before there is work."""
     policy_in_force(max_active=1_000)

@@ -268,10 +268,10 @@ def test_an_outcome_survives_the_loss_of_every_session_of_the_worker(other: Sess
         run = queue("meet", "sessions")
         GATES.wait("sessions started")
         mine = "application_name = 'loses its sessions' AND datname = current_database()"
-        listens = f"SELECT pid FROM pg_stat_activity WHERE {mine} AND query ~ '^LISTEN' AND query !~ 'trial'"
+        its_sessions = f"FROM pg_stat_activity WHERE {mine}"
+        listens = f"SELECT pid {its_sessions} AND query ~ '^LISTEN' AND query !~ 'trial'"
         until(lambda: other.execute(listens).fetchall(), "the worker listens")
-        query = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {mine}"
-        assert len(other.execute(query).fetchall()) >= 3
+        assert len(other.execute(f"SELECT pg_terminate_backend(pid) {its_sessions}").fetchall()) >= 3
         GATES["sessions"].set()
         until(lambda: runs.get(run.run_id).state == "completed", "the outcome is stored")
         later = queue("thread_name")

@@ -14,8 +14,7 @@ from django.db.utils import load_backend
 from psycopg import sql
 
 from tests.interleavings.gates import GATE, gated_claim, gated_fold
-
-_TABLES = ("policy", "partition", "schedule", "run", "pending")
+from tests.rows import TABLES
 
 
 def connect(database: str) -> psycopg.Connection[Any]:
@@ -54,7 +53,7 @@ def furnish(name: str) -> None:
         install(session)
         # Schedules begin with runs whose ids no identity handed out; those of new runs are above them.
         session.execute("SELECT setval(pg_get_serial_sequence('tenantfair_run', 'id'), 100)")
-        for table in _TABLES:
+        for table in TABLES:
             session.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import subprocess
@@ -13,7 +14,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.benchmarks import claimers, drain, page, peers, plots, table, turns
+from tests.benchmarks import claimers, drain, page, peers, plots, snapshot, table, turns
 from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, at_least, at_most, make_row
 from tests.docs_pages import ROOT
@@ -125,6 +126,17 @@ def test_a_rate_counts_all_of_each_turn_and_nothing_between() -> None:
         return turns.Turn(first=0, claimed=10, began=began, ended=ended, calls=[0.1], refused=0)
 
     assert drain.rate([[turn(0, 2), turn(1, 3)], [turn(50, 51), turn(50, 52)]]).per_second == 40 / 5
+
+
+@pytest.mark.parametrize("cost", [1, 4])
+def test_a_machine_that_speeds_up_hides_no_cost_of_a_held_snapshot(cost: int) -> None:
+    machine = (0.99**turn for turn in itertools.count())
+
+    def client(cost: int) -> list[turns.Turn]:
+        return [turns.Turn(first=0, claimed=1, began=0, ended=1, calls=[cost * next(machine)], refused=0)]
+
+    _, growth = snapshot.compare(partial(client, cost), partial(client, 1))
+    assert growth == pytest.approx(cost, rel=0.02)
 
 
 def test_the_table_is_printed_and_the_results_are_named(smallest: Any) -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import statistics
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 
@@ -61,15 +62,22 @@ def _let_none_expire(connection: Connection) -> None:
     connection.execute("UPDATE tenantfair_policy SET lease_seconds = 86400")
 
 
+@contextmanager
+def holding(url: str) -> Iterator[None]:
+    """Hold a snapshot of that database until the block ends."""
+    with connect(url) as holder:
+        holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+        holder.execute("SELECT count(*) FROM tenantfair_policy")
+        yield
+        holder.execute("COMMIT")
+
+
 def _measure(bench: Bench, template: str, variant: str) -> Held:
     with bench.databases.copy(template) as name, bench.databases.copy(template) as control:
         held, fresh = _client(bench, variant, name, 0), _client(bench, variant, control, 1)
-        with connect(bench.databases.url(name)) as holder:
-            holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
-            holder.execute("SELECT count(*) FROM tenantfair_policy")
+        with holding(bench.databases.url(name)):
             claims = _go_by(held)
             p50_ms, growth = compare(held, fresh)
-            holder.execute("COMMIT")
         return Held(claims, p50_ms, growth, _recovery(held, fresh))
 
 

@@ -13,10 +13,11 @@ import os
 import re
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 from itertools import chain
 
 from example_project.postgres import PrivateServer
-from tests.benchmarks import capped, seeds, site
+from tests.benchmarks import capped, seeds, site, snapshot
 from tests.benchmarks.claimers import FACADE, FUNCTION, repeater
 from tests.benchmarks.clients import Clients, Go
 from tests.benchmarks.server import OPTIONS, Databases, connect
@@ -53,6 +54,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--clients", type=int, nargs="+", default=[1])
     parser.add_argument("--calls", type=int, default=400)
     parser.add_argument(
+        "--held", type=int, default=0, metavar="CALLS", help="hold a snapshot, since so many calls"
+    )
+    parser.add_argument(
         "--facade", action="store_true", help="call claim_due() rather than the bare function"
     )
     options = parser.parse_args(arguments)
@@ -75,7 +79,7 @@ def _profile(databases: Databases, template: str, options: argparse.Namespace) -
     urls = {
         number: databases.url(databases.create(f"steps_{number}", template)) for number in options.clients
     }
-    with Clients() as clients, databases.without_autovacuum():
+    with Clients() as clients, databases.without_autovacuum(), ExitStack() as holders:
         crowds: dict[int, Go] = {}
         for number, url in urls.items():
             with connect(url) as session:
@@ -93,6 +97,10 @@ def _profile(databases: Databases, template: str, options: argparse.Namespace) -
             crowds[number] = clients.prepare(repeater, [call] * number, first=sum(crowds))
             # Makes the plans.
             crowds[number]()
+            if options.held:
+                holders.enter_context(snapshot.holding(url))
+            for _ in range(math.ceil(options.held / _TURN_CALLS)):
+                crowds[number]()
         with connect(url) as session:
             session.execute("SELECT pg_stat_statements_reset()")
         granted: dict[int, list[int]] = {number: [] for number in crowds}

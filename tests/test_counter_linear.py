@@ -43,6 +43,7 @@ def measured(db: Session, work: Callable[[], None]) -> tuple[int, int]:
     before = reading()
     work()
     after = reading()
+    assert after[0] > before[0], "no buffers were counted, and none are within any limit"
     return after[0] - before[0], after[1] - before[1]
 
 

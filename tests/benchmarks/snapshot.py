@@ -36,12 +36,15 @@ _LONGEST_SECONDS = 240.0
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A claim's median in ms after `claims` behind a snapshot, that to a fresh one, seconds to recover."""
+    """After `claims` behind a snapshot: a claim's median in ms, and its ratio to a fresh one.
+
+    `recovery` is in seconds from the release, and is not waited for of a floor.
+    """
 
     claims: int
     p50_ms: float
     growth: float
-    recovery: float
+    recovery: float | None
 
 
 def run_w9(bench: Bench) -> None:
@@ -78,7 +81,7 @@ def _measure(bench: Bench, template: str, variant: str) -> Held:
         with holding(bench.databases.url(name)):
             claims = _go_by(held)
             p50_ms, growth = compare(held, fresh)
-        return Held(claims, p50_ms, growth, _recovery(held, fresh))
+        return Held(claims, p50_ms, growth, _recovery(held, fresh) if variant == FACADE else None)
 
 
 def _client(bench: Bench, variant: str, database: str, number: int) -> Go:
@@ -131,7 +134,6 @@ def _rows(case: str, measured: Mapping[str, Held]) -> list[Row]:
     )
     p50_ms = {variant: held.p50_ms for variant, held in measured.items()}
     growth = {variant: held.growth for variant, held in measured.items()}
-    # A multiple of no time at all would say nothing.
     recovery = {FACADE: measured[FACADE].recovery}
     return [
         row(f"{case}: p50 behind a held snapshot", [p50_ms], unit="ms", note=note),

@@ -54,7 +54,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--clients", type=int, nargs="+", default=[1])
     parser.add_argument("--calls", type=int, default=400)
     parser.add_argument(
-        "--held", type=int, default=0, metavar="CALLS", help="hold a snapshot, since so many calls"
+        "--held",
+        type=int,
+        default=0,
+        metavar="CALLS",
+        help="hold a snapshot, and make so many calls before those that count; they use the backlog up",
     )
     parser.add_argument(
         "--facade", action="store_true", help="call claim_due() rather than the bare function"

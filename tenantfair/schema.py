@@ -41,7 +41,13 @@ APP: Final = "tenantfair"
 MIN_SERVER_VERSION: Final = 150_000
 
 # What the claim function reads by; each is planned into the statement that asks.
-CLAIM_STEPS: Final = ("tenantfair_skim", "tenantfair_probe", "tenantfair_grantable", "tenantfair_heads")
+CLAIM_STEPS: Final = (
+    "tenantfair_dormant",
+    "tenantfair_skim",
+    "tenantfair_probe",
+    "tenantfair_grantable",
+    "tenantfair_heads",
+)
 
 # Argument types as schema_shape.sql prints them.
 FUNCTIONS: Final = {
@@ -49,6 +55,7 @@ FUNCTIONS: Final = {
         "timestamp with time zone, timestamp with time zone, integer, integer, text, boolean"
     ),
     "tenantfair_claim_lap": "timestamp with time zone, integer, text, bigint, bigint, interval, text[]",
+    "tenantfair_dormant": "bigint, integer, timestamp with time zone, timestamp with time zone",
     "tenantfair_fold": "",
     "tenantfair_grantable": (
         "text, integer, integer, integer, timestamp with time zone, timestamp with time zone, integer"

@@ -178,7 +178,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 4ba4048bd7f4532c664b626281555f3b
+--     body md5 32c36702f11c7e9627e8053041e7f7b8
 
 -- FUNCTION tenantfair_claim_lap(IN p_now timestamp with time zone,
 --         IN p_demand integer,
@@ -190,6 +190,14 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS nothing
 --     plpgsql, kind p, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 00746d5e879bb71d08e56ffa365c84e8
+
+-- FUNCTION tenantfair_dormant(p_after bigint,
+--         p_limit integer,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone)
+--     RETURNS TABLE(positions bigint[], scopes text[], found integer[])
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 742ecd5223415956b0ab58c59453871e
 
 -- FUNCTION tenantfair_fold()
 --     RETURNS void

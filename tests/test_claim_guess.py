@@ -98,8 +98,9 @@ def test_foreign_keys_do_not_wait_for_a_claim_of_heads(domain: Bench, table: str
 
 def stopping_in(statement: str) -> str:
     """The shipped function with a barrier inside a statement: it has read a row, and is about to lock it."""
-    lock = SHIPPED.index("FOR NO KEY UPDATE", SHIPPED.index(statement))
-    return f"{SHIPPED[:lock]} AND tests_barrier()::text IS NOT NULL {SHIPPED[lock:]}"
+    start = SHIPPED.index(statement)
+    where_ends = min(SHIPPED.index(clause, start) for clause in ("ORDER BY", "FOR NO KEY UPDATE"))
+    return f"{SHIPPED[:where_ends]} AND tests_barrier()::text IS NOT NULL {SHIPPED[where_ends:]}"
 
 
 @pytest.mark.conformance(136)

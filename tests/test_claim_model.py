@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import random
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
 from typing import Any
@@ -24,6 +24,7 @@ BLOCK = 50
 MAX_ATTEMPTS = 3
 SCOPES = ["", *(f"t{number:02}" for number in range(40))]
 
+DEMANDS = (1, 1, 2, 3, 4, 5, 8, 9, 10, 17, 33, 64, 300)
 KINDS = ("queued", "ready", "live", "expired", "later", "waiting", "poisoned", "completed")
 MIXES = {
     "queues": (10, 1, 1, 0, 1, 0, 0, 0),
@@ -67,6 +68,11 @@ def test_guessed_plans_are_those_of_the_model(domain: Bench, block: int) -> None
 @pytest.mark.parametrize("block", range(0, STATES, BLOCK))
 def test_skimmed_stretches_are_those_of_the_model(domain: Bench, block: int) -> None:
     compare_block(domain, block, compare_standstill)
+
+
+@pytest.mark.parametrize("block", range(0, STATES, BLOCK))
+def test_dormant_stretches_are_those_of_the_model(domain: Bench, block: int) -> None:
+    compare_block(domain, block, compare_dormant)
 
 
 @pytest.mark.parametrize("seed", [11394, 48408, 82067])
@@ -115,14 +121,23 @@ def compare_standstill(bench: Bench, seed: int, places: dict[str, int]) -> None:
     compare_calls(bench, chance, domain)
 
 
-def compare_calls(bench: Bench, chance: random.Random, domain: model.Domain) -> None:
+def compare_dormant(bench: Bench, seed: int, places: dict[str, int]) -> None:
+    chance = random.Random(seed)
+    domain = a_dormant_ring(chance, places)
+    store(bench, domain, fruitless=domain.budget)
+    compare_calls(bench, chance, domain, demands=(1, 1, 2, 3))
+
+
+def compare_calls(
+    bench: Bench, chance: random.Random, domain: model.Domain, demands: Sequence[int] = DEMANDS
+) -> None:
     places = domain.positions
     holder = hold_locks(bench, domain)
     try:
         now = 0
         for _ in range(chance.choice((1, 1, 2, 3))):
             arguments = {
-                "demand": chance.choice((1, 1, 2, 3, 4, 5, 8, 9, 10, 17, 33, 64, 300)),
+                "demand": chance.choice(demands),
                 "preference": chance.choice((None, "ready", "expired")),
             }
             trace = chance.random() < 0.7
@@ -223,6 +238,28 @@ def a_standstill(chance: random.Random, places: dict[str, int]) -> model.Domain:
         budget=chance.choice((1, 2, 5, 32, 32, 40, 100)),
         max_attempts=MAX_ATTEMPTS,
         cursor=chance.choice((0, min(places.values()), chance.choice(list(places.values())))),
+        laps=chance.randint(0, 3),
+    )
+
+
+def a_dormant_ring(chance: random.Random, places: dict[str, int]) -> model.Domain:
+    """More dormant scopes than a first look takes in; behind them nothing, or one row that may end it."""
+    ring = sorted(places, key=places.__getitem__)
+    rows = [a_row(chance, scope, chance.choice(("live", "later", "waiting"))) for scope in ring[:-3]]
+    rows += [a_row(chance, scope, chance.choice(("later", "completed"))) for scope in ring[-3:]]
+    rows += [
+        a_row(chance, chance.choice(ring[-6:]), kind)
+        for kind in chance.choices(KINDS, k=chance.randint(0, 2))
+    ]
+    return model.Domain(
+        positions=places,
+        rows=rows,
+        cap=chance.choice((1, 2)),
+        overrides={},
+        locked_scopes=set(),
+        budget=chance.choice((34, 37, 41, 100)),
+        max_attempts=MAX_ATTEMPTS,
+        cursor=chance.choice((0, places[ring[0]], places[ring[2]], places[ring[-1]])),
         laps=chance.randint(0, 3),
     )
 

@@ -185,6 +185,46 @@ def test_a_skim_keeps_within_the_same_pages(domain: Bench, kind: Shape) -> None:
     assert_bounded(domain.session(), kind, "true statistics")
 
 
+def dormant_before_a_deep_queue(bench: Bench, rows: int) -> None:
+    fill(bench, "'t' || n % 100", FUTURE, 100)
+    fill(bench, "'t1'", FUTURE, rows)
+    fill(bench, "'z'", QUEUED, rows)
+
+
+def test_a_dormant_stretch_keeps_within_the_same_pages(domain: Bench) -> None:
+    """Whatever its scopes have scheduled for later, and however much is due elsewhere."""
+    kind = Shape(dormant_before_a_deep_queue, outcomes=(0, 0, 0))
+    domain.policy(budget=48, fruitless=48)
+    old_plans = domain.session()
+    kind.fill(domain, 1)
+    analyze(domain)
+    with old_plans.transaction(force_rollback=True):
+        domain.claim(by=old_plans)
+    kind.fill(domain, LARGE)
+    assert_bounded(old_plans, kind, "plans of tiny tables")
+    assert_bounded(domain.session(), kind, "statistics of tiny tables")
+    analyze(domain)
+    assert_bounded(domain.session(), kind, "true statistics")
+
+
+def test_an_old_snapshot_adds_no_page_to_the_lock_of_a_partition(domain: Bench) -> None:
+    """Each grant leaves a version of the row, and none can be removed while the snapshot is held."""
+    domain.queued("a", 2)
+    caller = domain.session()
+    fresh, *_ = measured(caller, 1)
+    holder = domain.session()
+    holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+    holder.execute("SELECT FROM tenantfair_policy")
+    domain.db.execute(
+        "DO $$ BEGIN FOR n IN 1..3000 LOOP"
+        " UPDATE tenantfair_partition SET admission_epoch = admission_epoch + 1; END LOOP; END $$"
+    )
+    held, *_ = measured(caller, 1)
+    holder.rollback()
+    # The versions fill 26 pages.
+    assert held - fresh <= 3
+
+
 def use_every_statement(bench: Bench, caller: Session) -> None:
     """Make the session plan all that the function can do, on a handful of rows that are gone afterwards."""
     bench.queued("a")

@@ -5,7 +5,13 @@ from django.db import migrations
 from tenantfair.sql import install, load
 
 CLAIM = "tenantfair_claim(timestamptz, timestamptz, integer, integer, text, boolean)"
-CLAIM_STEPS = ("tenantfair_skim", "tenantfair_probe", "tenantfair_grantable", "tenantfair_heads")
+CLAIM_STEPS = (
+    "tenantfair_dormant",
+    "tenantfair_skim",
+    "tenantfair_probe",
+    "tenantfair_grantable",
+    "tenantfair_heads",
+)
 CLAIM_LAP = "tenantfair_claim_lap(timestamptz, integer, text, bigint, bigint, interval, text[])"
 
 

@@ -126,7 +126,9 @@ SELECT
             )
             THEN 'without the settings of its plans'
         -- A step of the claim, whose search path it has.
-        WHEN found.proname IN ('tenantfair_skim', 'tenantfair_probe', 'tenantfair_grantable', 'tenantfair_heads') THEN NULL
+        WHEN found.proname IN (
+            'tenantfair_dormant', 'tenantfair_skim', 'tenantfair_probe', 'tenantfair_grantable', 'tenantfair_heads'
+        ) THEN NULL
         -- An immutable function looks nothing up, and unbound it can be inlined.
         WHEN found.provolatile <> 'i' AND NOT coalesce(found.proconfig && home.pinned_paths, false)
             THEN 'not bound to its schema'

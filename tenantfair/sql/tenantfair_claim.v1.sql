@@ -337,8 +337,16 @@ BEGIN
             v_skims := v_inspections = 0 AND v_policy.scan_fruitless >= v_visits;
             LOOP
                 IF v_skims THEN
-                    SELECT * INTO v_position, v_seen_scope, v_found
-                    FROM tenantfair_skim(v_seen_to, v_chunk - v_seen, v_policy.max_active, p_now, p_expired_before);
+                    v_position := NULL;
+                    -- Behind a stretch in which nothing was due, most likely comes another.
+                    IF 0 = ALL (v_found) THEN
+                        SELECT * INTO v_position, v_seen_scope, v_found
+                        FROM tenantfair_dormant(v_seen_to, v_chunk - v_seen, p_now, p_expired_before);
+                    END IF;
+                    IF v_position IS NULL THEN
+                        SELECT * INTO v_position, v_seen_scope, v_found
+                        FROM tenantfair_skim(v_seen_to, v_chunk - v_seen, v_policy.max_active, p_now, p_expired_before);
+                    END IF;
                     v_skims := FOUND;
                 END IF;
                 IF NOT v_skims THEN
@@ -516,6 +524,9 @@ BEGIN
                 SELECT part.ctid
                 FROM tenantfair_partition AS part
                 WHERE part.scope_key = ANY (v_scope)
+                -- From the end, as the policy row: a scope that is served alone has a version for each grant (decision 0026).
+                ORDER BY part.scope_key DESC
+                LIMIT v_planned
                 FOR NO KEY UPDATE SKIP LOCKED
             );
             IF cardinality(v_partitions) = v_planned THEN

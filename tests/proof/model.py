@@ -14,7 +14,7 @@ QUICK_STATES = 2_000
 UNIT = 1_000
 QUICK_UNIT = 500
 _BLOCK = 50
-# One of so many seeds makes a backlog besides, where claims guess, and a standstill, where they skim.
+# One of so many seeds makes a backlog besides, where claims guess, a standstill and a dormant ring.
 _BACKLOG = 4
 
 
@@ -43,6 +43,7 @@ def compare(seeds: range) -> Row:
                 if seed % _BACKLOG == 0:
                     test_claim_model.compare_backlog(bench, seed, places)
                     test_claim_model.compare_standstill(bench, seed, places)
+                    test_claim_model.compare_dormant(bench, seed, places)
             except AssertionError as difference:
                 what = str(difference).partition("\n")[0]
                 failures, note = 1, f"TENANTFAIR_MODEL_SEED={seed}: {what}"

@@ -85,6 +85,14 @@ MUTANTS = (
         killed_by=("test_claim_model.py::test_guessed_plans_are_those_of_the_model",),
     ),
     Mutant(
+        name="heads-lock-a-partition-past-its-old-versions",
+        file=CLAIM,
+        old="ORDER BY part.scope_key DESC",
+        new="ORDER BY part.scope_key",
+        breaks="a hot row is read from its newest version (decision 0026)",
+        killed_by=("test_claim_plans.py::test_an_old_snapshot_adds_no_page_to_the_lock_of_a_partition",),
+    ),
+    Mutant(
         name="heads-of-several-laps-are-not-counted",
         file=CLAIM,
         old=" AND (v_guessed OR NOT v_alone)",

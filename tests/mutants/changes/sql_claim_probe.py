@@ -4,6 +4,7 @@ from tests.mutants.mutant import Mutant
 
 PROBE = "sql/tenantfair_probe.v1.sql"
 GRANTABLE = "sql/tenantfair_grantable.v1.sql"
+DORMANT = "sql/tenantfair_dormant.v1.sql"
 SKIM = "sql/tenantfair_skim.v1.sql"
 
 MUTANTS = (
@@ -167,6 +168,62 @@ MUTANTS = (
         new="",
         breaks="the cost of a call is bounded by the caps (D3)",
         killed_by=("test_claim_plans.py::test_a_skim_keeps_within_the_same_pages",),
+    ),
+    Mutant(
+        name="dormant-passes-what-is-due-just-now",
+        file=DORMANT,
+        old="queued.wake_at <= p_now",
+        new="queued.wake_at < p_now",
+        breaks="no admissible position is passed untried (D2)",
+        killed_by=("test_claim_dormant.py::test_work_behind_dormant_scopes_is_not_passed",),
+    ),
+    Mutant(
+        name="dormant-passes-admitted-work",
+        file=DORMANT,
+        old="ready.wake_at <= p_now",
+        new="ready.wake_at < p_now",
+        breaks="no admissible position is passed untried (D2)",
+        killed_by=("test_claim_dormant.py::test_work_behind_dormant_scopes_is_not_passed",),
+    ),
+    Mutant(
+        name="dormant-passes-expired-runs",
+        file=DORMANT,
+        old="expired.claim_token IS NOT NULL",
+        new="false",
+        breaks="no admissible position is passed untried (D2)",
+        killed_by=("test_claim_dormant.py::test_work_behind_dormant_scopes_is_not_passed",),
+    ),
+    Mutant(
+        name="dormant-begins-at-its-last-position-again",
+        file=DORMANT,
+        old="> p_after",
+        new=">= p_after",
+        breaks="a call goes on behind the stored cursor (item 44)",
+        killed_by=("test_claim_model.py::test_dormant_stretches_are_those_of_the_model",),
+    ),
+    Mutant(
+        name="dormant-visits-the-finished",
+        file=DORMANT,
+        old="ring.in_ring AND ",
+        new="",
+        breaks="the ring is the scopes with unfinished work",
+        killed_by=("test_claim_model.py::test_dormant_stretches_are_those_of_the_model",),
+    ),
+    Mutant(
+        name="dormant-passes-more-than-the-budget",
+        file=DORMANT,
+        old="LIMIT p_limit",
+        new="LIMIT p_limit + 1",
+        breaks="a call makes at most S visits",
+        killed_by=("test_claim_model.py::test_dormant_stretches_are_those_of_the_model",),
+    ),
+    Mutant(
+        name="dormant-reads-all-that-is-for-later",
+        file=DORMANT,
+        old="queued.wake_at <= p_now",
+        new="queued.wake_at IS NOT NULL AND queued.wake_at + interval '0' <= p_now",
+        breaks="the cost of a call is bounded by its inspections",
+        killed_by=("test_claim_plans.py::test_a_dormant_stretch_keeps_within_the_same_pages",),
     ),
     Mutant(
         name="grantable-lease-ends-one-moment-early",

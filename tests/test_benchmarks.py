@@ -139,6 +139,13 @@ def test_a_machine_that_speeds_up_hides_no_cost_of_a_held_snapshot(cost: int) ->
     assert growth == pytest.approx(cost, rel=0.02)
 
 
+@pytest.mark.parametrize(("claims", "met"), [(snapshot.CLAIMS, True), (snapshot.CLAIMS - 1, False)])
+def test_a_held_snapshot_meets_its_target_only_after_all_its_claims(claims: int, met: bool) -> None:
+    held = snapshot.Held(claims=claims, p50_ms=1.0, growth=2.0, recovery=1.0)
+    _, growth, _ = snapshot.rows_of("one tenant", {FACADE: held})
+    assert growth.met is met
+
+
 def test_the_table_is_printed_and_the_results_are_named(smallest: Any) -> None:
     _, printed, results = smallest
     assert printed.splitlines()[0].replace(" ", "") == "|" + "|".join(table.HEADS).replace(" ", "") + "|"

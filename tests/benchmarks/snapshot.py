@@ -10,7 +10,7 @@ import statistics
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from tests.benchmarks import seeds, turns
@@ -57,7 +57,7 @@ def run_w9(bench: Bench) -> None:
             bench.say(f"W9: {variant}, {case}")
             measured[variant] = _measure(bench, template, variant)
         bench.databases.drop(template)
-        bench.add(*_rows(case, measured))
+        bench.add(*rows_of(case, measured))
 
 
 def _let_none_expire(connection: Connection) -> None:
@@ -125,7 +125,8 @@ def _recovery(held: Go, fresh: Go) -> float:
     return time.monotonic() - start
 
 
-def _rows(case: str, measured: Mapping[str, Held]) -> list[Row]:
+def rows_of(case: str, measured: Mapping[str, Held]) -> list[Row]:
+    """Return the time of a claim, its growth and the recovery, from what each variant came to."""
     row = partial(make_row, "W9", variant=FACADE, demand=1, through=THROUGH[FACADE])
     note = "; ".join(
         f"{variant} stopped by the clock after {held.claims:,} claims"
@@ -135,9 +136,11 @@ def _rows(case: str, measured: Mapping[str, Held]) -> list[Row]:
     p50_ms = {variant: held.p50_ms for variant, held in measured.items()}
     growth = {variant: held.growth for variant, held in measured.items()}
     recovery = {FACADE: measured[FACADE].recovery}
+    within = row(f"{case}: the same against fresh", [growth], unit="x", target=at_most(_WITHIN))
     return [
         row(f"{case}: p50 behind a held snapshot", [p50_ms], unit="ms", note=note),
-        row(f"{case}: the same against fresh", [growth], unit="x", target=at_most(_WITHIN)),
+        # What the clock has stopped would have grown on.
+        within if measured[FACADE].claims >= CLAIMS else replace(within, met=False),
         row(
             f"{case}: back to {_RECOVERED} x fresh after release",
             [recovery],

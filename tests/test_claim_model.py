@@ -17,6 +17,7 @@ import pytest
 
 from tests import model
 from tests.claim_support import LEASE, Bench, Claimed, at, bench
+from tests.rows import TABLES, without_autovacuum
 
 STATES = int(os.environ.get("TENANTFAIR_MODEL_STATES", "300"))
 SEED = int(os.environ.get("TENANTFAIR_MODEL_SEED", "0"))
@@ -40,7 +41,8 @@ MIXES = {
 @contextmanager
 def arena(seed: int) -> Iterator[Bench]:
     """Yield a bench whose scopes have their places on the ring in an order of the seed's."""
-    with bench() as found:
+    # Autovacuum locks a table to cut off its empty end, on a busy machine for longer than a claim waits.
+    with without_autovacuum(), bench() as found:
         shuffled = random.Random(seed).sample(SCOPES, len(SCOPES))
         for scope in shuffled:
             found.override(scope, None)
@@ -96,7 +98,12 @@ def compare_block(
             comparison(domain, seed, places)
         except AssertionError as difference:
             raise AssertionError(f"seed {seed}: {difference}") from difference
-    domain.db.execute("VACUUM tenantfair_run")
+    vacuum(domain)
+
+
+def vacuum(bench: Bench) -> None:
+    for table in TABLES:
+        bench.db.execute(f"VACUUM tenantfair_{table}")
 
 
 def compare(bench: Bench, seed: int, places: dict[str, int]) -> None:

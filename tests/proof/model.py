@@ -50,7 +50,7 @@ def compare(seeds: range) -> Row:
                 print(f"seed {seed}, ring of seed {seeds[0]}: {difference}", flush=True)
                 break
             if tried % _BLOCK == 0:
-                bench.db.execute("VACUUM tenantfair_run")
+                test_claim_model.vacuum(bench)
     return Row(
         PART,
         name(seeds),

@@ -83,7 +83,7 @@ def _measure(options: argparse.Namespace, chosen: Sequence[str], path: Path) -> 
                 databases=databases,
                 clients=clients,
                 quick=options.quick,
-                rounds=options.rounds,
+                rounds=options.rounds or (2 if options.quick else 3),
                 seconds=options.seconds or (0.4 if options.quick else 3.0),
             )
             try:
@@ -110,7 +110,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--peers", action="store_true", help="add the peers that TENANTFAIR_PEERS names")
     parser.add_argument("--only", nargs="+", choices=WORKLOADS, help="run these workloads")
-    parser.add_argument("--rounds", type=int, default=3, help="alternated rounds of each cell (default: 3)")
+    parser.add_argument("--rounds", type=int, help="alternated rounds of a cell (default: 3; 2 when quick)")
     parser.add_argument(
         "--seconds", type=float, help="longest measurement of a cell (default: 3; 0.4 when quick)"
     )

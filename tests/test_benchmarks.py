@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.benchmarks import claimers, drain, page, peers, plots, snapshot, table, turns
+from tests.benchmarks import claimers, drain, page, peers, plots, snapshot, starts, table, turns
 from tests.benchmarks.claimers import FACADE, FUNCTION, THROUGH
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, at_least, at_most, make_row
 from tests.docs_pages import ROOT
@@ -101,6 +101,62 @@ def test_a_peer_takes_turns_with_us_and_a_broken_one_is_named(tmp_path: Path) ->
     ]
     assert cells == [("W1", 1), ("W1", 8), ("W1", 32), ("W2", 8)]
     assert [row["note"] for row in rows if row["workload"] == "peers"] == ["RuntimeError: not installed"] * 2
+
+
+# It dates each single enqueue a minute back, so that its figures can be told from all others.
+WORKING_PEER = (
+    PEER
+    + """
+import psycopg
+
+def enqueue(url, runs): ...
+def single(url):
+    session = psycopg.connect(url, autocommit=True)
+    return lambda now: session.execute("SELECT pg_notify('peer', %s)", [repr(now - 60)])
+def worker(url, places, on_start, stop):
+    session = psycopg.connect(url, autocommit=True)
+    session.execute("LISTEN peer")
+    for _ in range(5_000):
+        on_start(0)
+    for notification in session.notifies():
+        on_start(float(notification.payload))
+"""
+)
+
+
+def test_floors_and_other_workers_are_measured_end_to_end_beside_ours(tmp_path: Path) -> None:
+    (tmp_path / "peer_oban.py").write_text(WORKING_PEER)
+    (tmp_path / "peer_procrastinate.py").write_text("raise RuntimeError('not installed')")
+    rows, _ = run(
+        tmp_path,
+        "--quick",
+        "--only",
+        "w6",
+        "--peers",
+        TENANTFAIR_PEERS=str(tmp_path),
+        TENANTFAIR_PEERS_PYTHON=sys.executable,
+    )
+    measured = [row for row in rows if row["workload"] == "W6"]
+    ours, theirs = measured[::2], measured[1::2]
+    assert [row["case"] for row in ours] == [row["case"] for row in theirs]
+    assert [row["met"] is not None for row in ours] == [True, True, True, True, False]
+    assert {(row["through"], row["met"]) for row in theirs} == {("oban", None)}
+    assert all(row["value"] > 0 and row["floor"] > 0 and row["own_floor"] > 0 for row in measured)
+    assert [row["value"] >= 60_000 for row in theirs if "to start" in row["case"]] == [True, True]
+    assert "procrastinate, W6: not run" in [row["case"] for row in rows]
+
+
+def test_starts_are_handed_out_stage_by_stage_and_missing_ones_are_counted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(starts, "LONGEST_SECONDS", 0)
+    started = starts.Starts([2, 3])
+    started(1)
+    started(2)
+    assert [start.enqueued_at for start in started.next_stage()] == [1, 2]
+    started(3)
+    with pytest.raises(TimeoutError, match="1 of 3 runs had started"):
+        started.next_stage()
 
 
 def test_what_a_turn_takes_beyond_its_share_is_taken_off_the_next() -> None:

@@ -83,6 +83,7 @@ def _measure(options: argparse.Namespace, chosen: Sequence[str], path: Path) -> 
                 databases=databases,
                 clients=clients,
                 quick=options.quick,
+                peers=options.peers,
                 rounds=options.rounds or (2 if options.quick else 3),
                 seconds=options.seconds or (0.4 if options.quick else 3.0),
             )

@@ -13,11 +13,15 @@ from tests.benchmarks.server import Databases
 
 @dataclass
 class Bench:
-    """`rounds` alternated rounds a cell; `seconds` is the longest a cell of one round measures."""
+    """`rounds` alternated rounds a cell; `seconds` is the longest a cell of one round measures.
+
+    With `peers`, other products are measured too.
+    """
 
     databases: Databases
     clients: Clients
     quick: bool
+    peers: bool
     rounds: int
     seconds: float
     rows: list[Row] = field(default_factory=list)

@@ -1,4 +1,7 @@
-"""W6: 5,000 runs that do nothing through a worker process with eight places; then single ones, idle."""
+"""W6: 5,000 runs that do nothing through a worker process with eight places; then single ones, idle.
+
+The floors, and other products if asked for, do the same in each round, one after the other.
+"""
 
 from __future__ import annotations
 
@@ -8,31 +11,59 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import LiteralString
 
-from tests.benchmarks import seeds, site
+from tests.benchmarks import floor_queue, peers, seeds, site
 from tests.benchmarks.bench import Bench
-from tests.benchmarks.claimers import FLOOR_CLAIM, FLOOR_FINISH, OWN_FLOOR_CLAIM, OWN_FLOOR_FINISH
-from tests.benchmarks.rows import FLOOR, OWN_FLOOR, at_least, at_most, make_row, percentile
+from tests.benchmarks.clients import ClientError
+from tests.benchmarks.peer import Peer
+from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, Target, at_least, at_most, make_row, percentile
 from tests.benchmarks.server import Connection, connect
+from tests.benchmarks.starts import LONGEST_SECONDS, paced
 
 OURS = "worker"
 RUNS, PLACES = 5_000, 8
-SINGLES, APART_SECONDS = 200, 0.1
 
-_HALF = 0.5
-_PER_SECOND = 2_000
-_P50_MS, _P99_MS = 5.0, 15.0
-_LONGEST_SECONDS = 60
-_BATCH = 1_000
+_SINGLES, _QUICK_SINGLES = 200, 10
+# A worker must be idle, past its last poll of the drain: what follows measures waking it.
+_SETTLING_SECONDS = 2
 
-_FLOOR_INSERT = "INSERT INTO job (id, tenant, payload) SELECT n, 't0', '{}' FROM unnest(%s::bigint[]) AS n"
-_OWN_INSERT = """
-    INSERT INTO tenantfair_run (run_id, tenant_id, task_path, args, kwargs, wake_at)
-    SELECT gen_random_uuid(), 't0', 'bare', '[]', '{}', now() FROM unnest(%s::bigint[])
-"""
+
+@dataclass(frozen=True, slots=True)
+class _Case:
+    name: str
+    unit: str
+    through: str
+    target: Target | None = None
+    demand: int | None = None
+    note: str = ""
+
+
+_WORKER = "tenantfair_worker"
+_CASES = {
+    "enqueue": _Case("bulk enqueue of 5,000", "runs/s", "runs.enqueue_many()", at_least(0.5, "own_ratio")),
+    "drain": _Case(
+        "5,000 drained, 8 places",
+        "runs/s",
+        _WORKER,
+        at_least(2_000, "value"),
+        demand=PLACES,
+        note="the floors claim and complete eight at a time, and run nothing",
+    ),
+    "p50": _Case(
+        "enqueue to start, idle, p50",
+        "ms",
+        _WORKER,
+        at_most(5),
+        demand=1,
+        note="the floors insert and notify in one statement; another process is woken and claims",
+    ),
+    "p99": _Case("enqueue to start, idle, p99", "ms", _WORKER, at_most(15), demand=1),
+    "single": _Case("single enqueue, p50", "ms", "runs.enqueue()"),
+}
 
 
 @contextmanager
@@ -62,94 +93,61 @@ def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[bytes]]
 
 
 def run_w6(bench: Bench) -> None:
-    through = {"enqueue": "runs.enqueue_many()", "drain": "tenantfair_worker", "single": "runs.enqueue()"}
-    samples = []
+    singles = _QUICK_SINGLES if bench.quick else _SINGLES
+    others = [peer for peer in peers.find() if peer.has_worker] if bench.peers else []
+    rounds = []
     for _ in range(bench.rounds):
         bench.say("W6: a round")
-        samples.append({FLOOR: _floor(bench, FLOOR), OWN_FLOOR: _floor(bench, OWN_FLOOR), OURS: _ours(bench)})
+        found = {variant: _floor(bench, variant, singles) for variant in (FLOOR, OWN_FLOOR)}
+        found[OURS] = _ours(bench, singles)
+        for peer in list(others):
+            try:
+                found[peer.name] = _theirs(bench, peer, singles)
+            except ClientError as error:
+                bench.rows.append(peers.failed(peer, "W6", error))
+                others.remove(peer)
+        rounds.append(found)
+    for figure, case in _CASES.items():
+        samples = [{name: figures[figure] for name, figures in found.items()} for found in rounds]
+        bench.add(*_rows(case, samples, others))
 
-    def of(figure: str) -> list[dict[str, float]]:
-        return [
-            {name: found[figure] for name, found in sample.items() if figure in found} for sample in samples
-        ]
 
-    start = "enqueue to start, idle"
-    bench.add(
-        make_row(
+def _rows(case: _Case, samples: Sequence[Mapping[str, float]], others: Sequence[Peer]) -> Iterator[Row]:
+    def row(variant: str, through: str, target: Target | None, note: str) -> Row:
+        return make_row(
             "W6",
-            "bulk enqueue of 5,000",
-            of("enqueue"),
-            OURS,
-            unit="runs/s",
-            target=at_least(_HALF, "own_ratio"),
-            through=through["enqueue"],
-        ),
-        make_row(
-            "W6",
-            "5,000 drained, 8 places",
-            of("drain"),
-            OURS,
-            unit="runs/s",
-            target=at_least(_PER_SECOND, "value"),
-            demand=PLACES,
-            through=through["drain"],
-            note="the floors claim and complete eight at a time, and run nothing",
-        ),
-        make_row(
-            "W6",
-            f"{start}, p50",
-            of("p50"),
-            OURS,
-            unit="ms",
-            target=at_most(_P50_MS),
-            demand=1,
-            through=through["drain"],
-            note="the floors insert and claim in one session",
-        ),
-        make_row(
-            "W6",
-            f"{start}, p99",
-            of("p99"),
-            OURS,
-            unit="ms",
-            target=at_most(_P99_MS),
-            demand=1,
-            through=through["drain"],
-        ),
-        make_row("W6", "single enqueue, p50", of("single"), OURS, unit="ms", through=through["single"]),
-    )
+            case.name,
+            samples,
+            variant,
+            unit=case.unit,
+            demand=case.demand,
+            target=target,
+            through=through,
+            note=note,
+        )
+
+    yield row(OURS, case.through, case.target, case.note)
+    for peer in others:
+        pairs = [sample[OURS] / sample[peer.name] for sample in samples]
+        spread = f"pairs {min(pairs):.2f} to {max(pairs):.2f}"
+        yield row(
+            peer.name, peer.name, None, f"ours to {peer.name}: {statistics.median(pairs):.2f} ({spread})"
+        )
 
 
-def _floor(bench: Bench, variant: str) -> dict[str, float]:
-    """The same work by the simplest statements, in one session."""
-    insert, claim, finish = (
-        (_FLOOR_INSERT, FLOOR_CLAIM, FLOOR_FINISH)
-        if variant == FLOOR
-        else (_OWN_INSERT, OWN_FLOOR_CLAIM, OWN_FLOOR_FINISH)
-    )
-    with bench.databases.copy(seeds.EMPTY) as name, connect(bench.databases.url(name)) as session:
-        if variant == OWN_FLOOR:
-            session.execute("ALTER TABLE tenantfair_run DISABLE TRIGGER USER")
-        start = time.perf_counter()
-        with session.transaction():
-            for first in range(0, RUNS, _BATCH):
-                session.execute(insert, [list(range(first, first + _BATCH))])
-        enqueue = RUNS / (time.perf_counter() - start)
-        start = time.perf_counter()
-        while found := session.execute(claim, [PLACES]).fetchall():
-            session.execute(finish, [[row[1] for row in found]])
-        drain = RUNS / (time.perf_counter() - start)
-        singles, starts = [], []
-        for place in range(SINGLES):
-            start = time.perf_counter()
-            session.execute(insert, [[RUNS + place]])
-            singles.append(time.perf_counter() - start)
-            session.execute(claim, [1])
-            starts.append(time.perf_counter() - start)
-    return _figures(enqueue, drain, singles, starts)
+def _floor(bench: Bench, variant: str, singles: int) -> dict[str, float]:
+    with bench.databases.copy(seeds.EMPTY) as name:
+        url = bench.databases.url(name)
+        enqueue = floor_queue.fill(variant, url, RUNS)
+        bench.databases.settle(name)
+        call = {"variant": variant, "url": url}
+        (drain,) = bench.clients.run(floor_queue.drainer, [{**call, "places": PLACES}])
+        calls = [{**call, "number": singles, "listens": listens} for listens in (True, False)]
+        starts, enqueues = bench.clients.run(floor_queue.idler, calls)
+    return _figures(enqueue, drain, enqueues, starts)
 
 
-def _ours(bench: Bench) -> dict[str, float]:
+def _ours(bench: Bench, singles: int) -> dict[str, float]:
     with bench.databases.copy(seeds.EMPTY) as name:
         url = bench.databases.url(name)
         site.use(url)
@@ -163,21 +161,31 @@ def _ours(bench: Bench) -> dict[str, float]:
         bench.databases.settle(name)
         with worker_process(url, "--concurrency", str(PLACES)), connect(url) as watching:
             _until_finished(watching, RUNS)
-            moments = _results(watching, "started_at")
-            drain = (RUNS - 1) / (max(moments) - min(moments))
-            # The worker must be idle, past its last poll of the drain: what follows measures waking it.
-            time.sleep(2)
-            singles = []
-            for _ in range(SINGLES):
-                start = time.perf_counter()
-                runs.enqueue(started_after, args=[time.time()], tenant_id="t0")
-                singles.append(time.perf_counter() - start)
-                # The workload says so: single enqueues at a fixed distance, each to an idle worker.
-                time.sleep(max(0.0, APART_SECONDS - singles[-1]))
-            _until_finished(watching, RUNS + SINGLES)
+            drain = _rate(_results(watching, "started_at"))
+            time.sleep(_SETTLING_SECONDS)
+            enqueues = paced(lambda now: runs.enqueue(started_after, args=[now], tenant_id="t0"), singles)
+            _until_finished(watching, RUNS + singles)
             starts = _results(watching, "started_after")
         site.leave()
-    return _figures(enqueue, drain, singles, starts)
+    return _figures(enqueue, drain, enqueues, starts)
+
+
+def _theirs(bench: Bench, peer: Peer, singles: int) -> dict[str, float]:
+    with bench.databases.copy("template0") as name, peers.process() as host, peers.process() as worker:
+        url = bench.databases.url(name)
+        (enqueue,) = host.run(peer.filler, [{"url": url, "runs": RUNS}])
+        bench.databases.settle(name)
+        started = worker.prepare(peer.worker, [{"url": url, "places": PLACES, "stages": (RUNS, singles)}])
+        drain = _rate([start.at for start in started()[0]])
+        time.sleep(_SETTLING_SECONDS)
+        (enqueues,) = host.run(peer.enqueuer, [{"url": url, "number": singles}])
+        starts = [start.at - start.enqueued_at for start in started()[0]]
+    return _figures(enqueue, drain, enqueues, starts)
+
+
+def _rate(starts: Sequence[float]) -> float:
+    """Return the runs a second between the first and the last start."""
+    return (len(starts) - 1) / (max(starts) - min(starts))
 
 
 def _figures(enqueue: float, drain: float, singles: list[float], starts: list[float]) -> dict[str, float]:
@@ -191,10 +199,10 @@ def _figures(enqueue: float, drain: float, singles: list[float], starts: list[fl
 
 
 def _until_finished(watching: Connection, number: int) -> None:
-    deadline = time.monotonic() + _LONGEST_SECONDS
+    deadline = time.monotonic() + LONGEST_SECONDS
     while _one(watching, "SELECT count(*) FROM tenantfair_run WHERE finished_at IS NOT NULL") < number:
         if time.monotonic() > deadline:
-            raise RuntimeError(f"the worker had not finished {number:,} runs after {_LONGEST_SECONDS} s")
+            raise RuntimeError(f"the worker had not finished {number:,} runs after {LONGEST_SECONDS} s")
         time.sleep(0.2)  # a poll, so that watching takes nothing from what is watched
 
 

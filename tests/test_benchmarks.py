@@ -76,6 +76,13 @@ def test_peers_that_are_not_there_are_said_not_to_have_run(smallest: Any) -> Non
     assert "not run" in printed
 
 
+def run_with_peers(folder: Path, workload: str) -> list[dict[str, Any]]:
+    """Return the rows of one quick workload beside the products whose modules are in `folder`."""
+    found = {"TENANTFAIR_PEERS": str(folder), "TENANTFAIR_PEERS_PYTHON": sys.executable}
+    rows, _ = run(folder, "--quick", "--only", workload, "--peers", **found)
+    return rows
+
+
 PEER = """
 def setup(url): ...
 def seed(url, groups): ...
@@ -87,15 +94,7 @@ def claimer(url, demand):
 def test_a_peer_takes_turns_with_us_and_a_broken_one_is_named(tmp_path: Path) -> None:
     (tmp_path / "peer_with_air.py").write_text(PEER)
     (tmp_path / "peer_broken.py").write_text("raise RuntimeError('not installed')")
-    rows, _ = run(
-        tmp_path,
-        "--quick",
-        "--only",
-        "w2",
-        "--peers",
-        TENANTFAIR_PEERS=str(tmp_path),
-        TENANTFAIR_PEERS_PYTHON=sys.executable,
-    )
+    rows = run_with_peers(tmp_path, "w2")
     cells = [
         (row["workload"], row["demand"]) for row in rows if row["case"] == "peer with-air" and row["floor"]
     ]
@@ -127,15 +126,7 @@ def worker(url, places, on_start, stop):
 def test_floors_and_other_workers_are_measured_end_to_end_beside_ours(tmp_path: Path) -> None:
     (tmp_path / "peer_oban.py").write_text(WORKING_PEER)
     (tmp_path / "peer_procrastinate.py").write_text("raise RuntimeError('not installed')")
-    rows, _ = run(
-        tmp_path,
-        "--quick",
-        "--only",
-        "w6",
-        "--peers",
-        TENANTFAIR_PEERS=str(tmp_path),
-        TENANTFAIR_PEERS_PYTHON=sys.executable,
-    )
+    rows = run_with_peers(tmp_path, "w6")
     measured = [row for row in rows if row["workload"] == "W6"]
     ours, theirs = measured[::2], measured[1::2]
     assert [row["case"] for row in ours] == [row["case"] for row in theirs]

@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import LiteralString
 
 from tests.benchmarks import floor_queue, peers, seeds, site
@@ -22,14 +23,14 @@ from tests.benchmarks.clients import ClientError
 from tests.benchmarks.peer import Peer
 from tests.benchmarks.rows import FLOOR, OWN_FLOOR, Row, Target, at_least, at_most, make_row, percentile
 from tests.benchmarks.server import Connection, connect
-from tests.benchmarks.starts import LONGEST_SECONDS, paced
+from tests.benchmarks.starts import paced
 
 OURS = "worker"
 RUNS, PLACES = 5_000, 8
 
 _SINGLES, _QUICK_SINGLES = 200, 10
-# A worker must be idle, past its last poll of the drain: what follows measures waking it.
-_SETTLING_SECONDS = 2
+_LONGEST_SECONDS = 60
+_IDLE_SECONDS = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,26 +114,12 @@ def run_w6(bench: Bench) -> None:
 
 
 def _rows(case: _Case, samples: Sequence[Mapping[str, float]], others: Sequence[Peer]) -> Iterator[Row]:
-    def row(variant: str, through: str, target: Target | None, note: str) -> Row:
-        return make_row(
-            "W6",
-            case.name,
-            samples,
-            variant,
-            unit=case.unit,
-            demand=case.demand,
-            target=target,
-            through=through,
-            note=note,
-        )
-
-    yield row(OURS, case.through, case.target, case.note)
+    row = partial(make_row, "W6", case.name, samples, unit=case.unit, demand=case.demand)
+    yield row(OURS, through=case.through, target=case.target, note=case.note)
     for peer in others:
         pairs = [sample[OURS] / sample[peer.name] for sample in samples]
-        spread = f"pairs {min(pairs):.2f} to {max(pairs):.2f}"
-        yield row(
-            peer.name, peer.name, None, f"ours to {peer.name}: {statistics.median(pairs):.2f} ({spread})"
-        )
+        lead = f"{statistics.median(pairs):.2f} (pairs {min(pairs):.2f} to {max(pairs):.2f})"
+        yield row(peer.name, through=peer.name, note=f"ours to {peer.name}: {lead}")
 
 
 def _floor(bench: Bench, variant: str, singles: int) -> dict[str, float]:
@@ -162,7 +149,7 @@ def _ours(bench: Bench, singles: int) -> dict[str, float]:
         with worker_process(url, "--concurrency", str(PLACES)), connect(url) as watching:
             _until_finished(watching, RUNS)
             drain = _rate(_results(watching, "started_at"))
-            time.sleep(_SETTLING_SECONDS)
+            _leave_idle()
             enqueues = paced(lambda now: runs.enqueue(started_after, args=[now], tenant_id="t0"), singles)
             _until_finished(watching, RUNS + singles)
             starts = _results(watching, "started_after")
@@ -177,10 +164,18 @@ def _theirs(bench: Bench, peer: Peer, singles: int) -> dict[str, float]:
         bench.databases.settle(name)
         started = worker.prepare(peer.worker, [{"url": url, "places": PLACES, "stages": (RUNS, singles)}])
         drain = _rate([start.at for start in started()[0]])
-        time.sleep(_SETTLING_SECONDS)
+        _leave_idle()
         (enqueues,) = host.run(peer.enqueuer, [{"url": url, "number": singles}])
         starts = [start.at - start.enqueued_at for start in started()[0]]
     return _figures(enqueue, drain, enqueues, starts)
+
+
+def _leave_idle() -> None:
+    """Make the workload's pause after the drain, so that what follows measures waking a worker.
+
+    No barrier: no product tells when it is idle, and all are to have slept equally long.
+    """
+    time.sleep(_IDLE_SECONDS)
 
 
 def _rate(starts: Sequence[float]) -> float:
@@ -199,10 +194,10 @@ def _figures(enqueue: float, drain: float, singles: list[float], starts: list[fl
 
 
 def _until_finished(watching: Connection, number: int) -> None:
-    deadline = time.monotonic() + LONGEST_SECONDS
+    deadline = time.monotonic() + _LONGEST_SECONDS
     while _one(watching, "SELECT count(*) FROM tenantfair_run WHERE finished_at IS NOT NULL") < number:
         if time.monotonic() > deadline:
-            raise RuntimeError(f"the worker had not finished {number:,} runs after {LONGEST_SECONDS} s")
+            raise RuntimeError(f"the worker had not finished {number:,} runs after {_LONGEST_SECONDS} s")
         time.sleep(0.2)  # a poll, so that watching takes nothing from what is watched
 
 

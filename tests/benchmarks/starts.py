@@ -1,4 +1,7 @@
-"""When the runs of W6 start, measured alike for every product. Imports nothing but the standard library."""
+"""The pace of W6's single enqueues, and when another product's runs start.
+
+Imports nothing but the standard library: it runs in the Python that has the other products.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,10 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-APART_SECONDS = 0.1
+# The slowest product drains for half a minute on a busy machine.
 LONGEST_SECONDS = 120
+
+_APART_SECONDS = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,5 +54,6 @@ def paced(enqueue: Callable[[float], object], number: int) -> list[float]:
         start = time.perf_counter()
         enqueue(time.time())
         taken.append(time.perf_counter() - start)
-        time.sleep(max(0.0, APART_SECONDS - taken[-1]))
+        # The pause is the workload: each enqueue is to meet a worker that has gone to sleep.
+        time.sleep(max(0.0, _APART_SECONDS - taken[-1]))
     return taken

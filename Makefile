@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test lint types demo admin conformance proof mutants snapshot test-matrix bench bench-peers clean rebuild
+.PHONY: help test lint types demo admin proof mutants snapshot test-matrix bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -55,20 +55,17 @@ demo: $(VENV)/.stamp ## Watch tenants share two workers
 admin: $(VENV)/.stamp ## Serve the example site with its admin
 	@$(PY) -m example_project.site $(ARGS)
 
-conformance: $(VENV)/.stamp ## Run the tests and list the proven conformance items
-	@$(PY) -m tests.conformance $(ARGS)
-
 proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (QUICK=1: ten minutes)
-	@$(PY) -m tests.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)
+	@$(PY) -m tests.long.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)
 
 mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices
-	@$(PY) -m tests.mutants $(ARGS)
+	@$(PY) -m tests.long.mutants $(ARGS)
 
-snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/schema.sql
-	@$(PY) -m tests.snapshot $(ARGS)
+snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/schema.sql
+	@$(PY) -m tests.support.snapshot $(ARGS)
 
 test-matrix: $(VENV)/.stamp ## Run the tests on every Python, Django and PostgreSQL at hand
-	@$(PY) -m tests.matrix $(ARGS)
+	@$(PY) -m tests.long.matrix $(ARGS)
 
 bench: $(VENV)/.stamp ## Measure speed beside the floor of this machine (QUICK=1: two minutes)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--quick) $(ARGS)

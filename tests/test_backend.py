@@ -35,9 +35,9 @@ from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain
-from tests import tasks_for_tests as tasks
-from tests.domains import scratch_domain
-from tests.rows import sessions
+from tests.support import tasks
+from tests.support.domains import scratch_domain
+from tests.support.rows import sessions
 
 BACKEND = "tenantfair.backend.TenantFairBackend"
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
@@ -125,7 +125,6 @@ class TestEnqueue:
             tasks.echo.enqueue(argument)
         assert not Run.objects.exists()
 
-    @pytest.mark.conformance(105)
     @pytest.mark.parametrize(
         "argument",
         [
@@ -148,7 +147,6 @@ class TestEnqueue:
             tasks.echo.enqueue(key=argument)
         assert not Run.objects.exists()
 
-    @pytest.mark.conformance(105)
     def test_a_task_that_no_worker_could_find_is_refused(self) -> None:
         hidden: Any = task()(tasks.not_a_task)
 

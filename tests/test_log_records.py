@@ -18,12 +18,12 @@ from tenantfair.execution import execute
 from tenantfair.models import Run
 from tenantfair.runs import finishing
 from tenantfair.worker import executor
-from tenantfair.worker.database import WorkerConnections
+from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.holdings import Holdings
-from tests.factories import claimed_lease, policy_in_force, run_in
-from tests.worker_parts import run_until_idle, store
+from tenantfair.worker.leases import Holdings
+from tests.support.factories import claimed_lease, policy_in_force, run_in
+from tests.support.worker_parts import run_until_idle, store
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -36,11 +36,11 @@ def refuse(*_: Any, **__: Any) -> Any:
 
 
 def attempt_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    execute(claimed_lease(tenant_id=TENANT, task_path="tests.tasks_for_tests.fail", args=[]))
+    execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.fail", args=[]))
 
 
 def run_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
-    execute(claimed_lease(tenant_id=TENANT, task_path="tests.tasks_for_tests.nobody_has_it"))
+    execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.nobody_has_it"))
 
 
 def run_unaccounted(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,7 +54,7 @@ def receiver_left(monkeypatch: pytest.MonkeyPatch) -> None:
 
     signals.task_started.connect(leave)
     try:
-        execute(claimed_lease(tenant_id=TENANT, task_path="tests.tasks_for_tests.add", args=[1]))
+        execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.add", args=[1]))
     finally:
         signals.task_started.disconnect(leave)
 

@@ -56,7 +56,6 @@ def test_a_claim_adds_to_the_sums() -> None:
     assert value("tenantfair_claim_attempts_total") == 5
 
 
-@pytest.mark.conformance(173)
 def test_each_kind_of_outcome_has_a_counter_of_its_own() -> None:
     observe(outcomes={"promotion": 3, "reacquire": 2, "steal": 1, "admitted_poison": 4, "queued_poison": 5})
 
@@ -68,7 +67,6 @@ def test_each_kind_of_outcome_has_a_counter_of_its_own() -> None:
     assert value("tenantfair_admission_releases_total", reason="poison") == 4
 
 
-@pytest.mark.conformance(172)
 def test_a_contended_policy_row_is_one_contention_and_success_none() -> None:
     observe()
     assert not [key for key in metrics.snapshot() if key[0] == "tenantfair_claim_contentions_total"]
@@ -86,7 +84,6 @@ def test_denials_are_counted_by_disposition() -> None:
     assert "empty_page" not in metrics.render()
 
 
-@pytest.mark.conformance(172)
 def test_no_caller_can_make_an_identity_a_label() -> None:
     observe(engine="acme", result="acme", phase="acme", outcomes={"acme": 1}, denials={"acme": 1})
     metrics.increment("tenantfair_task_outcomes_total", outcome="acme")
@@ -95,7 +92,6 @@ def test_no_caller_can_make_an_identity_a_label() -> None:
     assert value("tenantfair_task_outcomes_total", outcome="other") == 1
 
 
-@pytest.mark.conformance(172)
 def test_no_label_name_speaks_of_an_identity() -> None:
     names = {label for family in metrics.FAMILIES for label in family.labels}
 

@@ -12,7 +12,7 @@ from django.db import connection
 from tenantfair import runs
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
-from tests.tasks_for_tests import add
+from tests.support.tasks import add
 
 SECOND = 1_000_000_000
 # A fraction whose last bits would be lost by floating point.

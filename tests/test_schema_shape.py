@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 from collections.abc import Iterator
-from importlib.resources import files
 from typing import Any
 
 import pytest
@@ -15,9 +12,10 @@ from django.db import connections
 from tenantfair import doctor, runs, schema
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.models import Policy
+from tenantfair.sql import manifest
 from tenantfair.testing import drain
-from tests import tasks_for_tests as tasks
-from tests.domains import migrate, scratch_alias, scratch_domain
+from tests.support import tasks
+from tests.support.domains import migrate, scratch_alias, scratch_domain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -181,7 +179,6 @@ DAMAGES = {
 }
 
 
-@pytest.mark.conformance(126)
 @pytest.mark.parametrize(("damage", "problem"), DAMAGES.items(), ids=DAMAGES.values())
 def test_each_damage_is_named_with_what_was_found_and_what_is_needed(
     alias: str, damage: str, problem: str
@@ -196,7 +193,6 @@ def test_each_damage_is_named_with_what_was_found_and_what_is_needed(
     assert caught.value.problems == found
 
 
-@pytest.mark.conformance(126)
 def test_a_database_without_the_tables_names_the_command_that_makes_them() -> None:
     with scratch_alias("tf_shape") as empty, pytest.raises(SchemaMismatch) as caught:
         schema.verify(empty)
@@ -239,16 +235,9 @@ def test_the_shape_is_that_of_the_schema_that_the_search_path_finds_first(alias:
 
 
 def test_the_installed_bodies_are_those_of_the_shipped_files(alias: str) -> None:
-    shipped = {}
-    # What has a version is what a migration installs.
-    for path in files("tenantfair.sql").glob("*.v*.sql"):
-        for name, body in re.findall(r"AS \$(\w+)\$(.*?)\$\1\$", path.read_text(encoding="utf-8"), re.DOTALL):
-            shipped[name] = hashlib.md5(body.encode()).hexdigest()
-    installed = {
-        name: hashlib.md5(body.encode()).hexdigest() for name, body in schema.function_sources(alias).items()
-    }
+    shipped = {name: function.body for name, function in manifest.functions().items()}
 
-    assert installed == shipped
+    assert schema.function_sources(alias) == shipped
 
 
 @pytest.mark.parametrize("how", ["migrations are off", "migrations ran"])

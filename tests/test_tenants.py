@@ -21,7 +21,7 @@ from tenantfair.middleware import TenantMiddleware
 from tenantfair.models import Run
 from tenantfair.runs import TENANTLESS
 from tenantfair.tenants import current_tenant, tenant, validate_scope, validate_tenant
-from tests import tasks_for_tests as tasks
+from tests.support import tasks
 
 BACKEND = "tenantfair.backend.TenantFairBackend"
 
@@ -151,7 +151,6 @@ class TestWhoseRun:
 
             assert tenant_of(task.enqueue(1)) is None
 
-    @pytest.mark.conformance(106)
     def test_arguments_that_are_named_like_a_tenant_decide_nothing(self) -> None:
         named_alike = dict.fromkeys(["tenant", "tenant_id", "scope", "scope_key", "owner"], "other")
 
@@ -161,7 +160,6 @@ class TestWhoseRun:
         with tenant("acme"):
             assert tenant_of(for_tenant(tasks.add, TENANTLESS).enqueue(1)) is None
 
-    @pytest.mark.conformance(106)
     @pytest.mark.parametrize("invalid", [" a", "a\0", "x" * 256, 7, "", None])
     def test_a_key_that_names_no_tenant_is_refused_and_never_means_the_current_one(
         self, invalid: Any

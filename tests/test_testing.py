@@ -15,7 +15,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.models import Run
 from tenantfair.runs import Abandoned, Completed, Failed, Retry, Waiting
 from tenantfair.testing import drain
-from tests import tasks_for_tests as tasks
+from tests.support import tasks
 
 
 def enqueue(task: Any, *args: Any, tenant: str = "acme", **options: Any) -> Any:
@@ -138,7 +138,7 @@ class TestDrain:
 
     def test_every_kind_of_bad_run_gets_its_own_outcome(self) -> None:
         bad = [enqueue(tasks.add, 1) for _ in range(3)]
-        Run.objects.filter(run_id=bad[0]).update(task_path="tests.tasks_for_tests.gone")
+        Run.objects.filter(run_id=bad[0]).update(task_path="tests.support.tasks.gone")
         Run.objects.filter(run_id=bad[1]).update(args={"left": 1})
         Run.objects.filter(run_id=bad[2]).update(kwargs=[1])
         good = [enqueue(tasks.add, number) for number in range(3)]

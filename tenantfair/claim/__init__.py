@@ -11,7 +11,6 @@ from weakref import WeakSet
 from django.db import DatabaseError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from tenantfair import prepared
 from tenantfair.claim import lap
 from tenantfair.claim.base import Answer, Call, ClaimBatch, Engine, Lease, Plan, Poisoned, Preference
 from tenantfair.claim.decode import another_shape, is_crowded
@@ -19,7 +18,8 @@ from tenantfair.claim.legacy import Legacy
 from tenantfair.claim.observe import Observation, Summary, summarize
 from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.conf import get_settings
-from tenantfair.early import Reader
+from tenantfair.db import prepared
+from tenantfair.db.pipeline import Reader
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.sql import load
 

@@ -10,7 +10,7 @@ from tenantfair.sql import load
 
 
 class Legacy:
-    """Claims by one statement (`sql/legacy_claim.sql`) that shares the policy row."""
+    """Claims by one statement (`sql/claim/legacy_claim.sql`) that shares the policy row."""
 
     name = "legacy"
 

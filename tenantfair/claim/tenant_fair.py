@@ -15,7 +15,7 @@ LONGEST_WALK: Final = timedelta(milliseconds=100)
 
 
 class TenantFair:
-    """Claims through `tenantfair_claim` (`sql/tenantfair_claim.v1.sql`)."""
+    """Claims through `tenantfair_claim` (`sql/claim/tenantfair_claim.v1.sql`)."""
 
     name = "tenant_fair"
 

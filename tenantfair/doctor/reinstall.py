@@ -8,9 +8,10 @@ from django.db import connections, transaction
 
 from tenantfair import schema, sql
 from tenantfair.conf import get_settings
-from tenantfair.doctor.bodies import changed_functions, newest_files
+from tenantfair.doctor.bodies import changed_functions
 from tenantfair.doctor.repair import LOCK_TIMEOUT_MS, Change, blocked_as_such
 from tenantfair.exceptions import SchemaMismatch
+from tenantfair.sql import manifest
 
 # It waits for every transaction that has a note, so it is created where it is missing and else left alone.
 _FOLD_TRIGGER: Final = "tenantfair_pending_fold"
@@ -18,8 +19,6 @@ _FOLD_PROBLEM: Final = f"trigger tenantfair_pending.{_FOLD_TRIGGER} is "
 _LOCKED: Final = "tenantfair_run, tenantfair_pending, tenantfair_partition, tenantfair_schedule"
 # What such problems begin with is made of tables, and those are not made anew around their rows.
 _BEYOND_REPAIR: Final = ("column ", "table ")
-# These files define tables and their storage.
-_TABLES: Final = frozenset({"tenantfair_pending", "tenantfair_storage"})
 
 
 def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) -> list[Change]:
@@ -39,14 +38,13 @@ def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_M
             cursor.execute("SELECT set_config('lock_timeout', %s, true)", [f"{lock_timeout_ms}ms"])
             # In the order in which an enqueue and its commit take them.
             cursor.execute(f"LOCK TABLE {_LOCKED} IN SHARE ROW EXCLUSIVE MODE")
-            for name in newest_files():
+            for name in manifest.current_files():
                 stem, _, _ = name.partition(".")
                 if stem == _FOLD_TRIGGER:
                     if not any(problem.startswith(_FOLD_PROBLEM) for problem in before):
                         continue
                     cursor.execute("DROP TRIGGER IF EXISTS tenantfair_pending_fold ON tenantfair_pending")
-                if stem not in _TABLES:
-                    cursor.execute(sql.install(name))
+                cursor.execute(sql.install(name))
         after = _problems(alias)
     return [Change(what="reinstalled", name=problem) for problem in before if problem not in after]
 

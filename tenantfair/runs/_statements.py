@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from django.db import Error, OperationalError, connections, transaction
 
-from tenantfair import prepared
+from tenantfair.db import prepared
 
 T = TypeVar("T")
 

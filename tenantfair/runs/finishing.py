@@ -11,8 +11,9 @@ from uuid import UUID
 
 from django.db import DatabaseError, DataError, Error
 
-from tenantfair import prepared, wakeups
+from tenantfair import wakeups
 from tenantfair.claim.base import Lease
+from tenantfair.db import prepared
 from tenantfair.logs import log_safely
 from tenantfair.runs import _arguments, _statements
 from tenantfair.runs._writes import Write, write

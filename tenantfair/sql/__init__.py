@@ -1,8 +1,8 @@
-"""The SQL that ships with the package, one file per function or statement.
+"""Loads the SQL that ships with the package: one file per function or statement, in folders by job.
 
-`NAME.vN.sql` is installed by exactly one migration and never edited once released; the stem is the
-function's name in the database, so an error message leads to the file. A file without a version is a
-statement run as it is. Imports nothing of ours: migrations depend on it.
+A file's name is unique across the folders. `NAME.vN.sql` is installed by exactly one migration and never
+changes once released; `manifest` lists the current ones. A file without a version is a statement that Python
+runs. This module imports nothing of the package, because migrations depend on it.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ SELECT set_config('search_path', current_setting('tenantfair.caller_search_path'
 
 @cache
 def load(name: str) -> str:
-    """Return the text of `name`.sql."""
-    return files(__name__).joinpath(f"{name}.sql").read_text(encoding="utf-8")
+    """Return the text of `name`.sql, from whichever folder has it."""
+    for folder in files(__name__).iterdir():
+        if (path := folder.joinpath(f"{name}.sql")).is_file():
+            return path.read_text(encoding="utf-8")
+    raise FileNotFoundError(f"tenantfair has no SQL file {name}.sql")
 
 
 def install(name: str) -> str:

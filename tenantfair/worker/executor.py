@@ -27,7 +27,7 @@ from tenantfair.execution import execute
 from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about
-from tenantfair.worker.holdings import Holding
+from tenantfair.worker.leases import Holding
 
 logger = logging.getLogger("tenantfair.worker")
 

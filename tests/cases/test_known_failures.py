@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.docs_pages import DOCS, ROOT
+from tests.support.docs_pages import DOCS, ROOT
 
 PAGE = DOCS / "explanation" / "known-failures.md"
 

@@ -12,10 +12,10 @@ from tenantfair import policy
 from tenantfair.backend import for_tenant
 from tenantfair.compat import task_backends
 from tenantfair.models import Partition, Run
-from tests.factories import policy_in_force
-from tests.rows import assert_exact, sessions
-from tests.tasks_for_tests import echo
-from tests.worker_parts import run_until_idle
+from tests.support.factories import policy_in_force
+from tests.support.rows import assert_exact, sessions
+from tests.support.tasks import echo
+from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

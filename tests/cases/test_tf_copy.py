@@ -10,9 +10,9 @@ from django.db import DatabaseError
 
 from tenantfair import policy, runs
 from tenantfair.models import Policy, Run, Schedule
-from tests.factories import STATES, policy_in_force, run_in
-from tests.rows import assert_exact, sessions
-from tests.worker_parts import run_until_idle
+from tests.support.factories import STATES, policy_in_force, run_in
+from tests.support.rows import assert_exact, sessions
+from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -9,8 +9,8 @@ from django.db import connections
 
 from tenantfair import runs
 from tenantfair.models import Run
-from tests.factories import policy_in_force, run_in
-from tests.worker_parts import run_until_idle
+from tests.support.factories import policy_in_force, run_in
+from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tenantfair.models import Run
-from tenantfair.worker.database import WorkerConnections
+from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.holdings import Holdings
-from tests.factories import claimed_lease, policy_in_force
-from tests.threads import LONGEST_WAIT_SECONDS, in_django_thread
-from tests.worker_parts import NEVER, until
+from tenantfair.worker.leases import Holdings
+from tests.support.factories import claimed_lease, policy_in_force
+from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
+from tests.support.worker_parts import NEVER, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -11,8 +11,8 @@ from django.db import connection, transaction
 
 from tenantfair import claim, policy, runs
 from tenantfair.testing import drain
-from tests.factories import claimed_lease, policy_in_force, run_in
-from tests.tasks_for_tests import echo
+from tests.support.factories import claimed_lease, policy_in_force, run_in
+from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

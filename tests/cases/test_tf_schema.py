@@ -17,8 +17,8 @@ from tenantfair.backend import for_tenant
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.domains import scratch_domain
-from tests.tasks_for_tests import approval, echo, enqueue_another
+from tests.support.domains import scratch_domain
+from tests.support.tasks import approval, echo, enqueue_another
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

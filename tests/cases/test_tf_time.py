@@ -17,9 +17,9 @@ from tenantfair.backend import for_tenant
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
-from tests.factories import policy_in_force, run_in
-from tests.tasks_for_tests import approval, echo, three_steps
-from tests.worker_parts import run_until_idle
+from tests.support.factories import policy_in_force, run_in
+from tests.support.tasks import approval, echo, three_steps
+from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

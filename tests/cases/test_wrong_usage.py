@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from django.core.management import CommandError, call_command
 
-from tests.factories import policy_in_force
+from tests.support.factories import policy_in_force
 
 pytestmark = pytest.mark.django_db
 

@@ -16,7 +16,7 @@ import psycopg
 from example_project.engines import TENANT_FAIR, site
 from example_project.processes import MANAGE
 from tenantfair.sql import install
-from tests.claim_support import SHIPPED
+from tests.support.claim_support import SHIPPED
 
 _DURABLE = re.compile(r"scan_ring_position = v_cursor,\s+scan_laps = v_laps,")
 _SECONDS = 60

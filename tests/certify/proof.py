@@ -7,8 +7,8 @@ import time
 from collections.abc import Iterator
 
 from tests.certify.demo_load import certify_demo
-from tests.proof import pytests
-from tests.proof.record import Row
+from tests.long.proof import pytests
+from tests.long.proof.record import Row
 
 PART = "certificate"
 UNITS = {

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tenantfair.certify import Certificate, certify
-from tests.claim_support import LEASE, Bench, Claimed, Session
+from tests.support.claim_support import LEASE, Bench, Claimed, Session
 
 
 class Scene:

@@ -9,7 +9,7 @@ import pytest
 
 from tenantfair.certify import Certificate, Reason, Rule
 from tests.certify.scene import certified, claim
-from tests.claim_support import SHIPPED, Bench, bench
+from tests.support.claim_support import SHIPPED, Bench, bench
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

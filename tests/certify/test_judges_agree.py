@@ -16,9 +16,9 @@ from tenantfair.certify.bound import Counts, bound
 from tenantfair.certify.ring import Cursor, Ring
 from tenantfair.certify.verdict import Call, Grant, Reason, Rule
 from tenantfair.certify.windows import Judge
-from tests import oracle
-from tests.test_oracle import AT_THE_BOUND, forged, small_worlds, with_call
-from tests.test_oracle_model import World, longest_failure, play, worlds
+from tests.spec import oracle
+from tests.spec.test_oracle import AT_THE_BOUND, forged, small_worlds, with_call
+from tests.spec.test_oracle_model import World, longest_failure, play, worlds
 
 REASONS = {
     "the window has not closed": Reason.OPEN,
@@ -81,7 +81,6 @@ def compare(trace: oracle.Trace, failures: int) -> int:
     return judged
 
 
-@pytest.mark.conformance(152)
 def test_they_agree_on_the_trace_that_reaches_the_bound() -> None:
     (verdict,) = oracle.check_trace(AT_THE_BOUND, "target", {"hot", "target"}, 1)
     (window,) = [found for found in told(AT_THE_BOUND, 1).windows if found.scope == "target"]
@@ -90,7 +89,6 @@ def test_they_agree_on_the_trace_that_reaches_the_bound() -> None:
     assert window.ratio == verdict.ratio == 1
 
 
-@pytest.mark.conformance(151)
 @pytest.mark.parametrize(
     ("rule", "trace"),
     [
@@ -115,7 +113,6 @@ def test_what_no_claim_may_do_is_refused_by_both(rule: Rule, trace: oracle.Trace
         oracle.check_trace(trace, "target", {"hot", "target"}, 1)
 
 
-@pytest.mark.conformance(156)
 @pytest.mark.parametrize("left_out", range(4))
 def test_call_that_is_missing_makes_windows_ineligible(left_out: int) -> None:
     entries = [call for place, call in enumerate(AT_THE_BOUND.entries) if place != left_out]
@@ -124,7 +121,6 @@ def test_call_that_is_missing_makes_windows_ineligible(left_out: int) -> None:
     assert [window for window in judge.windows if window.scope == "target"] == []
 
 
-@pytest.mark.conformance(153)
 @pytest.mark.parametrize("size", range(1, 6))
 def test_they_agree_on_all_of_the_small_grid(size: int) -> None:
     judged = 0

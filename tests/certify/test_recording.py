@@ -28,9 +28,9 @@ from tenantfair.certify.triggers import Unstoppable
 from tenantfair.claim import claim_due
 from tenantfair.sql import load
 from tests.certify.scene import Scene, certified, claim
-from tests.claim_support import Bench, Session, bench
-from tests.domains import migrate, scratch_alias
-from tests.rows import in_background, result
+from tests.support.claim_support import Bench, Session, bench
+from tests.support.domains import migrate, scratch_alias
+from tests.support.rows import in_background, result
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

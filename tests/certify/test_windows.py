@@ -18,7 +18,7 @@ from tenantfair.certify.verdict import Call, Grant
 from tenantfair.certify.windows import Judge
 from tenantfair.sql import install
 from tests.certify.scene import certified, claim
-from tests.claim_support import LEASE, Bench, bench
+from tests.support.claim_support import LEASE, Bench, bench
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -70,7 +70,6 @@ def test_others_count_in_the_order_of_their_changes_not_of_their_beginnings() ->
     assert certificate.violations == []
 
 
-@pytest.mark.conformance(154)
 def test_target_at_the_end_of_a_long_ring_reaches_the_bound() -> None:
     with bench() as domain:
         domain.policy(50)
@@ -158,7 +157,6 @@ INTERFERENCE: dict[str, tuple[Callable[[Bench], Any], Reason]] = {
 }
 
 
-@pytest.mark.conformance(156)
 @pytest.mark.parametrize("name", INTERFERENCE)
 def test_window_with_a_change_in_it_is_ineligible(domain: Bench, name: str) -> None:
     interfere, reason = INTERFERENCE[name]
@@ -175,7 +173,6 @@ def test_window_with_a_change_in_it_is_ineligible(domain: Bench, name: str) -> N
     assert certificate.ineligible[reason] >= 1
 
 
-@pytest.mark.conformance(156)
 def test_function_that_is_replaced_makes_every_window_ineligible(domain: Bench) -> None:
     def play() -> None:
         for _ in range(6):
@@ -188,7 +185,6 @@ def test_function_that_is_replaced_makes_every_window_ineligible(domain: Bench) 
     assert not certificate.holds
 
 
-@pytest.mark.conformance(155)
 @pytest.mark.parametrize("lock", ["partition", "run"])
 def test_locks_of_others_are_failures_that_must_be_allowed(domain: Bench, lock: str) -> None:
     (alone,) = domain.queued("alone")
@@ -244,7 +240,6 @@ TOUCHES: dict[str, tuple[dict[str, Any], Callable[[UUID], Any]]] = {
 }
 
 
-@pytest.mark.conformance(156)
 @pytest.mark.parametrize("name", TOUCHES)
 def test_scope_that_was_locked_by_a_change_of_no_effect_may_be_inspected_in_vain(
     domain: Bench, name: str
@@ -268,7 +263,6 @@ def test_scope_that_was_locked_by_a_change_of_no_effect_may_be_inspected_in_vain
     assert certificate.ineligible[Reason.DISTURBED] == 1
 
 
-@pytest.mark.conformance(155)
 @pytest.mark.parametrize(
     "columns",
     [

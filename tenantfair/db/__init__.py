@@ -1,0 +1,1 @@
+"""Everything that uses internals of the database driver."""

@@ -1,0 +1,31 @@
+"""The parts of the proof, in the order of the table."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Part:
+    """`module` has `rows(*, quick, done)`. A part that is `alone` keeps both cores busy, or measures time."""
+
+    name: str
+    module: str
+    alone: bool = True
+    in_quick: bool = True
+
+
+PARTS = {
+    part.name: part
+    for part in (
+        Part("oracle", "tests.long.proof.oracle", alone=False),
+        Part("cases", "tests.long.proof.cases", alone=False),
+        Part("certificate", "tests.certify.proof", alone=False),
+        Part("model", "tests.long.proof.model"),
+        Part("machine", "tests.long.proof.machine"),
+        Part("schedules", "tests.long.interleavings.proof"),
+        Part("faults", "tests.long.faults.proof"),
+        Part("soak", "tests.long.faults.soak"),
+        Part("mutants", "tests.long.mutants.proof", in_quick=False),
+    )
+}

@@ -18,10 +18,10 @@ from tenantfair.execution import execute
 from tenantfair.models import Run
 from tenantfair.runs import finishing
 from tenantfair.worker import executor
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import Holdings
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import run_until_idle, store
 

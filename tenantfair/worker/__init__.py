@@ -30,8 +30,8 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.runtime import Crew, Plan
+from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.stopping import StopRequests
 
 __all__ = ["EXIT_DRAINED", "EXIT_FORCED", "EXIT_UNDRAINED", "EXIT_UNFIT", "Worker", "default_worker_id"]

@@ -36,7 +36,7 @@ from tenantfair.logs import log_safely
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.backoff import backoff
 from tenantfair.worker.calls import Calls
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
 

@@ -22,8 +22,8 @@ from tenantfair.logs import log_safely
 from tenantfair.runs.holder import extend
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
 

@@ -18,13 +18,13 @@ from tenantfair.logs import log_safely
 from tenantfair.runs import Released
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.completer import Completer
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import Holding, Holdings
 from tenantfair.worker.listener import Listener
 from tenantfair.worker.metrics_server import MetricsServer
+from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.watchdog import Keeper
 
 logger = logging.getLogger("tenantfair.worker")

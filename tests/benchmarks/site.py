@@ -35,7 +35,7 @@ def use_as_worker(url: str) -> None:
     if url in _working:
         return
     use(url)
-    from tenantfair.worker.connections import WorkerConnections
+    from tenantfair.worker.sessions import WorkerConnections
 
     sessions = WorkerConnections("default", "bench")
     sessions.probe()

@@ -62,8 +62,8 @@ def _profile(url: str, places: int, batches: int) -> Iterable[str]:
     site.use(url)
     from tenantfair.worker.calls import Calls
     from tenantfair.worker.completer import Completer
-    from tenantfair.worker.connections import WorkerConnections
     from tenantfair.worker.leases import Holdings
+    from tenantfair.worker.sessions import WorkerConnections
 
     connections_of = WorkerConnections("default", "steps")
     connections_of.probe()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tenantfair.models import Run
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import Holdings
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.worker_parts import NEVER, until

@@ -14,7 +14,7 @@ from tenantfair.claim import ClaimBatch, claim_due, flush_statement
 from tenantfair.conf import get_settings
 from tenantfair.db import pipeline
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import policy_in_force, run_in
 from tests.support.rows import LOCKED_HERE, in_background, result, sessions
 

@@ -15,9 +15,9 @@ from tenantfair.runs import Outcome
 from tenantfair.signals import claim_observed
 from tenantfair.worker import Worker
 from tenantfair.worker.completer import Completer
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.leases import Holdings
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
 # Long enough that whatever a test sees happen was asked for, and not the timer's doing.

@@ -16,9 +16,9 @@ from tenantfair.models import Run
 from tenantfair.runs import Completed, Outcome, Settlement
 from tenantfair.worker import calls, completer, dispatcher, executor
 from tenantfair.worker.completer import Completer
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.worker_parts import NEVER, Bench, until

@@ -18,9 +18,9 @@ from tenantfair import metrics, runs
 from tenantfair.models import Run
 from tenantfair.runs.holder import extend
 from tenantfair.worker.completer import Completer
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.watchdog import Keeper
 from tenantfair.worker.watchdog_process import cpu_time
 from tests.support.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
@@ -443,7 +443,7 @@ def test_a_server_that_refuses_session_options_is_connected_to_without(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", logger="tenantfair")
-    monkeypatch.setattr("tenantfair.worker.connections._SERVER_OPTIONS", "-c no_such_setting=1")
+    monkeypatch.setattr("tenantfair.worker.sessions._SERVER_OPTIONS", "-c no_such_setting=1")
     connections_of = WorkerConnections("default", "behind a pooler")
 
     connections_of.probe()

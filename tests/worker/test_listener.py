@@ -26,8 +26,8 @@ from tenantfair.claim.base import Lease
 from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tenantfair.worker import Worker
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.listener import Listener
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support import tasks
 from tests.support.domains import scratch_domain
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force, run_in

@@ -26,7 +26,6 @@ from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id, executor
 from tenantfair.worker.completer import Completer
-from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
@@ -34,6 +33,7 @@ from tenantfair.worker.leases import Holdings
 from tenantfair.worker.listener import Listener
 from tenantfair.worker.metrics_server import MetricsServer
 from tenantfair.worker.runtime import Crew
+from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
 from tests.support.rows import Session, sessions
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for

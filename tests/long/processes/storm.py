@@ -26,8 +26,8 @@ class Crowd:
     def __init__(self, size: int) -> None:
         from tenantfair.claim.base import Lease
         from tenantfair.signals import claim_observed
-        from tenantfair.worker.connections import WorkerConnections
         from tenantfair.worker.dispatcher import Dispatcher
+        from tenantfair.worker.sessions import WorkerConnections
         from tests.support.worker_parts import NEVER
 
         self.results: Counter[str] = Counter()

@@ -195,7 +195,7 @@ MUTANTS = (
     ),
     Mutant(
         name="session-at-the-hosts-isolation",
-        file="worker/connections.py",
+        file="worker/sessions.py",
         old='        options["isolation_level"] = IsolationLevel.READ_COMMITTED\n',
         new="",
         breaks="the worker's own session is READ COMMITTED whatever the host wants",

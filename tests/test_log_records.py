@@ -20,7 +20,7 @@ from tenantfair.runs import finishing
 from tenantfair.worker import executor
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.leases import Holdings
+from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import run_until_idle, store
@@ -97,11 +97,11 @@ def fence_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     lease = claimed_lease(tenant_id=TENANT)
     Run.objects.update(claim_token=uuid4())
     store(runs.Completed(lease, 1))
-    holdings = Holdings(places=1)
-    holdings.take(lease)
+    leases = HeldLeases(threads=1)
+    leases.take(lease)
     connections_of = WorkerConnections("default", WORKER)
     Heartbeat(
-        connections_of=connections_of, holdings=holdings, interval=60, lease_seconds=60, worker_id=WORKER
+        connections_of=connections_of, leases=leases, interval=60, lease_seconds=60, worker_id=WORKER
     ).renew()
 
 

@@ -3,7 +3,7 @@
     main thread   signals and supervision, this module; what a start waits for, a thread waits for
     dispatcher    when to claim and how much; one claim in flight
     executor      one thread per running task
-    heartbeat     renews leases, with a keeper process for when this one is held up
+    heartbeat     renews leases, with a watchdog process for when this one is held up
     completer     stores outcomes, each on its own fence
     listener      wakes the dispatcher; polling finds the work without it
 
@@ -30,7 +30,8 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.runtime import Crew, Plan
+from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.stopping import StopRequests
 
@@ -82,7 +83,7 @@ class Worker:
         on_event: Callable[..., None] | None = None,
     ) -> None:
         chosen = get_settings()
-        self.plan = Plan(
+        self.config = WorkerConfig(
             settings=chosen,
             using=using or chosen.database,
             concurrency=concurrency or chosen.concurrency,
@@ -100,7 +101,12 @@ class Worker:
         self._on_event = on_event
         self._requests = StopRequests()
         self._boot_abandoned = threading.Event()
-        self._connections = WorkerConnections(self.plan.using, self.plan.worker_id)
+        self._connections = WorkerConnections(self.config.using, self.config.worker_id)
+
+    @property
+    def plan(self) -> WorkerConfig:
+        """The earlier name of `config`."""
+        return self.config
 
     def run(self) -> int:
         """Work until stopped, and return the exit code.
@@ -113,7 +119,7 @@ class Worker:
         try:
             self._refuse_open_transaction()
             # Before anything is connected: another driver cannot read what our sessions ask for.
-            schema.require_postgresql(self.plan.using)
+            schema.require_postgresql(self.config.using)
             with self._requests:
                 return self._work() if self._boot() else EXIT_DRAINED
         finally:
@@ -125,7 +131,7 @@ class Worker:
         self._requests.add()
 
     def _refuse_open_transaction(self) -> None:
-        if connections[self.plan.using].in_atomic_block:
+        if connections[self.config.using].in_atomic_block:
             raise ConfigurationError(
                 "a worker cannot run inside a transaction, as in a TestCase: its own connections would not"
                 " see what that has enqueued. Use tenantfair.testing.drain() there"
@@ -134,8 +140,8 @@ class Worker:
     def _prepare(self) -> None:
         """Verify and synchronise on a connection of its own, which waits for no lock without a bound."""
         with self._connections.own(server_options=_BOOT_OPTIONS):
-            schema.verify(self.plan.using)
-            policy.synchronize(self.plan.using)
+            schema.verify(self.config.using)
+            policy.synchronize(self.config.using)
 
     def _boot(self) -> bool:
         """Prepare in a thread, so that signals are obeyed whatever that waits for; False when asked to stop.
@@ -159,7 +165,7 @@ class Worker:
             return booted.result()
         self._boot_abandoned.set()
         self._log(
-            logging.INFO, "worker_stopped", "Worker %s stopped before it had started", self.plan.worker_id
+            logging.INFO, "worker_stopped", "Worker %s stopped before it had started", self.config.worker_id
         )
         return False
 
@@ -182,73 +188,73 @@ class Worker:
         return False
 
     def _work(self) -> int:
-        crew = Crew(
-            self.plan,
+        runtime = Runtime(
+            self.config,
             self._connections,
             prepare=self._prepare,
             on_ended=self._requests.poke,
             report=self._report,
         )
         try:
-            crew.start()
+            runtime.start()
             self._log(
                 logging.INFO,
                 "worker_started",
-                "Worker %s started on %r with %d places",
-                self.plan.worker_id,
-                self.plan.using,
-                self.plan.concurrency,
+                "Worker %s started on %r with %d threads",
+                self.config.worker_id,
+                self.config.using,
+                self.config.concurrency,
             )
-            self._supervise(crew)
-            code = self._drain(crew)
+            self._supervise(runtime)
+            code = self._drain(runtime)
         finally:
-            crew.close_keeper()
-        fatal = crew.dispatcher.fatal
+            runtime.close_watchdog()
+        fatal = runtime.dispatcher.fatal
         if code == EXIT_DRAINED and fatal is not None:
             raise fatal
         return EXIT_UNFIT if code == EXIT_UNDRAINED and fatal is not None else code
 
-    def _supervise(self, crew: Crew) -> None:
+    def _supervise(self, runtime: Runtime) -> None:
         """Return when the worker is asked to stop, the dispatcher has ended or a thread has died."""
-        while self._requests.count == 0 and not crew.dispatcher.stopping and not crew.failed:
-            self._look_after(crew)
+        while self._requests.count == 0 and not runtime.dispatcher.stopping and not runtime.failed:
+            self._look_after(runtime)
             self._requests.wait(_SUPERVISE_SECONDS)
 
-    def _look_after(self, crew: Crew) -> None:
-        crew.check_keeper()
-        if self.plan.health_file is not None and crew.healthy:
+    def _look_after(self, runtime: Runtime) -> None:
+        runtime.check_watchdog()
+        if self.config.health_file is not None and runtime.healthy:
             try:
-                self.plan.health_file.touch()
+                self.config.health_file.touch()
             except OSError as error:
                 self._log(logging.ERROR, "health_file_failed", "The health file cannot be touched: %s", error)
 
-    def _drain(self, crew: Crew) -> int:
+    def _drain(self, runtime: Runtime) -> int:
         """Claim no more and wait for what runs: after a request to stop no longer than the drain timeout."""
-        crew.dispatcher.stop()
+        runtime.dispatcher.stop()
         deadline: float | None = None
         while True:
-            if deadline is None and (self._requests.count > 0 or crew.dispatcher.fatal is not None):
-                deadline = time.monotonic() + self.plan.drain_timeout
-                crew.drain()
-                self._log(logging.INFO, "worker_draining", "Worker %s drains", self.plan.worker_id)
-            if crew.wait_until_drained(_DRAIN_STEP_SECONDS) and not crew.failed:
+            if deadline is None and (self._requests.count > 0 or runtime.dispatcher.fatal is not None):
+                deadline = time.monotonic() + self.config.drain_timeout
+                runtime.drain()
+                self._log(logging.INFO, "worker_draining", "Worker %s drains", self.config.worker_id)
+            if runtime.wait_until_drained(_DRAIN_STEP_SECONDS) and not runtime.failed:
                 break
-            self._look_after(crew)
-            if self._requests.count > 1 or crew.failed:
-                return self._abandon(crew, EXIT_FORCED)
+            self._look_after(runtime)
+            if self._requests.count > 1 or runtime.failed:
+                return self._abandon(runtime, EXIT_FORCED)
             if deadline is not None and time.monotonic() > deadline:
-                return self._abandon(crew, EXIT_UNDRAINED)
-        ended = crew.close()
-        self._log(logging.INFO, "worker_stopped", "Worker %s stopped", self.plan.worker_id)
+                return self._abandon(runtime, EXIT_UNDRAINED)
+        ended = runtime.close()
+        self._log(logging.INFO, "worker_stopped", "Worker %s stopped", self.config.worker_id)
         return EXIT_DRAINED if ended else EXIT_UNDRAINED
 
-    def _abandon(self, crew: Crew, code: int) -> int:
+    def _abandon(self, runtime: Runtime, code: int) -> int:
         self._log(
             logging.WARNING,
             "worker_abandoned",
             "Worker %s leaves %d runs to the end of their leases",
-            self.plan.worker_id,
-            len(crew.holdings),
+            self.config.worker_id,
+            len(runtime.leases),
         )
         return code
 
@@ -263,5 +269,5 @@ class Worker:
     def _log(
         self, level: int, event: str, message: str, *arguments: object, exc_info: bool | None = None
     ) -> None:
-        extra = {"event": event, "worker_id": self.plan.worker_id}
+        extra = {"event": event, "worker_id": self.config.worker_id}
         log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)

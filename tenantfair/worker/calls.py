@@ -11,8 +11,6 @@ from tenantfair import claim
 from tenantfair.claim.base import ClaimBatch, Preference
 
 _MORE_SECONDS: Final = 0.25
-# A wrong hope costs one call, so at most one in so many is made in vain.
-_PLENTY_CALLS: Final = 32
 
 # The dispatchers of one process ask and claim one after the other. Woken together, they would otherwise queue
 # for the policy row, all told that there is work, which the first of them takes.
@@ -32,18 +30,12 @@ class Calls:
         self.asked_at = 0.0
         self.more_until = 0.0
         self.seconds = 0.0
-        self._unhindered = 0
-
-    @property
-    def has_plenty(self) -> bool:
-        """Whether more work is expected, and the last 32 calls were all filled without meeting a cap."""
-        return self._unhindered >= _PLENTY_CALLS and time.monotonic() < self.more_until
 
     def claim(self, demand: int, *, asks: bool, until: tuple[int, int] | None = None) -> ClaimBatch | None:
         """Make one call; None, and no call, when it `asks` first and nothing could be granted.
 
         The question is left out while more work is expected anyway. With `until`, calls that are granted
-        nothing go on to that place of the cursor.
+        nothing go on to that cursor position.
         """
         with _turns[self._alias]:
             began = self.asked_at = time.monotonic()
@@ -65,6 +57,4 @@ class Calls:
             self._preference = "expired" if self._preference == "ready" else "ready"
         filled = batch.call.outcomes >= demand
         self.more_until = time.monotonic() + _MORE_SECONDS if filled else 0.0
-        unhindered = filled and not batch.earlier and not batch.call.denials.get("cap_debt_denial")
-        self._unhindered = self._unhindered + 1 if unhindered else 0
         return batch

@@ -5,7 +5,7 @@ statement, as long as they come in quick succession: 0.5 ms after the last one, 
 the last running task has ended, it stores what there is. A failed statement is repeated with the same tokens
 until the database has answered: a claim that is still ours is then accepted, any other refused.
 
-Nobody's open transaction keeps outcomes of others waiting. One whose row is locked is tried again among them.
+An open transaction delays only the outcomes whose rows it locks. Those are tried again among the others.
 Where a tenant's count is held, one outcome of that tenant is tried alone, in turn with all others, until it
 passes; what comes of that tenant meanwhile waits with it.
 """
@@ -28,7 +28,7 @@ from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
@@ -36,7 +36,6 @@ logger = logging.getLogger("tenantfair.worker")
 _LONGEST_BATCH: Final = 256
 _GATHER_SECONDS: Final = 0.002
 _SUCCESSION_SECONDS: Final = 0.0005
-_HEAD_START_SECONDS: Final = 0.00001
 _LONGEST_PAUSE: Final = 2.0
 # What gave the slot back, by outcome; the others keep it.
 _RELEASES: Final = {
@@ -56,7 +55,7 @@ Report = Callable[..., None]
 
 @dataclass(eq=False, slots=True)
 class _Pending:
-    holding: Holding
+    held: HeldLease
     outcome: Outcome
     seconds: float
     not_before: float = 0.0
@@ -65,14 +64,11 @@ class _Pending:
 
     @property
     def tenant_id(self) -> str | None:
-        return self.holding.lease.tenant_id
+        return self.held.lease.tenant_id
 
 
 class Completer:
-    """Takes outcomes by `put()`; frees the holding's place at the first answer, drops it at the final one.
-
-    While `has_plenty()`, the places of tasks that ended together are free as soon as their outcomes are on
-    the way, so that the next claim is made meanwhile (decision 0021).
+    """Stores outcomes given to `put()`. The first answer frees the thread, the final one drops the lease.
 
     `report` is called as `report("run_settled", ...)` for each accepted outcome.
     """
@@ -81,17 +77,15 @@ class Completer:
         self,
         *,
         connections_of: WorkerConnections,
-        holdings: Holdings,
+        leases: HeldLeases,
         worker_id: str,
         counts_releases: bool = True,
-        has_plenty: Callable[[], bool] = lambda: False,
         report: Report = lambda event, **_: None,
     ) -> None:
         self._connections = connections_of
-        self._holdings = holdings
+        self._leases = leases
         self._worker_id = worker_id
         self._counts_releases = counts_releases
-        self._has_plenty = has_plenty
         self._report = report
         self._changed = threading.Condition()
         self._queue: deque[_Pending] = deque()
@@ -102,14 +96,14 @@ class Completer:
         # Whose turn it is when both are due: a blocked outcome, or all others.
         self._blocked_next = False
 
-    def put(self, holding: Holding, outcome: Outcome, seconds: float) -> None:
-        """Store `outcome` of a holding whose task has ended after `seconds`; returns at once.
+    def put(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
+        """Store `outcome` of a lease whose task has ended after `seconds`; returns at once.
 
         One whose fence is known to be lost is dropped instead: that was counted when it was noticed.
         """
-        running = self._holdings.end(holding)
-        lost = holding.monitor.lost.is_set()
-        pending = _Pending(holding, outcome, seconds)
+        running = self._leases.end(held)
+        lost = held.monitor.lost.is_set()
+        pending = _Pending(held, outcome, seconds)
         with self._changed:
             if not lost:
                 pending.not_before = self._blocked_until(pending.tenant_id)
@@ -118,9 +112,9 @@ class Completer:
             if self._waiting or running == 0:
                 self._changed.notify()
         if lost:
-            self._holdings.drop(holding)
+            self._leases.drop(held)
         elif pending.blocked:
-            self._holdings.vacate(holding)
+            self._leases.vacate(held)
 
     def _blocked_until(self, tenant_id: str | None) -> float:
         """Return until when the outcomes of a tenant wait because one of them was blocked; else 0."""
@@ -145,10 +139,6 @@ class Completer:
         with self._connections.own():
             while batch := self._next_batch():
                 try:
-                    if len(batch) > 1 and self._has_plenty():
-                        self._holdings.vacate(*(pending.holding for pending in batch))
-                        # The claim goes out first: tasks wait for that, and nobody for these (decision 0022).
-                        time.sleep(_HEAD_START_SECONDS)
                     self._settle(batch)
                 except Exception:  # the last resort: without this thread no outcome is ever stored again
                     self._keep(batch)
@@ -181,7 +171,7 @@ class Completer:
         """Wait for further outcomes as long as they come in quick succession."""
         deadline = time.monotonic() + _GATHER_SECONDS
         waiting = 0
-        while waiting < len(self._queue) < _LONGEST_BATCH and self._holdings.running > 0:
+        while waiting < len(self._queue) < _LONGEST_BATCH and self._leases.running > 0:
             waiting = len(self._queue)
             left = deadline - time.monotonic()
             if left <= 0 or self._stopping:
@@ -201,7 +191,7 @@ class Completer:
         batch: dict[UUID, _Pending] = {}
         rest: deque[_Pending] = deque()
         for pending in self._queue:
-            run_id = pending.holding.lease.run_id
+            run_id = pending.held.lease.run_id
             takes = pending.not_before <= now and not pending.blocked
             if takes and len(batch) < _LONGEST_BATCH and run_id not in batch:
                 batch[run_id] = pending
@@ -218,15 +208,15 @@ class Completer:
             self._fail(batch, error)
             return
         self._failures = 0
-        accepted = [pending for pending in batch if pending.holding.lease.run_id in settlement.accepted]
+        accepted = [pending for pending in batch if pending.held.lease.run_id in settlement.accepted]
         if accepted:
             self._accept(accepted)
         for pending in batch:
-            run_id = pending.holding.lease.run_id
+            run_id = pending.held.lease.run_id
             if run_id in settlement.accepted:
                 continue
             if run_id in settlement.busy:
-                self._holdings.vacate(pending.holding)
+                self._leases.vacate(pending.held)
                 self._later(pending, backoff(pending.tries, longest=_LONGEST_PAUSE))
             else:
                 self._refuse(pending)
@@ -235,7 +225,7 @@ class Completer:
     def _spread(self, batch: Sequence[_Pending], blocked: Collection[UUID]) -> None:
         """Let a tenant's blocked outcomes wait as long as the one that was tried, or no longer at all."""
         for pending in batch:
-            was_blocked, pending.blocked = pending.blocked, pending.holding.lease.run_id in blocked
+            was_blocked, pending.blocked = pending.blocked, pending.held.lease.run_id in blocked
             if was_blocked or pending.blocked:
                 moment = pending.not_before if pending.blocked else 0.0
                 with self._changed:
@@ -276,16 +266,16 @@ class Completer:
         return connection.connection is not None and connection.is_usable()
 
     def _keep(self, batch: Sequence[_Pending]) -> None:
-        """Have what is still to be settled of `batch` tried again after a while, its places free."""
-        held = set(self._holdings.to_renew())
+        """Have what is still to be settled of `batch` tried again after a while, its threads free."""
+        renewed = set(self._leases.to_renew())
         with self._changed:
             queued = set(self._queue)
         pause = backoff(self._failures, longest=_LONGEST_PAUSE)
         for pending in batch:
-            if pending.holding not in held:
-                self._holdings.drop(pending.holding)
+            if pending.held not in renewed:
+                self._leases.drop(pending.held)
             elif pending not in queued:
-                self._holdings.vacate(pending.holding)
+                self._leases.vacate(pending.held)
                 self._later(pending, pause)
 
     def _later(self, pending: _Pending, pause: float) -> None:
@@ -301,33 +291,33 @@ class Completer:
             if self._counts_releases and (reason := _RELEASES.get(outcome)) is not None:
                 metrics.increment("tenantfair_admission_releases_total", number, reason=reason)
         metrics.increment("tenantfair_task_seconds_total", sum(pending.seconds for pending in batch))
-        self._holdings.drop(*(pending.holding for pending in batch))
+        self._leases.drop(*(pending.held for pending in batch))
         if logger.isEnabledFor(logging.DEBUG):
             for pending, outcome in zip(batch, words, strict=True):
-                extra = about("run_settled", pending.holding.lease, self._worker_id) | {
+                extra = about("run_settled", pending.held.lease, self._worker_id) | {
                     "duration_ms": round(pending.seconds * 1000)
                 }
                 log_safely(
                     logger,
                     logging.DEBUG,
                     "Run %s %s",
-                    pending.holding.lease.run_id,
+                    pending.held.lease.run_id,
                     outcome,
                     extra=extra,
                 )
         for pending, outcome in zip(batch, words, strict=True):
-            self._report("run_settled", lease=pending.holding.lease, outcome=outcome, seconds=pending.seconds)
+            self._report("run_settled", lease=pending.held.lease, outcome=outcome, seconds=pending.seconds)
 
     def _refuse(self, pending: _Pending) -> None:
         metrics.increment("tenantfair_fences_lost_total", operation="finish")
-        pending.holding.monitor.lost.set()
-        self._holdings.drop(pending.holding)
+        pending.held.monitor.lost.set()
+        self._leases.drop(pending.held)
         log_safely(
             logger,
             logging.WARNING,
             "Run %s is no longer this worker's; its result was dropped",
-            pending.holding.lease.run_id,
-            extra=about("fence_lost", pending.holding.lease, self._worker_id),
+            pending.held.lease.run_id,
+            extra=about("fence_lost", pending.held.lease, self._worker_id),
         )
 
 

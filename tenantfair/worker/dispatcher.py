@@ -1,14 +1,14 @@
 """When to claim and how much: a thread of its own, one claim in flight.
 
-A poll asks first whether anything could be granted. If so it claims for all free places, and after a call
-that left places free it claims again at once until the cursor has passed where the first call began, one
+A poll asks first whether anything could be granted. If so it claims for all free threads, and after a call
+that left threads free it claims again at once until the cursor has passed where the first call began, one
 lap on; after a call that was granted nothing, up to 32 times in one exchange with the server. A filled call
-is a sign that there is more: for a quarter of a second after it, places that become free are claimed for
+is a sign that there is more: for a quarter of a second after it, threads that become free are claimed for
 without asking, and those whose outcome is just being stored are waited for, at most 2 ms, so that one call
 serves them together.
 
 Then it waits: for a random part of the poll interval, and after a lap that granted nothing at least twenty
-times as long as the lap took. A request, which a freed place or a notification makes, ends the wait early.
+times as long as the lap took. A request, which a freed thread or a notification makes, ends the wait early.
 Any number of them during a poll are one more poll.
 """
 
@@ -57,7 +57,7 @@ class _LaunchFailed(Exception):
 
 
 class Dispatcher:
-    """Claims for `free()` places and hands the leases to `launch`, with the time they were asked for at.
+    """Claims for `free()` threads and hands the leases to `launch`, with the time they were asked for at.
 
     `soon()` says how many more are about to be free.
     `launch` returns how many were started; it has given the others back. `prepare` verifies the schema and
@@ -122,11 +122,6 @@ class Dispatcher:
         """Whether no further lease may be started."""
         return self._stopping
 
-    @property
-    def has_plenty(self) -> bool:
-        """Whether a claim is likely to be filled without the slots that this worker is about to give back."""
-        return self._calls.has_plenty
-
     def run(self) -> None:
         """Poll until `stop()`, a fatal error, or the end of what was to be done."""
         with self._connections.own():
@@ -179,7 +174,7 @@ class Dispatcher:
         return demand if self._left is None else min(demand, self._left)
 
     def _gathered_demand(self) -> int:
-        """Return the demand; while there is more work, with the places that are just about to be free."""
+        """Return the demand; while there is more work, with the threads that are just about to be free."""
         deadline = min(self._calls.more_until, time.monotonic() + _GATHER_SECONDS)
         with self._changed:
             while not self._stopping and self._soon() > 0 and (left := deadline - time.monotonic()) > 0:
@@ -187,7 +182,7 @@ class Dispatcher:
         return self._demand()
 
     def _poll(self) -> bool:
-        """Claim what there is for the free places; return whether the database was asked."""
+        """Claim what there is for the free threads; return whether the database was asked."""
         self._regular_pause(0.0)
         busy = self._busy()
         if self._demand() == 0:
@@ -199,22 +194,22 @@ class Dispatcher:
         return True
 
     def _claim_a_lap(self) -> bool:
-        """Claim until places or ring are used up; return whether anything was granted."""
+        """Claim until threads or ring are used up; return whether anything was granted."""
         # Where the walk ends: a lap after where the first of its calls began.
         end: tuple[int, int] | None = None
-        granted = fruitless = False
+        granted = empty = False
         asks = True
         while (demand := self._gathered_demand()) > 0:
-            batch = self._calls.claim(demand, asks=asks, until=end if fruitless else None)
+            batch = self._calls.claim(demand, asks=asks, until=end if empty else None)
             self.beat = time.monotonic()
             if batch is None:
                 break
             asks = False
-            fruitless = batch.call.outcomes == 0
-            granted = granted or not fruitless
+            empty = batch.call.outcomes == 0
+            granted = granted or not empty
             self._start(batch, self._calls.asked_at)
             if batch.call.outcomes >= demand:
-                # Filled: poisoned runs have left places free, or tasks have ended already. A new walk begins.
+                # Filled: poisoned runs have left threads free, or tasks have ended. A new walk begins.
                 end = None
                 continue
             if end is None:
@@ -251,7 +246,7 @@ class Dispatcher:
             self.stop()
 
     def _regular_pause(self, lap_seconds: float) -> None:
-        """Wait a random part of the interval, and at least twenty times what a fruitless lap took."""
+        """Wait a random part of the interval, and at least twenty times what an empty lap took."""
         pause = self._interval * (1.0 - random.random())  # noqa: S311 - jitter, in (0, interval]
         self._earliest = 0.0
         self._latest = time.monotonic() + max(pause, _LAP_FACTOR * lap_seconds)

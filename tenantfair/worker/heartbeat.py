@@ -1,7 +1,7 @@
 """Keeps the leases of running work alive: all of them in one statement, four times per lease.
 
 A thread of its own on a connection of its own, so neither a task nor the storing of outcomes can hold it up.
-It waits for no lock either: a row that somebody has locked is tried again every 50 ms until it is free, so
+It waits for no lock either: a locked row is tried again every 50 ms until it is free, so
 that a lease which has grown old in a long transaction is renewed soon after this has ended.
 """
 
@@ -22,7 +22,7 @@ from tenantfair.logs import log_safely
 from tenantfair.runs.holder import extend
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
@@ -45,14 +45,14 @@ class Heartbeat:
         self,
         *,
         connections_of: WorkerConnections,
-        holdings: Holdings,
+        leases: HeldLeases,
         interval: float,
         lease_seconds: float,
         worker_id: str,
         on_renewed: Callable[[float], None] = lambda began: None,
     ) -> None:
         self._connections = connections_of
-        self._holdings = holdings
+        self._leases = leases
         self._longest_interval = self._interval = interval
         # The domain's, as last seen.
         self.lease_seconds = lease_seconds
@@ -60,8 +60,8 @@ class Heartbeat:
         self._on_renewed = on_renewed
         self._stopping = threading.Event()
         self._failures = 0
-        # Held, but locked by somebody when they were last to be renewed.
-        self._skipped: list[Holding] = []
+        # Held, but locked when they were last to be renewed.
+        self._skipped: list[HeldLease] = []
         self.beat = time.monotonic()
 
     def run(self) -> None:
@@ -90,7 +90,7 @@ class Heartbeat:
     def renew(self) -> None:
         """Renew every lease held now, and mark those that are no longer this worker's."""
         began = time.monotonic()
-        self._extend(self._holdings.to_renew())
+        self._extend(self._leases.to_renew())
         self.lease_seconds = policy.get_default(using=self._connections.alias).lease_seconds
         self._interval = min(self._longest_interval, self.lease_seconds / _BEATS_PER_LEASE)
         self._on_renewed(began)
@@ -98,7 +98,7 @@ class Heartbeat:
     def renew_skipped(self) -> None:
         """Renew what is still held of what was locked the last time."""
         skipped = self._skipped
-        self._extend([holding for holding in self._holdings.to_renew() if holding in skipped])
+        self._extend([held for held in self._leases.to_renew() if held in skipped])
 
     def _safely(self, renew: Callable[[], None]) -> None:
         try:
@@ -122,39 +122,39 @@ class Heartbeat:
         extra = {"event": "heartbeat_failed", "worker_id": self._worker_id}
         log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)
 
-    def _extend(self, held: Sequence[Holding]) -> None:
-        skipped: list[Holding] = []
-        for batch in _batches(held):
-            leases = [holding.lease for holding in batch.values()]
+    def _extend(self, entries: Sequence[HeldLease]) -> None:
+        skipped: list[HeldLease] = []
+        for batch in _batches(entries):
+            leases = [held.lease for held in batch.values()]
             ours = extend(leases, using=self._connections.alias)
-            for run_id, holding in batch.items():
+            for run_id, held in batch.items():
                 if run_id in ours:
                     if not ours[run_id]:
-                        skipped.append(holding)
-                elif self._holdings.lose(holding):
-                    self._report_loss(holding)
+                        skipped.append(held)
+                elif self._leases.lose(held):
+                    self._report_loss(held)
         self._skipped = skipped
 
-    def _report_loss(self, holding: Holding) -> None:
+    def _report_loss(self, held: HeldLease) -> None:
         metrics.increment("tenantfair_fences_lost_total", operation="heartbeat")
         log_safely(
             logger,
             logging.WARNING,
             "Run %s is no longer this worker's; its result will be dropped",
-            holding.lease.run_id,
-            extra=about("fence_lost", holding.lease, self._worker_id),
+            held.lease.run_id,
+            extra=about("fence_lost", held.lease, self._worker_id),
         )
 
 
-def _batches(held: Sequence[Holding]) -> list[dict[UUID, Holding]]:
+def _batches(entries: Sequence[HeldLease]) -> list[dict[UUID, HeldLease]]:
     """Split into statements that name each run once: a run lost and claimed again is held here twice."""
-    batches: list[dict[UUID, Holding]] = []
-    for holding in held:
-        run_id = holding.lease.run_id
+    batches: list[dict[UUID, HeldLease]] = []
+    for held in entries:
+        run_id = held.lease.run_id
         for batch in batches:
             if run_id not in batch and len(batch) < _LONGEST_STATEMENT:
-                batch[run_id] = holding
+                batch[run_id] = held
                 break
         else:
-            batches.append({run_id: holding})
+            batches.append({run_id: held})
     return batches

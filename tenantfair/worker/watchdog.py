@@ -1,4 +1,4 @@
-"""The worker's side of the keeper: a small process that renews leases while this one cannot.
+"""The worker's side of the watchdog: a small process that renews leases while this one cannot.
 
 A C call that keeps the interpreter's lock stops every thread here, the heartbeat included, and would lose the
 leases of healthy work. So leases are also written into memory shared with a child process, together with the
@@ -34,21 +34,21 @@ _EMPTY: Final = bytes(watchdog_process.ROW_BYTES)
 _CLOSING_SECONDS: Final = 0.5
 
 
-class Keeper:
-    """Starts the keeper process and gives it what it needs; `supported` is False where it cannot run."""
+class Watchdog:
+    """Starts the watchdog process and gives it what it needs; `supported` is False where it cannot run."""
 
     supported: Final = os.name == "posix"
 
     def __init__(
         self,
         *,
-        places: int,
+        rows: int,
         interval: float,
         params: Callable[[], Mapping[str, Any]],
         role: str | None = None,
         worker_id: str,
     ) -> None:
-        self._places = places
+        self._rows = rows
         self._interval = interval
         self._params = params
         self._role = role
@@ -57,7 +57,7 @@ class Keeper:
         # The parameters that the process has, and until when they are not compared again.
         self._told: dict[str, Any] = {}
         self._told_until = 0.0
-        size = watchdog_process.HEADER_BYTES + places * watchdog_process.ROW_BYTES
+        size = watchdog_process.HEADER_BYTES + rows * watchdog_process.ROW_BYTES
         self._file = tempfile.TemporaryFile()  # noqa: SIM115 - closed by stop()
         self._file.truncate(size)
         self._table = mmap.mmap(self._file.fileno(), size)
@@ -69,17 +69,17 @@ class Keeper:
             return
         struct.pack_into(watchdog_process.HEADER, self._table, 0, began)
 
-    def write_place(self, place: int, lease: Lease | None) -> None:
-        """Put a lease into row `place`, or clear it."""
+    def write_row(self, row: int, lease: Lease | None) -> None:
+        """Put a lease into `row`, or clear it."""
         if self._table.closed:
             return  # stopped; a task that outlives its worker ends late
-        row = _EMPTY if lease is None else lease.run_id.bytes + lease.claim_token.bytes
-        start = watchdog_process.HEADER_BYTES + place * watchdog_process.ROW_BYTES
-        self._table[start : start + watchdog_process.ROW_BYTES] = row
+        content = _EMPTY if lease is None else lease.run_id.bytes + lease.claim_token.bytes
+        start = watchdog_process.HEADER_BYTES + row * watchdog_process.ROW_BYTES
+        self._table[start : start + watchdog_process.ROW_BYTES] = content
 
     @property
     def pid(self) -> int | None:
-        """The process id of the running keeper."""
+        """The process id of the running watchdog."""
         return self._process.pid if self._process is not None and self._process.poll() is None else None
 
     def ensure_running(self) -> None:
@@ -94,7 +94,7 @@ class Keeper:
             log_safely(
                 logger,
                 logging.WARNING,
-                "The keeper process cannot be given what it needs",
+                "The watchdog process cannot be given what it needs",
                 exc_info=True,
                 extra=self._extra("keeper_failed"),
             )
@@ -110,7 +110,7 @@ class Keeper:
             log_safely(
                 logger,
                 logging.WARNING,
-                "The keeper process has died; starting another",
+                "The watchdog process has died; starting another",
                 extra=self._extra("keeper_died"),
             )
         configuration = self._configuration()
@@ -134,7 +134,7 @@ class Keeper:
             log_safely(
                 logger,
                 logging.WARNING,
-                "The keeper process cannot be started",
+                "The watchdog process cannot be started",
                 exc_info=True,
                 extra=self._extra("keeper_failed"),
             )
@@ -189,7 +189,7 @@ class Keeper:
             "path": sys.path,
             "worker": os.getpid(),
             "table": self._file.fileno(),
-            "places": self._places,
+            "rows": self._rows,
             "interval": self._interval,
             "params": self._told,
             "role": self._role,

@@ -1,4 +1,4 @@
-"""The keeper: renews a worker's leases while the worker is busy but silent. Run as a script, without Django.
+"""Watchdog process: renews leases while a task holds the GIL. Runs as a script, without Django.
 
 Reads one line of JSON from its input, then looks at the shared table once per heartbeat interval. Further
 lines are connection parameters, for the next connection. It renews only when the worker's last renewal is
@@ -35,7 +35,7 @@ def main() -> None:
     while lines.open and not lines.found:
         lines.read()
     if lines.found:
-        _Keeping(json.loads(lines.found.pop(0)), lines).run()
+        _Renewer(json.loads(lines.found.pop(0)), lines).run()
 
 
 class _Lines:
@@ -55,7 +55,7 @@ class _Lines:
         self.found += lines
 
 
-class _Keeping:
+class _Renewer:
     def __init__(self, configuration: dict[str, Any], lines: _Lines) -> None:
         self._lines = lines
         self._worker: int = configuration["worker"]
@@ -63,7 +63,7 @@ class _Keeping:
         self._params: dict[str, Any] = configuration["params"]
         self._role: str | None = configuration["role"]
         self._sql: str = configuration["sql"]
-        size = HEADER_BYTES + configuration["places"] * ROW_BYTES
+        size = HEADER_BYTES + configuration["rows"] * ROW_BYTES
         self._table = mmap.mmap(configuration["table"], size, access=mmap.ACCESS_READ)
         self._connection: Any = None
         self._failing = False
@@ -91,7 +91,7 @@ class _Keeping:
         leases = self._leases()
         if not leases:
             return
-        import psycopg  # noqa: PLC0415 - most keepers never connect
+        import psycopg  # noqa: PLC0415 - most watchdogs never connect
         from psycopg import sql  # noqa: PLC0415
 
         try:
@@ -105,7 +105,7 @@ class _Keeping:
             self._failing = False
         except psycopg.Error as error:
             if not self._failing:
-                print(f"tenantfair keeper of worker {self._worker}: {error}", file=sys.stderr, flush=True)  # noqa: T201
+                print(f"tenantfair watchdog of worker {self._worker}: {error}", file=sys.stderr, flush=True)  # noqa: T201
             self._failing = True
             if self._connection is not None:
                 self._connection.close()

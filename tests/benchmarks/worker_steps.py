@@ -62,31 +62,31 @@ def _profile(url: str, places: int, batches: int) -> Iterable[str]:
     site.use(url)
     from tenantfair.worker.calls import Calls
     from tenantfair.worker.completer import Completer
-    from tenantfair.worker.leases import Holdings
+    from tenantfair.worker.leases import HeldLeases
     from tenantfair.worker.sessions import WorkerConnections
 
     connections_of = WorkerConnections("default", "steps")
     connections_of.probe()
-    holdings = Holdings(places=places)
-    completer = Completer(connections_of=connections_of, holdings=holdings, worker_id="steps")
+    leases = HeldLeases(threads=places)
+    completer = Completer(connections_of=connections_of, leases=leases, worker_id="steps")
     watch = Stopwatch()
     with connections_of.own():
         calls = Calls("default")
         for number in range(batches + _WARM_UP):
             if number == _WARM_UP:
                 watch.taken.clear()
-            _batch(watch, calls, holdings, completer, places)
+            _batch(watch, calls, leases, completer, places)
     per_run = {stage: statistics.median(taken) / places for stage, taken in watch.taken.items()}
     for stage, microseconds in [*per_run.items(), ("together", sum(per_run.values()))]:
         yield f"{stage:<44}{microseconds:8.1f} us per run"
 
 
-def _batch(watch: Stopwatch, calls: Any, holdings: Any, completer: Any, places: int) -> None:
+def _batch(watch: Stopwatch, calls: Any, leases: Any, completer: Any, places: int) -> None:
     from tenantfair.execution import execute
     from tenantfair.worker.executor import _tidy_connections
 
     batch = watch.time("claim: statement, decoding, metrics", calls.claim, places, asks=True)
-    held = watch.time("hold the leases", holdings.take_all, batch.leases)
+    held = watch.time("hold the leases", leases.take_all, batch.leases)
 
     def run_all() -> list[Any]:
         return [

@@ -6,7 +6,7 @@ import pytest
 
 from tenantfair.models import Run
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.leases import Holdings
+from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
@@ -17,11 +17,11 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 def test_a_heartbeat_follows_the_domain_to_a_shorter_lease() -> None:
     policy_in_force(lease_seconds=1)
-    holdings = Holdings(places=1)
-    runs = Run.objects.filter(run_id=holdings.take(claimed_lease()).lease.run_id)
+    leases = HeldLeases(threads=1)
+    runs = Run.objects.filter(run_id=leases.take(claimed_lease()).lease.run_id)
     heartbeat = Heartbeat(
         connections_of=WorkerConnections("default", "beats"),
-        holdings=holdings,
+        leases=leases,
         interval=NEVER,
         lease_seconds=60,
         worker_id="beats",

@@ -16,7 +16,7 @@ from tenantfair.signals import claim_observed
 from tenantfair.worker import Worker
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.dispatcher import Dispatcher
-from tenantfair.worker.leases import Holdings
+from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
@@ -54,8 +54,8 @@ def store(outcome: Outcome, worker_id: str = "stores") -> None:
     """Store `outcome` as a worker does, and return once the worker is done with its lease."""
     connections_of = WorkerConnections("default", worker_id)
     connections_of.probe()
-    holdings = Holdings(places=1)
-    completer = Completer(connections_of=connections_of, holdings=holdings, worker_id=worker_id)
+    holdings = HeldLeases(threads=1)
+    completer = Completer(connections_of=connections_of, leases=holdings, worker_id=worker_id)
     completer.put(holdings.take(outcome.lease), outcome, 0.0)
     ended = in_django_thread(completer.run)
     try:
@@ -80,17 +80,17 @@ def logging_that_raises(name: str) -> Iterator[None]:
 
 
 class Bench:
-    """A dispatcher with `places` places whose launches the test sees, and ends, one by one."""
+    """A dispatcher with `threads` threads whose launches the test sees, and ends, one by one."""
 
-    def __init__(self, *, places: int, interval: float = NEVER, **options: Any) -> None:
-        self.places = places
+    def __init__(self, *, threads: int, interval: float = NEVER, **options: Any) -> None:
+        self.threads = threads
         self.live: list[Lease] = []
         self.launched: list[Lease] = []
         self.demands: list[int] = []
         self.results: list[str] = []
         self.dispatcher = Dispatcher(
             connections_of=WorkerConnections("default", "bench"),
-            free=lambda: self.places - len(self.live),
+            free=lambda: self.threads - len(self.live),
             busy=lambda: bool(self.live),
             launch=self._launch,
             prepare=lambda: None,
@@ -121,12 +121,12 @@ class Bench:
         return self._ended.done()
 
     def exit_one(self) -> None:
-        """Let one live task end: its place is free, and the dispatcher is told."""
+        """Let one live task end: its thread is free, and the dispatcher is told."""
         self.live.pop()
         self.dispatcher.request()
 
     def until_polled(self) -> None:
-        """Return when the first poll is over: until then it would claim for a place that becomes free."""
+        """Return when the first poll is over: until then it would claim for a thread that becomes free."""
         assert self._polled.wait(LONGEST_WAIT_SECONDS)
 
     def until_launched(self, count: int) -> None:

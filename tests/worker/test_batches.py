@@ -1,4 +1,4 @@
-"""How a busy worker shares statements: outcomes that come together, places that become free together."""
+"""How a busy worker shares statements: outcomes that come together, threads that become free together."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tenantfair.runs import Completed, Outcome, Settlement
 from tenantfair.worker import calls, completer, dispatcher, executor
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.executor import Executor
-from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
@@ -34,13 +34,13 @@ def domain() -> None:
 class Storing:
     """A completer in a thread of its own, and the sizes of the batches that it stores."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, places: int, **options: Any) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, threads: int, **options: Any) -> None:
         self.sizes: list[int] = []
         self.connections_of = WorkerConnections("default", "stores")
         self.connections_of.probe()
-        self.holdings = Holdings(places=places)
+        self.leases = HeldLeases(threads=threads)
         self.completer = Completer(
-            connections_of=self.connections_of, holdings=self.holdings, worker_id="stores", **options
+            connections_of=self.connections_of, leases=self.leases, worker_id="stores", **options
         )
         settle = runs.settle
 
@@ -59,16 +59,16 @@ class Storing:
             self.completer.stop()
             ended.result(timeout=LONGEST_WAIT_SECONDS)
 
-    def take(self, number: int) -> list[Holding]:
-        return [self.holdings.take(claimed_lease()) for _ in range(number)]
+    def take(self, number: int) -> list[HeldLease]:
+        return [self.leases.take(claimed_lease()) for _ in range(number)]
 
-    def end(self, holding: Holding) -> None:
+    def end(self, holding: HeldLease) -> None:
         self.completer.put(holding, Completed(holding.lease, None), 0.0)
 
 
-def test_no_more_give_their_place_back_than_there_are_places() -> None:
+def test_no_more_give_their_thread_back_than_there_are_threads() -> None:
     """While nothing can be stored: some of them wait already, and then all tasks end together."""
-    holdings = Holdings(places=3)
+    holdings = HeldLeases(threads=3)
     for holding in holdings.take_all(claimed_lease() for _ in range(3))[:2]:
         holdings.vacate(holding)
     more = holdings.take_all(claimed_lease() for _ in range(2))
@@ -81,12 +81,12 @@ def test_no_more_give_their_place_back_than_there_are_places() -> None:
 def test_the_outcome_of_the_only_task_is_stored_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
     monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
-    storing = Storing(monkeypatch, places=1)
+    storing = Storing(monkeypatch, threads=1)
     (only,) = storing.take(1)
 
     with storing.running():
         storing.end(only)
-        until(lambda: len(storing.holdings) == 0, "the outcome is stored")
+        until(lambda: len(storing.leases) == 0, "the outcome is stored")
 
     assert Run.objects.get().status == "completed"
 
@@ -95,42 +95,42 @@ def test_outcomes_that_come_together_share_a_statement(monkeypatch: pytest.Monke
     """With as much patience as can be: what ends the wait is the end of the last running task."""
     monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
     monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
-    storing = Storing(monkeypatch, places=8)
+    storing = Storing(monkeypatch, threads=8)
     held = storing.take(8)
 
     with storing.running():
         for holding in held:
             storing.end(holding)
-        until(lambda: len(storing.holdings) == 0, "all outcomes are stored")
+        until(lambda: len(storing.leases) == 0, "all outcomes are stored")
 
     assert storing.sizes == [8]
 
 
 def test_no_outcome_waits_for_a_task_that_runs_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    storing = Storing(monkeypatch, places=2)
+    storing = Storing(monkeypatch, threads=2)
     ended, runs_on = storing.take(2)
 
     with storing.running():
         storing.end(ended)
-        until(lambda: storing.holdings.free == 1, "the first outcome is stored")
+        until(lambda: storing.leases.free == 1, "the first outcome is stored")
         assert not runs_on.ended
 
         storing.end(runs_on)
-        until(lambda: len(storing.holdings) == 0, "the second one too")
+        until(lambda: len(storing.leases) == 0, "the second one too")
 
 
 def test_a_lost_run_does_not_keep_the_outcomes_of_others_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its end is an end like any other for those that wait for the last running task."""
     monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
     monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
-    storing = Storing(monkeypatch, places=2)
+    storing = Storing(monkeypatch, threads=2)
     kept, lost = storing.take(2)
     lost.monitor.lost.set()
 
     with storing.running():
         storing.end(kept)
         storing.end(lost)
-        until(lambda: len(storing.holdings) == 0, "both are gone")
+        until(lambda: len(storing.leases) == 0, "both are gone")
 
     assert storing.sizes == [1]
 
@@ -139,7 +139,7 @@ def test_a_session_that_loses_its_statements_is_replaced_and_prepares_no_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As when a pooler comes in between after the worker's start."""
-    storing = Storing(monkeypatch, places=2)
+    storing = Storing(monkeypatch, threads=2)
     first, second = storing.take(2)
     settle = runs.settle
     thresholds: list[int | None] = []
@@ -154,9 +154,9 @@ def test_a_session_that_loses_its_statements_is_replaced_and_prepares_no_more(
     monkeypatch.setattr(runs, "settle", forget)
     with storing.running():
         storing.end(first)
-        until(lambda: storing.holdings.free == 1, "the first outcome is stored")
+        until(lambda: storing.leases.free == 1, "the first outcome is stored")
         storing.end(second)
-        until(lambda: len(storing.holdings) == 0, "the second one too")
+        until(lambda: len(storing.leases) == 0, "the second one too")
 
     assert set(Run.objects.values_list("status", flat=True)) == {"completed"}
     assert thresholds == [5, 5, None]
@@ -198,7 +198,7 @@ class Asking:
         monkeypatch.setattr(claim, "due_work_exists", counted)
 
 
-def test_after_a_filled_call_freed_places_are_claimed_for_without_asking(
+def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
@@ -206,7 +206,7 @@ def test_after_a_filled_call_freed_places_are_claimed_for_without_asking(
     for _ in range(4):
         run_in("queued")
 
-    with Bench(places=2) as bench:
+    with Bench(threads=2) as bench:
         bench.until_launched(2)
         bench.exit_one()
         bench.until_launched(3)
@@ -222,7 +222,7 @@ def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.
     asking = Asking(monkeypatch)
     run_in("queued")
 
-    with Bench(places=2) as bench:
+    with Bench(threads=2) as bench:
         bench.until_launched(1)
         bench.until_polled()
         called = len(bench.demands)
@@ -238,7 +238,7 @@ def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch)
     for _ in range(2):
         run_in("queued")
 
-    with Bench(places=1) as bench:
+    with Bench(threads=1) as bench:
         bench.until_polled()
         bench.exit_one()
         bench.until_launched(2)
@@ -246,7 +246,7 @@ def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch)
     assert asking.times == 2
 
 
-def test_places_whose_outcome_is_being_stored_are_claimed_for_together(
+def test_threads_whose_outcome_is_being_stored_are_claimed_for_together(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
@@ -255,7 +255,7 @@ def test_places_whose_outcome_is_being_stored_are_claimed_for_together(
         run_in("queued")
     soon = [0]
 
-    with Bench(places=2, soon=lambda: soon[0]) as bench:
+    with Bench(threads=2, soon=lambda: soon[0]) as bench:
         bench.until_polled()
         soon[0] = 1
         bench.exit_one()
@@ -267,14 +267,14 @@ def test_places_whose_outcome_is_being_stored_are_claimed_for_together(
     assert bench.demands == [2, 2]
 
 
-def test_stop_ends_the_wait_for_places(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
     monkeypatch.setattr(dispatcher, "_GATHER_SECONDS", NEVER)
     for _ in range(3):
         run_in("queued")
     soon = [0]
 
-    with Bench(places=2, soon=lambda: soon[0]) as bench:
+    with Bench(threads=2, soon=lambda: soon[0]) as bench:
         bench.until_polled()
         soon[0] = 1
         bench.exit_one()
@@ -289,7 +289,7 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
 
     with ExitStack() as somebody_elses_turn:
         somebody_elses_turn.enter_context(calls._turns["default"])
-        with Bench(places=1) as bench:
+        with Bench(threads=1) as bench:
             until(metrics.snapshot, "a poll begins")
             assert (asking.times, bench.demands) == (0, [])
             somebody_elses_turn.close()
@@ -298,8 +298,8 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
     assert (asking.times, bench.demands) == (1, [1])
 
 
-def holding() -> Holding:
-    return Holding(lease=claimed_lease(), monitor=LeaseMonitor())
+def holding() -> HeldLease:
+    return HeldLease(lease=claimed_lease(), monitor=LeaseMonitor())
 
 
 def test_tasks_that_wait_for_each_other_all_run_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

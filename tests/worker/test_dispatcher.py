@@ -70,11 +70,11 @@ def hold_policy(session: Session) -> None:
     session.execute("SELECT FROM tenantfair_policy FOR UPDATE")
 
 
-def test_full_places_claim_nothing_and_a_freed_one_claims_at_once() -> None:
+def test_full_threads_claim_nothing_and_a_freed_one_claims_at_once() -> None:
     for _ in range(4):
         run_in("queued")
 
-    with Bench(places=2) as bench:
+    with Bench(threads=2) as bench:
         bench.until_launched(2)
         bench.dispatcher.request()
         bench.exit_one()
@@ -87,7 +87,7 @@ def test_any_number_of_requests_during_a_poll_are_one_more_poll(other: Session, 
     other.execute("BEGIN")
     other.execute("LOCK TABLE tenantfair_run IN ACCESS EXCLUSIVE MODE")
 
-    with Bench(places=1) as bench:
+    with Bench(threads=1) as bench:
         until_someone_waits_for(other, observer)
         for _ in range(200):
             bench.dispatcher.request()
@@ -105,7 +105,7 @@ def test_the_preference_alternates_with_successful_claims_of_one(other: Session)
         run_in("ready")
         run_in("claimed")
 
-    with Bench(places=1) as bench:
+    with Bench(threads=1) as bench:
         bench.until_launched(1)
         bench.exit_one()
         bench.until_launched(2)
@@ -115,11 +115,11 @@ def test_the_preference_alternates_with_successful_claims_of_one(other: Session)
         until(lambda: "lock_contention" in bench.results, "a claim is refused")
         other.execute("ROLLBACK")
         bench.until_launched(3)
-        bench.places = 3
+        bench.threads = 3
         bench.dispatcher.request()
         bench.until_launched(5)
         bench.live.clear()
-        bench.places = 1
+        bench.threads = 1
         bench.dispatcher.request()
         bench.until_launched(6)
 
@@ -141,7 +141,7 @@ def test_the_preference_alternates_through_walks_as_well() -> None:
         run_in("ready", tenant_id="last")
         run_in("claimed", tenant_id="last")
 
-    with Bench(places=1) as bench:
+    with Bench(threads=1) as bench:
         bench.until_launched(1)
         bench.exit_one()
         bench.until_launched(2)
@@ -153,7 +153,7 @@ def test_the_preference_alternates_through_walks_as_well() -> None:
 
 def test_contention_is_waited_out_and_requests_do_not_shorten_the_wait(clock: Clock) -> None:
     """At least 50 ms, then twice as long each time, up to the interval; the later half of each is jitter."""
-    dispatcher = Bench(places=1, interval=1.0).dispatcher
+    dispatcher = Bench(threads=1, interval=1.0).dispatcher
 
     pauses = []
     for _ in range(12):
@@ -175,7 +175,7 @@ def test_claims_that_are_refused_for_more_than_5_s_are_an_error_once(
     clock: Clock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever the reason; a claim that succeeds in between begins the count again."""
-    bench = Bench(places=1)
+    bench = Bench(threads=1)
     claim_due = claim.claim_due
 
     def refuse(*_: Any, **__: Any) -> ClaimBatch:
@@ -208,7 +208,7 @@ def test_a_claim_refused_by_a_held_policy_row_is_made_again_once_it_is_free(othe
     run_in("queued")
     hold_policy(other)
 
-    with Bench(places=1) as bench:
+    with Bench(threads=1) as bench:
         until(lambda: bench.results.count("lock_contention") == 2, "claims are refused")
         other.execute("ROLLBACK")
         bench.until_launched(1)
@@ -218,26 +218,26 @@ def test_a_claim_refused_by_a_held_policy_row_is_made_again_once_it_is_free(othe
     assert contentions == bench.results.count("lock_contention")
 
 
-def test_poison_is_reported_and_its_place_is_claimed_for_at_once() -> None:
+def test_poison_is_reported_and_its_thread_is_claimed_for_at_once() -> None:
     for _ in range(3):
         run_in("queued", tenant_id="acme", claim_attempts=5)
     run_in("queued", tenant_id="globex")
     reported = []
 
     with Bench(
-        places=1, report=lambda event, **facts: reported.append((event, facts["run"].tenant_id))
+        threads=1, report=lambda event, **facts: reported.append((event, facts["run"].tenant_id))
     ) as bench:
         bench.until_launched(1)
 
-    # The second claim goes on along the ring, and what it is granted takes the place.
+    # The second claim goes on along the ring, and what it is granted takes the thread.
     assert reported == [("run_poisoned", "acme")]
     assert [lease.tenant_id for lease in bench.launched] == ["globex"]
 
 
 def test_a_launch_that_failed_is_followed_by_a_pause(clock: Clock) -> None:
-    """The run went back with its place, so a claim made at once would only bring it here again."""
+    """The run went back with its thread, so a claim made at once would only bring it here again."""
     run_in("queued")
-    dispatcher = Bench(places=1).dispatcher
+    dispatcher = Bench(threads=1).dispatcher
     dispatcher._launch = lambda leases, asked_at: 0
 
     dispatcher._poll_safely()
@@ -253,11 +253,11 @@ def test_an_unfilled_claim_is_followed_by_others_until_a_lap_is_done() -> None:
         run_in("scheduled", tenant_id=f"idle {number}")
     run_in("queued", tenant_id="last")
 
-    with Bench(places=2) as bench:
+    with Bench(threads=2) as bench:
         bench.until_launched(1)
         until(
             lambda: events("poll") == 1 and len(bench.demands) >= 3,
-            "the lap is walked on for the second place",
+            "the lap is walked on for the second thread",
         )
 
     policy = Policy.objects.get()
@@ -277,7 +277,7 @@ def test_a_walk_in_vain_goes_on_in_one_exchange_with_the_server(monkeypatch: pyt
         return claimed(demand, **options)
 
     monkeypatch.setattr(claim, "claim_due", claim_due)
-    with Bench(places=2) as bench:
+    with Bench(threads=2) as bench:
         bench.until_launched(1)
 
     assert ends == [None, (1, 0)]
@@ -292,14 +292,14 @@ def test_nothing_that_could_be_granted_is_no_claim() -> None:
     run_in("queued", tenant_id="full")
     assert not due_work_exists()
 
-    with Bench(places=2) as bench:
+    with Bench(threads=2) as bench:
         until(lambda: events("idle") == 1, "the poll ends")
 
     assert bench.demands == []
 
 
 def test_a_fruitless_lap_is_followed_by_twenty_times_its_length() -> None:
-    dispatcher = Bench(places=1, interval=0.01).dispatcher
+    dispatcher = Bench(threads=1, interval=0.01).dispatcher
     before = time.monotonic()
 
     dispatcher._regular_pause(3.0)
@@ -309,7 +309,7 @@ def test_a_fruitless_lap_is_followed_by_twenty_times_its_length() -> None:
 
 
 def test_pauses_are_spread_over_the_whole_interval() -> None:
-    dispatcher = Bench(places=1, interval=NEVER).dispatcher
+    dispatcher = Bench(threads=1, interval=NEVER).dispatcher
     pauses = set()
     for _ in range(200):
         before = time.monotonic()
@@ -326,7 +326,7 @@ def test_a_policy_that_was_flushed_is_synchronised_again() -> None:
     run_in("queued")
     Policy.objects.all().delete()
     Policy.objects.create()
-    bench = Bench(places=1)
+    bench = Bench(threads=1)
     bench.dispatcher._prepare = policy_in_force
 
     with bench:
@@ -343,7 +343,7 @@ def test_a_domain_of_another_engine_is_fatal() -> None:
     def prepare() -> None:
         raise InactiveEngine("legacy")
 
-    bench = Bench(places=1)
+    bench = Bench(threads=1)
     bench.dispatcher._prepare = prepare
     with bench:
         until(lambda: bench.dispatcher.stopping, "the dispatcher gives up")
@@ -359,7 +359,7 @@ def test_a_claim_function_that_answers_in_another_shape_is_fatal(monkeypatch: py
         return TenantFair().decode(Answer(["row_kind"], [("surprise",)]), demand=1)
 
     monkeypatch.setattr(claim, "claim_due", another_shape)
-    bench = Bench(places=1)
+    bench = Bench(threads=1)
     with bench:
         until(lambda: bench.dispatcher.stopping, "the dispatcher gives up")
 
@@ -380,7 +380,7 @@ def test_a_dispatcher_goes_on_after_any_error_and_whatever_logging_does(
         return claimed(demand, **options)
 
     monkeypatch.setattr(claim, "claim_due", fail_first)
-    with logging_that_raises("tenantfair.worker"), Bench(places=1) as bench:
+    with logging_that_raises("tenantfair.worker"), Bench(threads=1) as bench:
         until(lambda: bench.launched or bench.ended, "the run is launched")
 
     assert len(bench.launched) == 1
@@ -391,7 +391,7 @@ def test_poison_is_reported_and_others_launched_whatever_logging_does() -> None:
         run_in("queued", tenant_id=tenant, claim_attempts=5)
         run_in("queued", tenant_id=tenant)
 
-    with logging_that_raises("tenantfair.worker"), Bench(places=4) as bench:
+    with logging_that_raises("tenantfair.worker"), Bench(threads=4) as bench:
         until(lambda: len(bench.launched) == 2 or bench.ended, "both are launched")
 
     assert [lease.tenant_id for lease in bench.launched] == ["acme", "globex"]
@@ -402,7 +402,7 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
 ) -> None:
     run_in("queued")
     failures = []
-    bench = Bench(places=1, interval=0.01)
+    bench = Bench(threads=1, interval=0.01)
 
     def fail(alias: str, **_: Any) -> bool:
         failures.append(bench.dispatcher.beat)
@@ -417,15 +417,15 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
             until(lambda: len(failures) > 3, "it has tried again and again")
     assert set(failures) == {0.0}
 
-    answered = Bench(places=1).dispatcher
+    answered = Bench(threads=1).dispatcher
     answered.beat = 0.0
     answered._poll()
     assert answered.beat > 0.0
 
 
-def test_full_places_end_no_row_of_failures() -> None:
+def test_full_threads_end_no_row_of_failures() -> None:
     """A poll that asked nothing is no answer: the health file must not become fresh by it."""
-    dispatcher = Bench(places=0).dispatcher
+    dispatcher = Bench(threads=0).dispatcher
     dispatcher._back_off()
     dispatcher.beat = 0.0
 
@@ -437,7 +437,7 @@ def test_full_places_end_no_row_of_failures() -> None:
 
 
 def test_a_refusal_is_an_answer() -> None:
-    dispatcher = Bench(places=1).dispatcher
+    dispatcher = Bench(threads=1).dispatcher
     dispatcher.beat = 0.0
 
     dispatcher._refused(ClaimUnavailable("lock_contention", "policy_cursor"))

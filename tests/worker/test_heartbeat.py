@@ -1,4 +1,4 @@
-"""Leases of running tasks are kept, by the thread and, when that is silent, by the keeper process."""
+"""Leases of running tasks are kept, by the thread and, when that is silent, by the watchdog process."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from tenantfair.models import Run
 from tenantfair.runs.holder import extend
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.leases import Holding, Holdings
+from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
-from tenantfair.worker.watchdog import Keeper
+from tenantfair.worker.watchdog import Watchdog
 from tenantfair.worker.watchdog_process import cpu_time
 from tests.support.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
 from tests.support.rows import sessions
@@ -41,10 +41,10 @@ def counting() -> Iterator[None]:
     metrics.reset()
 
 
-def beating(holdings: Holdings, interval: float = 3600) -> Heartbeat:
+def beating(holdings: HeldLeases, interval: float = 3600) -> Heartbeat:
     return Heartbeat(
         connections_of=WorkerConnections("default", "beats"),
-        holdings=holdings,
+        leases=holdings,
         interval=interval,
         lease_seconds=60,
         worker_id="beats",
@@ -58,7 +58,7 @@ def claimed_at(run_id: object) -> datetime:
 
 
 def test_every_lease_held_is_renewed_and_no_other() -> None:
-    holdings = Holdings(places=5)
+    holdings = HeldLeases(threads=5)
     held = [holdings.take(claimed_lease()) for _ in range(3)]
     somebody_elses = run_in("claimed")
 
@@ -69,7 +69,7 @@ def test_every_lease_held_is_renewed_and_no_other() -> None:
 
 
 def test_a_lost_lease_is_marked_once_and_renewed_no_more(caplog: pytest.LogCaptureFixture) -> None:
-    holdings = Holdings(places=5)
+    holdings = HeldLeases(threads=5)
     kept, lost = holdings.take(claimed_lease()), holdings.take(claimed_lease())
     Run.objects.filter(run_id=lost.lease.run_id).update(claim_token="11111111-1111-4111-8111-111111111111")
     heartbeat = beating(holdings)
@@ -83,7 +83,7 @@ def test_a_lost_lease_is_marked_once_and_renewed_no_more(caplog: pytest.LogCaptu
 
 
 def test_an_ended_task_is_not_called_lost_when_its_outcome_is_just_being_stored() -> None:
-    holdings = Holdings(places=1)
+    holdings = HeldLeases(threads=1)
     holding = holdings.take(claimed_lease())
     Run.objects.update(
         claim_token=None, claimed_at=None, tenant_admitted_at=None, status="completed", finished_at=FAR
@@ -98,16 +98,16 @@ def test_an_ended_task_is_not_called_lost_when_its_outcome_is_just_being_stored(
 def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    holdings = Holdings(places=1)
+    holdings = HeldLeases(threads=1)
     holding = holdings.take(claimed_lease())
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
     completer = Completer(
-        connections_of=WorkerConnections("default", "stores"), holdings=holdings, worker_id="stores"
+        connections_of=WorkerConnections("default", "stores"), leases=holdings, worker_id="stores"
     )
     heartbeat = beating(holdings)
     report = heartbeat._report_loss
 
-    def end_and_report(lost: Holding) -> None:
+    def end_and_report(lost: HeldLease) -> None:
         completer.put(holding, runs.Completed(holding.lease, None), 0.0)
         report(lost)
 
@@ -124,7 +124,7 @@ def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
 
 
 def test_a_run_that_was_lost_and_claimed_again_is_held_twice_and_judged_by_its_tokens() -> None:
-    holdings = Holdings(places=2)
+    holdings = HeldLeases(threads=2)
     run = run_in("claimed")
     old = holdings.take(lease_of(run))
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
@@ -136,13 +136,13 @@ def test_a_run_that_was_lost_and_claimed_again_is_held_twice_and_judged_by_its_t
 
 
 def test_two_claims_of_one_run_are_settled_each_by_its_own_fence() -> None:
-    holdings = Holdings(places=2)
+    holdings = HeldLeases(threads=2)
     run = run_in("claimed")
     old = holdings.take(lease_of(run))
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
     new = holdings.take(lease_of(Run.objects.get()))
     completer = Completer(
-        connections_of=WorkerConnections("default", "stores"), holdings=holdings, worker_id="stores"
+        connections_of=WorkerConnections("default", "stores"), leases=holdings, worker_id="stores"
     )
     for holding, result in ((old, "old"), (new, "new")):
         completer.put(holding, runs.Completed(holding.lease, result), 0.0)
@@ -157,7 +157,7 @@ def test_two_claims_of_one_run_are_settled_each_by_its_own_fence() -> None:
 
 
 def test_a_failed_heartbeat_is_repeated_on_a_new_connection() -> None:
-    holdings = Holdings(places=1)
+    holdings = HeldLeases(threads=1)
     holding = holdings.take(claimed_lease())
     heartbeat = beating(holdings)
     with connections_own() as own, sessions() as another:
@@ -174,7 +174,7 @@ def test_a_failed_heartbeat_is_repeated_on_a_new_connection() -> None:
 def test_a_lease_that_somebody_locked_is_renewed_soon_after_it_is_free_and_delays_no_other() -> None:
     """Between two beats, of which the next is a quarter of an hour away."""
     policy_in_force(lease_seconds=3600)
-    holdings = Holdings(places=2)
+    holdings = HeldLeases(threads=2)
     locked, free = (holdings.take(claimed_lease()) for _ in range(2))
     heartbeat = beating(holdings)
     with sessions() as another:
@@ -198,7 +198,7 @@ def test_a_lease_that_somebody_locked_is_renewed_soon_after_it_is_free_and_delay
 
 
 def test_what_was_skipped_and_is_held_no_more_is_not_tried_again() -> None:
-    holdings = Holdings(places=2)
+    holdings = HeldLeases(threads=2)
     gone, kept = (holdings.take(claimed_lease()) for _ in range(2))
     heartbeat = beating(holdings)
     with sessions() as another:
@@ -221,7 +221,7 @@ def test_a_heartbeat_goes_on_after_any_error_and_whatever_logging_does(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As when credentials are fetched from a service that fails in a way of its own."""
-    holdings = Holdings(places=1)
+    holdings = HeldLeases(threads=1)
     holding = holdings.take(claimed_lease())
     errors = iter([RuntimeError("no token"), OperationalError("no session")])
 
@@ -242,7 +242,7 @@ def test_a_heartbeat_goes_on_after_any_error_and_whatever_logging_does(
 
 
 def test_a_heartbeat_is_stamped_by_answers_alone() -> None:
-    heartbeat = beating(Holdings(places=1))
+    heartbeat = beating(HeldLeases(threads=1))
     with connections_own() as own, sessions() as another:
         own.ensure_connection()
         another().execute("SELECT pg_terminate_backend(%s)", [own.connection.info.backend_pid])
@@ -258,9 +258,9 @@ def connections_own() -> Any:
     return WorkerConnections("default", "beats").own()
 
 
-def test_a_place_is_free_once_its_outcome_was_tried_and_the_lease_is_held_until_it_is_settled() -> None:
+def test_a_thread_is_free_once_its_outcome_was_tried_and_the_lease_is_held_until_settled() -> None:
     freed: list[int] = []
-    holdings = Holdings(places=1, on_freed=lambda: freed.append(1))
+    holdings = HeldLeases(threads=1, on_freed=lambda: freed.append(1))
     holding = holdings.take(claimed_lease())
     assert holdings.free == 0
 
@@ -272,12 +272,12 @@ def test_a_place_is_free_once_its_outcome_was_tried_and_the_lease_is_held_until_
 
 def test_the_shared_table_has_a_row_per_holding_and_clears_it() -> None:
     rows: dict[int, Any] = {}
-    holdings = Holdings(places=1, write_place=rows.__setitem__)
+    holdings = HeldLeases(threads=1, write_row=rows.__setitem__)
     first, second, third = (holdings.take(claimed_lease()) for _ in range(3))
 
-    # Two rows for one place; what does not fit is kept by the thread alone.
-    assert sorted(place for place in (first.place, second.place) if place is not None) == [0, 1]
-    assert third.place is None
+    # Two rows for one thread; what does not fit is kept by the heartbeat alone.
+    assert sorted(row for row in (first.row, second.row) if row is not None) == [0, 1]
+    assert third.row is None
     holdings.drop(first)
     assert sorted(rows.values(), key=lambda lease: lease is not None) == [None, second.lease]
 
@@ -309,104 +309,104 @@ def test_a_silent_worker_that_computes_has_its_leases_kept() -> None:
     """This process plays the worker that never renews; it is busy, since the test polls."""
     lease = claimed_lease()
     connections_of = WorkerConnections("default", "kept")
-    keeper = Keeper(
-        places=2, interval=0.1, params=lambda: connections_of.params("default"), worker_id="kept", role=None
+    watchdog = Watchdog(
+        rows=2, interval=0.1, params=lambda: connections_of.params("default"), worker_id="kept", role=None
     )
-    keeper.write_place(1, lease)
-    keeper.ensure_running()
+    watchdog.write_row(1, lease)
+    watchdog.ensure_running()
     try:
-        until(lambda: claimed_at(lease.run_id) > LONG_AGO, "the keeper renews")
-        keeper.write_place(1, None)
+        until(lambda: claimed_at(lease.run_id) > LONG_AGO, "the watchdog renews")
+        watchdog.write_row(1, None)
     finally:
-        keeper.stop()
+        watchdog.stop()
 
 
-def test_a_keeper_connects_with_the_parameters_that_hold_by_then() -> None:
-    """Credentials that last for minutes: those of the start lead nowhere when the keeper first needs some."""
+def test_a_watchdog_connects_with_the_parameters_that_hold_by_then() -> None:
+    """Credentials that last for minutes: those of the start lead nowhere when the watchdog connects."""
     connections_of = WorkerConnections("default", "rotates")
     fresh = connections_of.params("default")
     given = [{**fresh, "dbname": "no_such_database"}]
     lease = claimed_lease()
-    keeper = Keeper(places=2, interval=0.1, params=lambda: given[-1], worker_id="rotates", role=None)
-    keeper.ensure_running()
-    first = keeper.pid
+    watchdog = Watchdog(rows=2, interval=0.1, params=lambda: given[-1], worker_id="rotates", role=None)
+    watchdog.ensure_running()
+    first = watchdog.pid
     try:
         given.append(fresh)
-        keeper.write_place(1, lease)
+        watchdog.write_row(1, lease)
 
         def renewed() -> bool:
-            keeper.ensure_running()
+            watchdog.ensure_running()
             return claimed_at(lease.run_id) > LONG_AGO
 
-        until(renewed, "the keeper renews")
-        assert keeper.pid == first
+        until(renewed, "the watchdog renews")
+        assert watchdog.pid == first
     finally:
-        keeper.stop()
+        watchdog.stop()
 
 
-def test_a_keeper_that_does_not_read_is_replaced_and_holds_up_nobody() -> None:
+def test_a_watchdog_that_does_not_read_is_replaced_and_holds_up_nobody() -> None:
     given = [{"password": "0"}]
-    keeper = Keeper(places=1, interval=0.0, params=lambda: given[-1], worker_id="stuck", role=None)
-    keeper.ensure_running()
-    first = keeper.pid
+    watchdog = Watchdog(rows=1, interval=0.0, params=lambda: given[-1], worker_id="stuck", role=None)
+    watchdog.ensure_running()
+    first = watchdog.pid
     assert first is not None
     os.kill(first, signal.SIGSTOP)
     try:
 
         def replaced() -> bool:
             given.append({"password": str(len(given)) * 10_000})
-            keeper.ensure_running()
-            return keeper.pid not in {None, first}
+            watchdog.ensure_running()
+            return watchdog.pid not in {None, first}
 
-        until(replaced, "another keeper runs")
+        until(replaced, "another watchdog runs")
     finally:
-        keeper.stop()
+        watchdog.stop()
 
 
-def test_parameters_that_cannot_be_made_leave_the_keeper_and_the_worker_alone(
+def test_parameters_that_cannot_be_made_leave_the_watchdog_and_the_worker_alone(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     def fail() -> Any:
         raise RuntimeError("no token")
 
-    keeper = Keeper(places=1, interval=60, params=fail, worker_id="fails", role=None)
-    keeper.ensure_running()
-    keeper.stop()
+    watchdog = Watchdog(rows=1, interval=60, params=fail, worker_id="fails", role=None)
+    watchdog.ensure_running()
+    watchdog.stop()
 
     assert [getattr(record, "event", None) for record in caplog.records] == ["keeper_failed"]
 
 
-def test_a_keeper_that_dies_is_started_again_and_ends_when_told() -> None:
-    keeper = Keeper(places=1, interval=60, params=dict, worker_id="dies", role=None)
+def test_a_watchdog_that_dies_is_started_again_and_ends_when_told() -> None:
+    watchdog = Watchdog(rows=1, interval=60, params=dict, worker_id="dies", role=None)
     try:
-        keeper.ensure_running()
-        first = keeper.pid
+        watchdog.ensure_running()
+        first = watchdog.pid
         assert first is not None
         os.kill(first, signal.SIGKILL)
-        until(lambda: keeper.pid is None, "the keeper is seen to be dead")
-        keeper.ensure_running()
-        assert keeper.pid not in {None, first}
+        until(lambda: watchdog.pid is None, "the watchdog is seen to be dead")
+        watchdog.ensure_running()
+        assert watchdog.pid not in {None, first}
     finally:
-        keeper.stop()
+        watchdog.stop()
 
-    assert keeper.pid is None
-    keeper.renewed(0.0)
-    keeper.write_place(0, None)
+    assert watchdog.pid is None
+    watchdog.renewed(0.0)
+    watchdog.write_row(0, None)
 
 
 def test_no_password_is_in_the_list_of_processes() -> None:
-    keeper = Keeper(
-        places=1, interval=60, params=lambda: {"password": "canary"}, worker_id="secret", role=None
+    watchdog = Watchdog(
+        rows=1, interval=60, params=lambda: {"password": "canary"}, worker_id="secret", role=None
     )
     try:
-        keeper.ensure_running()
+        watchdog.ensure_running()
         with (
-            open(f"/proc/{keeper.pid}/cmdline") as command,
-            open(f"/proc/{keeper.pid}/environ") as environment,
+            open(f"/proc/{watchdog.pid}/cmdline") as command,
+            open(f"/proc/{watchdog.pid}/environ") as environment,
         ):
             assert "canary" not in command.read() + environment.read()
     finally:
-        keeper.stop()
+        watchdog.stop()
 
 
 def test_the_workers_own_session_is_named_direct_and_read_committed(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,7 +29,7 @@ def domain() -> None:
 
 @pytest.fixture
 def storing(monkeypatch: pytest.MonkeyPatch) -> Storing:
-    return Storing(monkeypatch, places=2)
+    return Storing(monkeypatch, threads=2)
 
 
 def before_settling(monkeypatch: pytest.MonkeyPatch, act: Callable[[list[Any]], None]) -> None:
@@ -97,9 +97,9 @@ def test_of_blocked_outcomes_one_of_a_tenant_is_tried_alone(
         for holding in holdings:
             storing.end(holding)
         until(lambda: len(batches) >= 5, "the outcomes are tried again and again")
-        assert storing.holdings.free == 2
+        assert storing.leases.free == 2
         held = False
-        until(lambda: len(storing.holdings) == 0, "both are stored")
+        until(lambda: len(storing.leases) == 0, "both are stored")
 
     assert batches[0] == 2
     assert set(batches[1:]) == {1}
@@ -121,7 +121,7 @@ def test_an_outcome_of_a_blocked_tenant_waits_with_those_before_it_and_spoils_no
 
     monkeypatch.setattr(runs, "settle", blocked)
     first, second, neighbour = [
-        storing.holdings.take(claimed_lease(tenant_id=name)) for name in ("held", "held", "neighbour")
+        storing.leases.take(claimed_lease(tenant_id=name)) for name in ("held", "held", "neighbour")
     ]
     with storing.running():
         storing.end(first)
@@ -129,7 +129,7 @@ def test_an_outcome_of_a_blocked_tenant_waits_with_those_before_it_and_spoils_no
         storing.end(second)
         assert not second.occupies
         storing.end(neighbour)
-        until(lambda: len(storing.holdings) == 2, "the neighbour's outcome is stored")
+        until(lambda: len(storing.leases) == 2, "the neighbour's outcome is stored")
 
     assert tried == [{"held"}, {"neighbour"}]
 
@@ -149,16 +149,16 @@ def test_a_tenant_whose_outcomes_are_blocked_takes_turns_with_the_others(
         return settle(outcomes, **options)
 
     monkeypatch.setattr(runs, "settle", blocked)
-    held, *others = [storing.holdings.take(claimed_lease(tenant_id=name)) for name in ("held", "a", "b")]
+    held, *others = [storing.leases.take(claimed_lease(tenant_id=name)) for name in ("held", "a", "b")]
     with storing.running():
         storing.end(held)
         until(lambda: len(turns) >= 3, "the blocked outcome is tried all the time")
         for other in others:
             storing.end(other)
-        until(lambda: len(storing.holdings) == 1, "the others are stored all the same")
+        until(lambda: len(storing.leases) == 1, "the others are stored all the same")
 
 
-def test_an_outcome_that_fails_gives_its_place_back(
+def test_an_outcome_that_fails_gives_its_thread_back(
     storing: Storing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     failing, neighbour = storing.take(2)
@@ -172,8 +172,8 @@ def test_an_outcome_that_fails_gives_its_place_back(
     with storing.running():
         storing.end(failing)
         storing.end(neighbour)
-        until(lambda: storing.holdings.free == 2, "both places are free")
-        until(lambda: len(storing.holdings) == 1, "the neighbour's outcome is stored")
+        until(lambda: storing.leases.free == 2, "both threads are free")
+        until(lambda: len(storing.leases) == 1, "the neighbour's outcome is stored")
 
     assert runs.get(failing.lease.run_id).state == "claimed"
     assert runs.get(neighbour.lease.run_id).state == "completed"
@@ -196,7 +196,7 @@ def test_a_session_that_has_become_read_only_is_replaced_at_once(
     (only,) = storing.take(1)
     with storing.running():
         storing.end(only)
-        until(lambda: len(storing.holdings) == 0, "the outcome is stored")
+        until(lambda: len(storing.leases) == 0, "the outcome is stored")
 
     assert (Run.objects.get().status, len(tries)) == ("completed", 2)
 
@@ -216,7 +216,7 @@ def test_a_session_that_fails_again_and_again_is_replaced(
     (only,) = storing.take(1)
     with storing.running():
         storing.end(only)
-        until(lambda: len(storing.holdings) == 0, "the outcome is stored")
+        until(lambda: len(storing.leases) == 0, "the outcome is stored")
 
     assert len(set(spoilt)) == 2
 
@@ -241,7 +241,7 @@ def test_what_a_hosts_backend_raises_while_it_connects_fails_no_run(
     (only,) = storing.take(1)
     with storing.running():
         storing.end(only)
-        until(lambda: len(storing.holdings) == 0, "the outcome is stored")
+        until(lambda: len(storing.leases) == 0, "the outcome is stored")
 
     assert Run.objects.get().status == "completed"
 
@@ -256,9 +256,9 @@ def test_no_exception_ends_the_completer(
     first, second = storing.take(2)
     with caplog.at_level(logging.CRITICAL, "tenantfair.worker"), storing.running():
         storing.end(first)
-        until(lambda: storing.holdings.free == 1, "the first outcome is stored")
+        until(lambda: storing.leases.free == 1, "the first outcome is stored")
         storing.end(second)
-        until(lambda: len(storing.holdings) == 0, "the second one too")
+        until(lambda: len(storing.leases) == 0, "the second one too")
 
     assert set(Run.objects.values_list("status", flat=True)) == {"completed"}
     assert {record.event for record in caplog.records} == {"completer_failed"}
@@ -281,7 +281,7 @@ def test_a_neighbour_is_stored_though_one_outcome_cannot_be_sent(
     with storing.running():
         storing.completer.put(bad, Completed(bad.lease, 1), 0.0)
         storing.completer.put(good, Completed(good.lease, 1), 0.0)
-        until(lambda: len(storing.holdings) == 1, "the neighbour's outcome is stored")
+        until(lambda: len(storing.leases) == 1, "the neighbour's outcome is stored")
 
     assert runs.get(good.lease.run_id).state == "completed"
 

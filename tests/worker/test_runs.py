@@ -29,10 +29,10 @@ from tenantfair.worker.completer import Completer
 from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
-from tenantfair.worker.leases import Holdings
+from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.listener import Listener
 from tenantfair.worker.metrics_server import MetricsServer
-from tenantfair.worker.runtime import Crew
+from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
 from tests.support.rows import Session, sessions
@@ -233,7 +233,7 @@ def test_a_running_task_learns_from_the_heartbeat_that_its_run_is_lost(settings:
         GATES["learns"].set()
         # The thread is free again only now.
         after = queue("thread_name")
-        until(lambda: runs.get(after.run_id).state == "completed", "the place is used again")
+        until(lambda: runs.get(after.run_id).state == "completed", "the thread is used again")
 
     assert runs.get(run.run_id).state == "cancelled"
     assert count("tenantfair_fences_lost_total", operation="finish") == 0
@@ -248,7 +248,8 @@ def test_a_locked_row_keeps_only_its_own_outcome_waiting(other: Session, observe
         GATES["locked"].set()
         neighbour = queue("thread_name")
         until(
-            lambda: runs.get(neighbour.run_id).state == "completed", "the only place is used by the neighbour"
+            lambda: runs.get(neighbour.run_id).state == "completed",
+            "the only thread is used by the neighbour",
         )
         assert runs.get(locked.run_id).state == "claimed"
         other.execute("ROLLBACK")
@@ -338,10 +339,10 @@ def test_an_attempt_that_leaves_no_outcome_is_one_failure(monkeypatch: pytest.Mo
 
     with monkeypatch.context() as patch:
         patch.setattr(executor, "execute", fail)
-        running.launch(Holdings(places=1).take(claimed_lease()))
+        running.launch(HeldLeases(threads=1).take(claimed_lease()))
         lost = outcomes.get(timeout=10)
     running.launch(
-        Holdings(places=1).take(claimed_lease(task_path="tests.support.worker_tasks.thread_name", args=[]))
+        HeldLeases(threads=1).take(claimed_lease(task_path="tests.support.worker_tasks.thread_name", args=[]))
     )
     after = outcomes.get(timeout=10)
 
@@ -367,7 +368,7 @@ def test_nothing_that_logging_raises_keeps_an_outcome_or_a_thread_back(
     with monkeypatch.context() as patch, logging_that_raises("tenantfair.worker"):
         patch.setattr(executor, "execute", fail)
         for _ in range(2):
-            running.launch(Holdings(places=1).take(claimed_lease()))
+            running.launch(HeldLeases(threads=1).take(claimed_lease()))
             assert isinstance(outcomes.get(timeout=10), runs.Retry)
 
     assert running.stop(5)
@@ -420,13 +421,13 @@ def test_tasks_know_of_the_drain_before_the_log_does(
 ) -> None:
     caplog.set_level(logging.INFO, "tenantfair.worker")
     was_logged = []
-    drain = Crew.drain
+    drain = Runtime.drain
 
-    def drain_and_look(crew: Crew) -> None:
-        drain(crew)
+    def drain_and_look(runtime: Runtime) -> None:
+        drain(runtime)
         was_logged.append("drains" in caplog.text)
 
-    monkeypatch.setattr(Crew, "drain", drain_and_look)
+    monkeypatch.setattr(Runtime, "drain", drain_and_look)
     with running(Worker(concurrency=1)):
         until(lambda: " started on " in caplog.text, "the worker has started")
 
@@ -485,11 +486,11 @@ def test_a_look_at_the_domain_waits_for_no_lock_without_a_bound(
         Worker()._prepare()
 
 
-def crew_of(worker: Worker) -> Crew:
+def runtime_of(worker: Worker) -> Runtime:
     """Return the parts of a worker that has not started."""
-    return Crew(
-        worker.plan,
-        WorkerConnections(worker.plan.using, worker.plan.worker_id),
+    return Runtime(
+        worker.config,
+        WorkerConnections(worker.config.using, worker.config.worker_id),
         prepare=lambda: None,
         on_ended=lambda: None,
         report=lambda event, **_: None,
@@ -500,16 +501,16 @@ def test_what_was_claimed_longer_ago_than_the_domains_lease_is_given_back_unstar
     """As after a stop of the process: the lease may have ended, whatever these settings say."""
     policy_in_force(lease_seconds=1)
     lease = claimed_lease(task_path="tests.support.worker_tasks.thread_name")
-    crew = crew_of(Worker(listen=False))
-    crew.heartbeat.renew()
+    runtime = runtime_of(Worker(listen=False))
+    runtime.heartbeat.renew()
 
-    assert crew.launch([lease], time.monotonic() - 2) == 0
+    assert runtime.launch([lease], time.monotonic() - 2) == 0
 
-    ended = in_django_thread(crew.completer.run)
+    ended = in_django_thread(runtime.completer.run)
     until(lambda: runs.get(lease.run_id).state == "ready", "the run is given back")
-    crew.completer.stop()
+    runtime.completer.stop()
     ended.result(timeout=LONGEST_WAIT_SECONDS)
-    crew.close_keeper()
+    runtime.close_watchdog()
     assert Run.objects.get().claim_attempts == 0
 
 
@@ -571,10 +572,10 @@ def test_the_alias_to_listen_on_leads_to_the_domain_of_the_settings_alone(
     asked: list[str] = []
     monkeypatch.setattr(WorkerConnections, "params", lambda self, alias: asked.append(alias))
 
-    crew = crew_of(Worker(using=using))
-    assert crew._listener is not None
-    crew._listener._params()
-    crew.close_keeper()
+    runtime = runtime_of(Worker(using=using))
+    assert runtime._listener is not None
+    runtime._listener._params()
+    runtime.close_watchdog()
 
     assert asked == [listens_on]
 

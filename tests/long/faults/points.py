@@ -127,9 +127,9 @@ def _in_release() -> None:
 
 
 def _in_shutdown() -> None:
-    from tenantfair.worker.runtime import Crew
+    from tenantfair.worker.runtime import Runtime
 
-    _before(Crew, "drain", "in shutdown")
+    _before(Runtime, "drain", "in shutdown")
 
 
 def _nowhere() -> None:

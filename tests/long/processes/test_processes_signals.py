@@ -166,23 +166,23 @@ def test_signals_at_any_moment_lose_no_run_and_leave_none_claimed(stage: Stage) 
     assert max(stage.ledger.most_at_once().values()) <= 2
 
 
-def test_the_keeper_ends_with_its_worker_and_is_replaced_when_it_dies(
+def test_the_watchdog_ends_with_its_worker_and_is_replaced_when_it_dies(
     make_stage: Callable[..., Stage],
 ) -> None:
     stage = make_stage()
     worker = stage.start_worker()
-    first = until(lambda: _children(worker.pid), "the worker has a keeper")
+    first = until(lambda: _children(worker.pid), "the worker has a watchdog")
 
     os.kill(first[0], signal.SIGKILL)
     second = until(
-        lambda: [pid for pid in _children(worker.pid) if pid not in first], "there is another keeper"
+        lambda: [pid for pid in _children(worker.pid) if pid not in first], "there is another watchdog"
     )
     # A signal to the whole process group or control group must not end it before its worker.
     os.kill(second[0], signal.SIGTERM)
     worker.signal(signal.SIGKILL)
     worker.exit_code()
 
-    until(lambda: not _alive(second[0]), "the keeper notices that its worker is gone")
+    until(lambda: not _alive(second[0]), "the watchdog notices that its worker is gone")
 
 
 def _children(pid: int) -> list[int]:

@@ -53,7 +53,7 @@ demo: $(VENV)/.stamp ## Watch tenants share two workers
 	@$(PY) -m example_project.demo $(ARGS)
 
 admin: $(VENV)/.stamp ## Serve the example site with its admin
-	@$(PY) -m example_project.site $(ARGS)
+	@$(PY) -m example_project.devserver $(ARGS)
 
 proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (QUICK=1: ten minutes)
 	@$(PY) -m tests.long.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)

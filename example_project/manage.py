@@ -1,27 +1,25 @@
 #!/usr/bin/env python
 """The example's command line: `python example_project/manage.py <command>`.
 
-It talks to the database that DATABASE_URL names. Without one it keeps a PostgreSQL of its own, whose data
-stays in `.postgres` between commands and which runs as long as the command that started it.
+Run it with the Python of `.venv`, or after `pip install --editable .`. It uses the database that DATABASE_URL
+names. Without one it starts a private PostgreSQL for the command, and keeps the data in `.postgres`.
 """
 
 import os
 import sys
 from pathlib import Path
 
+from django.core.management import execute_from_command_line
+
+from example_project.devserver.database import use_lasting_database
+from example_project.devserver.postgres import PostgresError
+
 ROOT = Path(__file__).resolve().parent.parent
 
 
 def main() -> None:
     """Run one command."""
-    # The script's own folder must not be searched: it has a module named like one of Python's.
-    sys.path[0] = str(ROOT)
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "example_project.settings")
-    from django.core.management import execute_from_command_line  # noqa: PLC0415
-
-    from example_project.database import use_lasting_database  # noqa: PLC0415
-    from example_project.postgres import PostgresError  # noqa: PLC0415
-
     try:
         use_lasting_database(ROOT / ".postgres")
     except PostgresError as error:

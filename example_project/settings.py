@@ -31,7 +31,7 @@ INSTALLED_APPS = [
     *(["django_tasks"] if django.VERSION < (6,) else []),
     "tenantfair",
     "example_project.statements",
-    "example_project.replay",
+    "example_project.demo",
 ]
 
 MIDDLEWARE = [

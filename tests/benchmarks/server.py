@@ -15,7 +15,7 @@ import django
 import psycopg
 from psycopg import sql
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 
 # Durable, as in production: a benchmark without fsync measures another machine.
 OPTIONS: dict[str, str | int] = {

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from itertools import chain
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.benchmarks import capped, seeds, site, snapshot
 from tests.benchmarks.claimers import FACADE, FUNCTION, repeater
 from tests.benchmarks.clients import Clients, Go

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.benchmarks import seeds, site
 from tests.benchmarks.server import OPTIONS, Databases, connect
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import psycopg
 
-from example_project.engines import TENANT_FAIR, site
-from example_project.processes import MANAGE
+from example_project.demo.engines import TENANT_FAIR, site
+from example_project.devserver.processes import MANAGE
 from tenantfair.sql import install
 from tests.support.claim_support import SHIPPED
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from example_project.postgres import BinariesNotFound, PrivateServer, binaries_of
+from example_project.devserver.postgres import BinariesNotFound, PrivateServer, binaries_of
 
 ROOT = Path(__file__).resolve().parents[2]
 WORK = ROOT / ".matrix"

@@ -9,7 +9,7 @@ import os
 import psycopg
 import pytest
 
-from example_project.postgres import PostgresError, PrivateServer
+from example_project.devserver.postgres import PostgresError, PrivateServer
 
 _SERVER = pytest.StashKey[PrivateServer]()
 

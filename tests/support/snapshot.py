@@ -222,7 +222,7 @@ def main() -> None:
     """Install into a scratch schema of DATABASE_URL's database, else of a private server's, and write."""
     import os
 
-    from example_project.postgres import PrivateServer
+    from example_project.devserver.postgres import PrivateServer
 
     if os.environ.get("DATABASE_URL"):
         _write()

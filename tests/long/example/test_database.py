@@ -11,7 +11,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from example_project.database import scratch_database, with_database
+from example_project.devserver.database import scratch_database, with_database
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -20,7 +20,7 @@ KEEP = """
 import os, subprocess, sys
 from pathlib import Path
 import psycopg
-from example_project.database import use_lasting_database
+from example_project.devserver.database import use_lasting_database
 
 folder = Path(sys.argv[1])
 use_lasting_database(folder)

@@ -16,8 +16,8 @@ import psycopg
 import pytest
 from django.db import connection
 
-from example_project.demo import THREADS, Load, failures
-from example_project.judge import Bound, Verdict, Window
+from example_project.demo.judge import Bound, Verdict, Window
+from example_project.demo.main import THREADS, Load, failures
 
 ROOT = Path(__file__).resolve().parents[3]
 # The demo asks for 20 windows. Only those of the first lap are certain, one for each customer: later ones

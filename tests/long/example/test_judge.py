@@ -8,9 +8,9 @@ from uuid import UUID
 
 import pytest
 
-from example_project import judge as rules
-from example_project.judge import Bound, bound, judge
-from example_project.record import Record, RunMoved, ScopeChanged, Snapshot, Turn
+from example_project.demo import judge as rules
+from example_project.demo.judge import Bound, bound, judge
+from example_project.demo.record import Record, RunMoved, ScopeChanged, Snapshot, Turn
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 

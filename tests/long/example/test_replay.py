@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from example_project.replay.figures import Figures, Finished, by_tenant, jain, percentile
-from example_project.replay.swf import BadLine, Job, UnreadableLog, parse_job, parse_log, read_log
+from example_project.demo.replay.figures import Figures, Finished, by_tenant, jain, percentile
+from example_project.demo.replay.swf import BadLine, Job, UnreadableLog, parse_job, parse_log, read_log
 
 ROOT = Path(__file__).resolve().parents[3]
-SYNTHETIC = ROOT / "example_project" / "data" / "synthetic.swf"
+SYNTHETIC = ROOT / "example_project" / "demo" / "data" / "synthetic.swf"
 NASA = Path(
     os.environ.get("TENANTFAIR_SWF") or ROOT.parent / "shared" / "data" / "NASA-iPSC-1993-3.1-cln.swf.gz"
 )

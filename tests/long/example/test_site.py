@@ -14,7 +14,7 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
     with subprocess.Popen(
-        [sys.executable, "-m", "example_project.site", "--port=0", "--noisy=5"],
+        [sys.executable, "-m", "example_project.devserver", "--port=0", "--noisy=5"],
         cwd=ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

@@ -30,7 +30,7 @@ GOOD = 'date,text,amount\n2026-03-01,"Rent, March",-950.00\n\n2026-03-02, Salary
 @pytest.fixture
 def site(db: None) -> Iterator[Client]:
     """The example's app in the test database, and a client for its pages; both are gone with the test."""
-    apps = [*settings.INSTALLED_APPS, "example_project.statements"]
+    apps = [*settings.INSTALLED_APPS, "example_project.statements", "example_project.demo"]
     with override_settings(INSTALLED_APPS=apps, ROOT_URLCONF="example_project.urls", **MAIL):
         call_command("migrate", "statements", verbosity=0)
         mail.outbox = []

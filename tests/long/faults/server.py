@@ -14,7 +14,7 @@ from typing import Any, Self
 import psycopg
 from psycopg import sql
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.faults.nursery import Child, Nursery
 from tests.long.processes.stage import LONGEST_WAIT_SECONDS, Stage, WorkerProcess, until
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.faults.judge import History, verdict_of_claims
 from tests.long.faults.proxy import Proxy
 from tests.long.faults.scenario import NotRun, assert_sound, scenario

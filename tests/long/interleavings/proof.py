@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from queue import Empty
 from typing import Any
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 
 PART = "schedules"
 PROCESSES = 2

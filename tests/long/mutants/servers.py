@@ -9,7 +9,7 @@ from urllib.parse import SplitResult, urlsplit, urlunsplit
 
 import psycopg
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 
 
 @contextmanager

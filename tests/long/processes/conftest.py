@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.stage import Stage
 
 _numbers = itertools.count(1)

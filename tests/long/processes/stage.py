@@ -22,7 +22,7 @@ from typing import Any, Self
 import psycopg
 from psycopg.rows import dict_row
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.ledger import VARIABLE, Ledger
 
 ROOT = Path(__file__).resolve().parents[3]

@@ -8,7 +8,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tenantfair.claim import flush_statement
 from tests.long.processes.stage import Stage, until
 from tests.support.rows import in_background

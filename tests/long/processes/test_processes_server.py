@@ -9,7 +9,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.stage import Stage, until
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.stage import ROOT, Stage
 
 _PROCESSES, _EACH = 4, 75

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import psycopg
 from psycopg import sql
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 from tests.long.proof import build, evidence, table
 from tests.long.proof.build import ROOT
 from tests.long.proof.parts import PARTS

@@ -21,7 +21,7 @@ from itertools import groupby
 from typing import NamedTuple
 from uuid import UUID
 
-from example_project.record import Record, RunMoved, ScopeChanged, Turn
+from example_project.demo.record import Record, RunMoved, ScopeChanged, Turn
 
 QUANTUM = 8
 

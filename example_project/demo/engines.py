@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 
 import psycopg
 
-from example_project import journal
-from example_project.database import scratch_database
-from example_project.processes import Child, child, manage
-from example_project.record import Record
+from example_project.demo import journal
+from example_project.demo.record import Record
+from example_project.devserver.database import scratch_database
+from example_project.devserver.processes import Child, child, manage
 
 QUIET_MAIL = "django.core.mail.backends.dummy.EmailBackend"
 
@@ -22,7 +22,7 @@ class Engine:
     settings: str
 
 
-LEGACY = Engine("Legacy", "example_project.settings_legacy")
+LEGACY = Engine("Legacy", "example_project.demo.settings_legacy")
 TENANT_FAIR = Engine("TenantFair", "example_project.settings")
 
 

@@ -8,12 +8,12 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
-from example_project.engines import LEGACY, TENANT_FAIR, Engine
-from example_project.processes import ChildFailed, Stopped, stoppable
-from example_project.replay.printing import about, table
-from example_project.replay.run import Pace, Replayed, replay
-from example_project.replay.swf import Log, UnreadableLog, read_log
-from example_project.report import verdict_lines
+from example_project.demo.engines import LEGACY, TENANT_FAIR, Engine
+from example_project.demo.replay.printing import about, table
+from example_project.demo.replay.run import Pace, Replayed, replay
+from example_project.demo.replay.swf import Log, UnreadableLog, read_log
+from example_project.demo.report import verdict_lines
+from example_project.devserver.processes import ChildFailed, Stopped, stoppable
 
 # Much faster, and the waits would be those for the worker's own doings.
 _JOBS_A_SECOND = 50

@@ -9,18 +9,12 @@ from urllib.parse import urlsplit
 import psycopg
 from psycopg import sql
 
-from example_project.postgres import PrivateServer
+from example_project.devserver.postgres import PrivateServer
 
 _VARIABLE = "DATABASE_URL"
 _LASTING = "example"
 # Every server has it, whereas the one that a URL names may not exist yet.
 _MAINTENANCE = "postgres"
-_STATEMENTS = Path(__file__).with_name("sql")
-
-
-def load_sql(name: str) -> str:
-    """Return the SQL in the file `name`."""
-    return (_STATEMENTS / f"{name}.sql").read_text()
 
 
 @contextmanager

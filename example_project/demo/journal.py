@@ -5,8 +5,8 @@ from typing import Any
 
 import psycopg
 
-from example_project.database import load_sql
-from example_project.record import Record, RunMoved, ScopeChanged, Snapshot, Turn
+from example_project.demo.queries import load_sql
+from example_project.demo.record import Record, RunMoved, ScopeChanged, Snapshot, Turn
 
 
 def install(url: str) -> None:

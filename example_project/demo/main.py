@@ -11,13 +11,14 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from example_project.database import load_sql, server
-from example_project.engines import LEGACY, TENANT_FAIR, Engine, Site, site
-from example_project.judge import Verdict, judge
-from example_project.postgres import PostgresError
-from example_project.processes import ChildFailed, Stopped, pause, stoppable
-from example_project.record import Record
-from example_project.report import Served, comparison, served, verdict_lines
+from example_project.demo.engines import LEGACY, TENANT_FAIR, Engine, Site, site
+from example_project.demo.judge import Verdict, judge
+from example_project.demo.queries import load_sql
+from example_project.demo.record import Record
+from example_project.demo.report import Served, comparison, served, verdict_lines
+from example_project.devserver.database import server
+from example_project.devserver.postgres import PostgresError
+from example_project.devserver.processes import ChildFailed, Stopped, pause, stoppable
 
 THREADS = 8
 LOOK_SECONDS = 0.1
@@ -155,7 +156,3 @@ def _positive(text: str) -> int:
     if number < 1:
         raise argparse.ArgumentTypeError("must be 1 or more")
     return number
-
-
-if __name__ == "__main__":
-    sys.exit(main())

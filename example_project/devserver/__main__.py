@@ -1,4 +1,4 @@
-"""`python -m example_project.site`: the demo's data, and a site on this machine to look at it with."""
+"""`python -m example_project.devserver`: the demo's data, and a site on this machine to look at it with."""
 
 import argparse
 import secrets
@@ -6,10 +6,9 @@ import socket
 import sys
 from collections.abc import Sequence
 
-from example_project.database import server
-from example_project.engines import TENANT_FAIR, site
-from example_project.postgres import PostgresError
-from example_project.processes import ChildFailed, Stopped, child, pause, stoppable
+from example_project.devserver.database import scratch_database, server
+from example_project.devserver.postgres import PostgresError
+from example_project.devserver.processes import ChildFailed, Stopped, child, manage, pause, stoppable
 
 HOST = "127.0.0.1"
 USER = "admin"
@@ -18,7 +17,7 @@ CAP = 4
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Serve until asked to stop; return the exit code of the process."""
-    parser = argparse.ArgumentParser(prog="python -m example_project.site", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m example_project.devserver", description=__doc__)
     parser.add_argument(
         "--port", type=int, default=8000, help="where to listen (%(default)s, or a free one if taken)"
     )
@@ -39,22 +38,24 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _serve(server_url: str, port: int, noisy: int) -> None:
     password = secrets.token_urlsafe(12)
-    with site(server_url, TENANT_FAIR, purpose="site", cap=CAP, recorded=False) as place:
-        place.manage("load", f"--noisy={noisy}")
-        superuser = {**place.environment, "DJANGO_SUPERUSER_PASSWORD": password}
-        with child(
-            "createsuperuser",
-            "--noinput",
-            f"--username={USER}",
-            f"--email={USER}@example.com",
-            environment=superuser,
-        ) as command:
-            command.wait()
+    with scratch_database(server_url, "site") as url:
+        environment = {
+            "DATABASE_URL": url,
+            "DJANGO_SETTINGS_MODULE": "example_project.settings",
+            "DJANGO_SUPERUSER_PASSWORD": password,
+            "MAX_ACTIVE_RUNS": str(CAP),
+            "MAIL_BACKEND": "django.core.mail.backends.dummy.EmailBackend",
+            "DEBUG": "0",
+        }
+        manage("migrate", "--verbosity=0", environment=environment)
+        manage("load", f"--noisy={noisy}", environment=environment)
+        account = [f"--username={USER}", f"--email={USER}@example.com"]
+        manage("createsuperuser", "--noinput", *account, environment=environment)
         # Static files of the admin are served in debug mode only.
-        debug = {**place.environment, "DEBUG": "1"}
+        debug = {**environment, "DEBUG": "1"}
         address = f"{HOST}:{port}"
         with (
-            place.working(processes=1, threads=CAP),
+            child("tenantfair_worker", f"--concurrency={CAP}", environment=environment) as worker,
             child("runserver", "--noreload", address, environment=debug, quiet=False) as web,
         ):
             print(
@@ -64,7 +65,7 @@ def _serve(server_url: str, port: int, noisy: int) -> None:
                 flush=True,
             )
             while True:
-                pause(0.5, web, *place.workers)
+                pause(0.5, web, worker)
 
 
 def _free(port: int) -> int:

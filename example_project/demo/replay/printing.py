@@ -2,9 +2,9 @@
 
 from collections.abc import Callable, Sequence
 
-from example_project.replay.figures import Figures, jain, percentile
-from example_project.replay.run import Pace, Replayed
-from example_project.replay.swf import Log
+from example_project.demo.replay.figures import Figures, jain, percentile
+from example_project.demo.replay.run import Pace, Replayed
+from example_project.demo.replay.swf import Log
 
 _NOTE = """\
 Note: this log gives no submit times; what stands in their place are start times. The waits below

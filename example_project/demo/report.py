@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from uuid import UUID
 
-from example_project.judge import Verdict, Window
-from example_project.record import Record
+from example_project.demo.judge import Verdict, Window
+from example_project.demo.record import Record
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Literal, NoReturn, Self
 
-from example_project.postgres_binaries import (
+from example_project.devserver.postgres_binaries import (
     BinariesNotFound,
     PostgresError,
     binaries_of,

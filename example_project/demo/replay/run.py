@@ -5,12 +5,12 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from example_project.database import load_sql
-from example_project.engines import TENANT_FAIR, Engine, Site, site
-from example_project.judge import Verdict, judge
-from example_project.processes import ChildFailed, pause
-from example_project.replay.figures import Figures, Finished, by_tenant
-from example_project.replay.swf import Job
+from example_project.demo.engines import TENANT_FAIR, Engine, Site, site
+from example_project.demo.judge import Verdict, judge
+from example_project.demo.queries import load_sql
+from example_project.demo.replay.figures import Figures, Finished, by_tenant
+from example_project.demo.replay.swf import Job
+from example_project.devserver.processes import ChildFailed, pause
 
 # Jobs shorter than this many seconds of the log count as this long in a slowdown, as is the custom.
 SHORTEST = 10.0

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import FrameType
 from typing import IO
 
-MANAGE = Path(__file__).resolve().parent / "manage.py"
+MANAGE = Path(__file__).resolve().parents[1] / "manage.py"
 
 # A worker that has been asked to stop finishes what it runs, which takes the example's tasks no time.
 _GRACE_SECONDS = 15.0

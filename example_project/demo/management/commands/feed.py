@@ -9,7 +9,7 @@ from uuid import UUID
 
 from django.core.management.base import BaseCommand, CommandError
 
-from example_project.replay.tasks import stand_in
+from example_project.demo.replay.tasks import stand_in
 from tenantfair import runs
 from tenantfair.conf import get_settings
 

@@ -1,0 +1,1 @@
+"""A private PostgreSQL server and child processes, so that the example runs with nothing installed."""

@@ -1,5 +1,0 @@
-from django.apps import AppConfig
-
-
-class ReplayConfig(AppConfig):
-    name = "example_project.replay"

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from django.apps import AppConfig
-from django.db.models.signals import post_migrate, pre_migrate
+from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.translation import gettext_lazy as _
 
 
@@ -22,3 +24,10 @@ class TenantFairConfig(AppConfig):
         metrics.connect()
         pre_migrate.connect(schema.prepare_unmigrated, sender=self, dispatch_uid="tenantfair.schema")
         post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
+        pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")
+
+
+def _rewind_cursor(instance: Any, raw: bool, **_: Any) -> None:
+    """Reset the cursor of a policy that `loaddata` saves: the loaded tenants get new ring positions."""
+    if raw:
+        instance.scan_ring_position = 0

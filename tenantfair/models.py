@@ -7,7 +7,7 @@ Read rows freely; write them only through `tenantfair.runs` and `tenantfair.poli
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from django.db import models
 from django.db.models import ExpressionWrapper, F, Func, Q, Value
@@ -23,6 +23,20 @@ MAX_SCAN_BUDGET: Final = 4096
 def _check(function: str, *columns: str) -> Func:
     """A rule over `columns` that an installed function of the database knows (decision 0014)."""
     return Func(*(F(column) for column in columns), function=function, output_field=models.BooleanField())
+
+
+class DerivedState(models.Model):
+    """A table that the database fills from the other tables. `loaddata` skips its rows.
+
+    Loading the runs and partitions of a fixture rebuilds them. A dumped copy would contradict or double that.
+    """
+
+    class Meta:
+        abstract = True
+
+    def _save_table(self, raw: bool = False, *args: Any, **kwargs: Any) -> bool:
+        # Deserializers bypass save() and save_base(), and a pre_save receiver cannot cancel a write.
+        return raw or super()._save_table(raw, *args, **kwargs)  # type: ignore[misc]
 
 
 class Policy(models.Model):
@@ -111,7 +125,7 @@ class Partition(models.Model):
         return self.scope_key
 
 
-class Schedule(models.Model):
+class Schedule(DerivedState):
     """One scope's place on the ring and its exact count of committed unfinished runs.
 
     Rows come from a trigger on `Partition` and are changed only by the fold at commit (decision 0002).
@@ -287,6 +301,11 @@ class Run(models.Model):
             ),
             models.Index(name="tenantfair_run_failed", fields=["id"], condition=Q(status="failed")),
             models.Index(name="tenantfair_run_cancelled", fields=["id"], condition=Q(status="cancelled")),
+            models.Index(
+                name="tenantfair_run_unsuccessful",
+                fields=["scope_key", "status", "id"],
+                condition=Q(status__in=["failed", "cancelled"]),
+            ),
         ]
 
     def __str__(self) -> str:

@@ -295,4 +295,4 @@ def test_tables_half_migrated_are_left_to_the_migrations() -> None:
         schema.install_unmigrated(alias)
 
         assert not schema.is_installed(alias)
-        assert schema.pending_migrations(alias) == ["0002_install"]
+        assert schema.pending_migrations(alias) == schema.shipped_migrations()[1:]

@@ -93,6 +93,7 @@ CREATE INDEX tenantfair_run_history ON tenantfair_run USING btree (scope_key, id
 CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, id) WHERE (poisoned_at IS NOT NULL);
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
+CREATE INDEX tenantfair_run_unsuccessful ON tenantfair_run USING btree (scope_key, status, id) WHERE (status = ANY (ARRAY['failed'::text, 'cancelled'::text]));
 CREATE INDEX tenantfair_run_waiting ON tenantfair_run USING btree (scope_key, id) WHERE (status = 'waiting'::text);
 CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING OLD TABLE AS old_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_deleted();
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();

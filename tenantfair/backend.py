@@ -47,6 +47,8 @@ from tenantfair.runs.enqueuing import create
 from tenantfair.runs.new import RunDefaults, Tenantless
 from tenantfair.tenants import current_tenant, validate_tenant
 
+__all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant"]
+
 P = ParamSpec("P")
 R = TypeVar("R")
 

@@ -24,6 +24,27 @@ from __future__ import annotations
 
 from uuid import UUID
 
+__all__ = [
+    "ClaimUnavailable",
+    "ConfigurationError",
+    "InactiveEngine",
+    "InvalidCap",
+    "InvalidPayload",
+    "InvalidRun",
+    "InvalidScanBudget",
+    "InvalidTenant",
+    "InvalidVersion",
+    "NotInitialized",
+    "RunBusy",
+    "RunExists",
+    "RunNotActive",
+    "RunNotFound",
+    "SchemaMismatch",
+    "StaleClaim",
+    "StaleVersion",
+    "TenantFairError",
+]
+
 
 class TenantFairError(Exception):
     """Base of every error below; never raised itself."""

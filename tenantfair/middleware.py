@@ -16,6 +16,8 @@ from tenantfair.conf import SETTING, get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
 from tenantfair.tenants import tenant, validate_tenant
 
+__all__ = ["TenantMiddleware"]
+
 Handler = Callable[[HttpRequest], HttpResponseBase] | Callable[[HttpRequest], Awaitable[HttpResponseBase]]
 
 

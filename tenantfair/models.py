@@ -16,6 +16,8 @@ from django.utils.translation import gettext_lazy as _
 
 from tenantfair.run_ids import new_run_id
 
+__all__ = ["MAX_SCAN_BUDGET", "MIN_SCAN_BUDGET", "Partition", "Policy", "Run", "Schedule"]
+
 MIN_SCAN_BUDGET: Final = 32
 MAX_SCAN_BUDGET: Final = 4096
 

@@ -15,6 +15,16 @@ from typing import Final
 
 from tenantfair.exceptions import InvalidTenant
 
+__all__ = [
+    "MAX_BYTES",
+    "SCOPE_PATTERN",
+    "TENANTLESS_SCOPE",
+    "current_tenant",
+    "tenant",
+    "validate_scope",
+    "validate_tenant",
+]
+
 MAX_BYTES: Final = 255
 TENANTLESS_SCOPE: Final = ""
 

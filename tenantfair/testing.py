@@ -21,6 +21,8 @@ from tenantfair.execution import execute
 from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.outcomes import longest_retry_backoff
 
+__all__ = ["drain"]
+
 _BATCH = 32
 
 

@@ -1,0 +1,270 @@
+"""Describes the public API of the installed package, in the form of the tables in docs/reference/api.md.
+
+`python -m tests.api.surface` prints the tables. It needs DATABASE_URL to name a migrated database.
+"""
+
+from __future__ import annotations
+
+import argparse
+import ast
+import dataclasses
+import enum
+import inspect
+import os
+import re
+import textwrap
+import typing
+from collections.abc import Iterator
+from datetime import timedelta
+from functools import cached_property
+from importlib import import_module
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import django
+from django.apps import apps
+from django.contrib import admin
+from django.core.management import get_commands, load_command_class
+from django.core.management.base import BaseCommand
+from django.db import connection, models
+
+import tenantfair
+
+MODULES = [
+    f"tenantfair.{name}"
+    for name in (
+        *("backend", "tenants", "middleware", "runs", "policy", "execution", "claim", "worker", "doctor"),
+        *("certify", "metrics", "signals", "exceptions", "testing", "models", "admin"),
+    )
+]
+# Apart from these, only records and exceptions have public instance attributes.
+_INSTANCE_ATTRIBUTES = {"Worker": {"finished"}}
+_LOG_EVENT = re.compile(r'(?:"event": |_extra\(|\babout\(|logging\.[A-Z]+,\s+)"(\w+)"')
+
+
+class Fact(NamedTuple):
+    """One row of a table, such as the bases of an exception or the signature of a function."""
+
+    name: str
+    aspect: str
+    values: tuple[str, ...]
+
+
+def describe() -> dict[str, list[Fact]]:
+    """Return the facts of the API by the heading of their table."""
+    tables = {name: _module(name) for name in MODULES} | {
+        "Other names": _other_names(),
+        "Settings": _settings(),
+        "Commands": _commands(),
+        "Metrics": _metrics(),
+        "Checks, findings and log events": _identifiers(),
+        "Admin": _admin(),
+        "SQL": _sql(),
+    }
+    return {
+        heading: [Fact(name, aspect, tuple(values)) for name, aspect, values in rows]
+        for heading, rows in tables.items()
+    }
+
+
+# Python
+
+
+def _module(name: str) -> Iterator[tuple]:
+    module = import_module(name)
+    for exported in sorted(module.__all__):
+        yield from _object(exported, getattr(module, exported))
+
+
+def _other_names() -> Iterator[tuple]:
+    for module, name in (("apps", "TenantFairConfig"), ("compat", "task"), ("conf", "get_settings")):
+        if hasattr(import_module(f"tenantfair.{module}"), name):
+            yield f"tenantfair.{module}.{name}", "exists", ()
+
+
+def _object(name: str, found: Any) -> Iterator[tuple]:
+    if typing.get_origin(found):
+        yield name, "one of", [getattr(each, "__name__", each) for each in typing.get_args(found)]
+    elif inspect.isclass(found):
+        yield from _class(name, found)
+    elif callable(found):
+        yield _function(name, found)
+    elif isinstance(found, (int, str)) and name != "SCOPE_PATTERN":
+        yield name, "value", [repr(found)]
+    else:
+        yield name, "exists", ()
+
+
+def _class(name: str, cls: type) -> Iterator[tuple]:
+    from tenantfair.backend import TenantTask
+
+    ours = [base for base in cls.__mro__ if base.__module__.startswith("tenantfair.")]
+    if issubclass(cls, enum.Enum):
+        yield name, "members", cls.__members__
+        return
+    if issubclass(cls, models.Model):
+        yield name, "table", [cls._meta.db_table]
+        yield name, "fields", [field.name for field in cls._meta.fields]
+        return
+    yield name, "exists", ()
+    if cls.__module__.startswith("tenantfair.admin"):
+        return  # their members implement Django's ModelAdmin
+    members = {key: member for base in reversed(ours) for key, member in vars(base).items()}
+    attributes = _assigned_by(members.get("__init__"))
+    if issubclass(cls, BaseException):
+        yield name, "bases", [base.__name__ for base in cls.__mro__[1:-2]]
+    else:
+        attributes &= _INSTANCE_ATTRIBUTES.get(name, set())
+    # The fields of a task are Django's, and differ between its versions.
+    if cls is not TenantTask and members.keys() & {"__init__", "__new__"}:
+        fields = getattr(cls, "__dataclass_fields__", getattr(cls, "_fields", ()))
+        attributes |= set(fields)
+        yield name, "record" if fields else "call", _function(name, cls)[2]
+    for key, member in members.items():
+        if isinstance(member, (property, cached_property)):
+            attributes.add(key)
+        elif inspect.isfunction(getattr(member, "__func__", member)) and not key.startswith("_"):
+            yield _function(f"{name}.{key}", getattr(cls, key))
+    yield name, "attributes", sorted(key for key in attributes if not key.startswith("_"))
+
+
+def _assigned_by(constructor: Any) -> set[str]:
+    try:
+        tree = ast.parse(textwrap.dedent(inspect.getsource(constructor)))
+    except (OSError, TypeError):  # generated by a dataclass, or inherited
+        return set()
+    return {
+        node.attr
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute)
+        and isinstance(node.ctx, ast.Store)
+        and getattr(node.value, "id", None) == "self"
+    }
+
+
+class _Source(str):
+    """A default that a signature shows without quotes."""
+
+    __repr__ = str.__str__
+
+
+def _function(name: str, function: Any) -> tuple:
+    parameters = [
+        each.replace(annotation=each.empty, default=_default(each.default))
+        for each in inspect.signature(function).parameters.values()
+        if each.name != "self"
+    ]
+    aspect = "async call" if inspect.iscoroutinefunction(function) else "call"
+    return name, aspect, [str(inspect.Signature(parameters))]
+
+
+def _default(value: Any) -> Any:
+    if value is inspect.Parameter.empty or isinstance(value, (type(None), int, float, str, tuple, timedelta)):
+        return value
+    return _Source(value.name if isinstance(value, enum.Enum) else "...")
+
+
+# Settings and commands
+
+
+def _settings() -> Iterator[tuple]:
+    from tenantfair.conf import Settings
+
+    for field in dataclasses.fields(Settings):
+        yield field.name.upper(), "default", [repr(field.default)]
+
+
+def _commands() -> Iterator[tuple]:
+    from tenantfair.management import base
+
+    yield "wrong usage", "exit code", [str(base.EXIT_USAGE)]
+    yield "unfit settings or schema", "exit code", [str(base.EXIT_CONFIG)]
+    djangos = set(BaseCommand().create_parser("manage.py", "any")._option_string_actions)
+    for name in sorted(name for name, app in get_commands().items() if app == "tenantfair"):
+        yield from _parser(name, load_command_class("tenantfair", name).create_parser("", name), djangos)
+
+
+def _parser(name: str, parser: argparse.ArgumentParser, djangos: set[str]) -> Iterator[tuple]:
+    arguments = [
+        action.dest if action.required and action.nargs != "*" else f"{action.dest}=..."
+        for action in parser._actions
+        if not action.option_strings
+    ]
+    required = [action.dest for action in parser._actions if action.option_strings and action.required]
+    parameters = [*arguments, *(["/"] if arguments else []), *(["*"] if required else []), *required]
+    yield name, "call", [f"({', '.join(parameters)})"]
+    for action in parser._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            for word, subparser in action.choices.items():
+                yield from _parser(f"{name} {word}", subparser, djangos)
+            continue
+        default = "..." if action.default is argparse.SUPPRESS else repr(_default(action.default))
+        for option in action.option_strings:
+            if option not in djangos:
+                values = [f"{action.dest}={default}", *map(str, action.choices or ())]
+                yield f"{name} {option}", "flag" if action.nargs == 0 else "option", values
+
+
+# What operators watch
+
+
+def _metrics() -> Iterator[tuple]:
+    from tenantfair.metrics import FAMILIES
+
+    for family in FAMILIES:
+        yield family.name, "labels", sorted(family.labels)
+        for label, values in family.labels.items():
+            yield f"{family.name}{{{label}}}", "one of", values
+
+
+def _identifiers() -> Iterator[tuple]:
+    from tenantfair import checks, doctor
+
+    yield "system checks", "ids", [check.id for check in checks.CHECKS.values()]
+    yield "doctor findings", "ids", [kind.id for kind in doctor.KINDS.values()]
+    source = "".join(path.read_text() for path in Path(tenantfair.__file__).parent.rglob("*.py"))
+    yield "log events", "ids", sorted(set(_LOG_EVENT.findall(source)))
+
+
+def _admin() -> Iterator[tuple]:
+    for model in apps.get_app_config("tenantfair").get_models():
+        meta = model._meta
+        codes = [f"{verb}_{meta.model_name}" for verb in meta.default_permissions]
+        yield model.__name__, "permissions", [*codes, *(code for code, _ in meta.permissions)]
+        if admin.site.is_registered(model):
+            for url in admin.site.get_model_admin(model).get_urls():
+                if url.name:
+                    yield f"admin:{url.name}", "path", [f"tenantfair/{meta.model_name}/{url.pattern}"]
+
+
+def _sql() -> Iterator[tuple]:
+    for name in ("tenantfair_claim", "tenantfair_fold"):
+        with connection.cursor() as cursor:
+            cursor.execute(
+                "SELECT pg_get_function_identity_arguments(oid), pg_get_function_result(oid)"
+                " FROM pg_proc WHERE oid = %s::regproc",
+                [name],
+            )
+            arguments, result = cursor.fetchone()
+        yield name, "arguments", arguments.split(", ") if arguments else ()
+        yield name, "returns", result.removeprefix("TABLE(").removesuffix(")").split(", ")
+
+
+def render(tables: dict[str, list[Fact]]) -> str:
+    """Return the tables as Markdown, without the rows that other rows imply."""
+    lines = []
+    for heading, facts in tables.items():
+        lines += ["", f"### {heading}", "", "| name | what | pinned |", "|---|---|---|"]
+        fields = {fact.name: re.findall(r"\w+", fact.values[0]) for fact in facts if fact.aspect == "record"}
+        for name, aspect, values in facts:
+            shown = [each for each in values if aspect != "attributes" or each not in fields.get(name, ())]
+            has_other_rows = any(fact.name == name and fact.values for fact in facts)
+            if shown or aspect in {"labels", "arguments"} or (aspect == "exists" and not has_other_rows):
+                lines.append(f"| `{name}` | {aspect} | {', '.join(f'`{each}`' for each in shown)} |")
+    return "\n".join(lines)
+
+
+if __name__ == "__main__":
+    os.environ.setdefault("DJANGO_SETTINGS_MODULE", "tests.settings")
+    django.setup()
+    print(render(describe()))

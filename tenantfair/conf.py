@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from copy import deepcopy
 from dataclasses import dataclass, fields
+from datetime import timedelta
 from typing import Any, Literal
 
 from django.conf import settings as django_settings
@@ -54,18 +55,25 @@ class Settings:
         return self.heartbeat_interval if self.heartbeat_interval is not None else self.lease_seconds / 4
 
 
+def _refused(name: str, wanted: str, value: object, if_text: str) -> ConfigurationError:
+    """Return the error for a wrong value. Text often comes from the environment, so it gets a remedy."""
+    remedy = f". This is text; {if_text}" if isinstance(value, str) else ""
+    return ConfigurationError(f"{SETTING}[{name!r}] must be {wanted}, not {value!r}{remedy}")
+
+
 def _integer(name: str, value: object, low: int, high: int) -> int:
     if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-        raise ConfigurationError(f"{SETTING}[{name!r}] must be an integer in {low}..{high}, not {value!r}")
+        wanted = f"an integer{' (an int, not a float)' if isinstance(value, float) else ''} in {low}..{high}"
+        raise _refused(name, wanted, value, "convert it with int(), or leave the key out if it is empty")
     return value
 
 
 def _seconds(name: str, value: object, low: float, high: float) -> float:
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
-        raise ConfigurationError(
-            f"{SETTING}[{name!r}] must be a number of seconds in {low}..{high}, not {value!r}"
-        )
-    return float(value)
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not low <= seconds <= high:
+        wanted = f"a number of seconds in {low}..{high}"
+        raise _refused(name, wanted, value, "convert it with float(), or give a timedelta")
+    return float(seconds)
 
 
 def _choice(name: str, value: object, choices: tuple[str, ...]) -> Any:
@@ -82,7 +90,7 @@ def _alias(name: str, value: object) -> str:
 
 def _boolean(name: str, value: object) -> bool:
     if not isinstance(value, bool):
-        raise ConfigurationError(f"{SETTING}[{name!r}] must be True or False, not {value!r}")
+        raise _refused(name, "True or False", value, 'compare it, as in text.lower() == "true"')
     return value
 
 
@@ -92,7 +100,7 @@ def _modules(name: str, value: object) -> tuple[str, ...]:
         or not isinstance(value, (list, tuple))
         or not all(isinstance(v, str) for v in value)
     ):
-        raise ConfigurationError(f"{SETTING}[{name!r}] must be a list of module names, not {value!r}")
+        raise _refused(name, "a list of module names", value, 'make a list of it with text.split(",")')
     return tuple(value)
 
 
@@ -152,6 +160,9 @@ def _validated(raw: object) -> Settings:
         )
     if values.get("default_max_active_runs") is not None:
         _integer("DEFAULT_MAX_ACTIVE_RUNS", values["default_max_active_runs"], 1, MAX_CAP)
+    lease = values.get("lease_seconds")
+    if isinstance(lease, timedelta) and not lease.microseconds:
+        values["lease_seconds"] = int(lease.total_seconds())
     for name, low, high in (
         ("CONCURRENCY", 1, 1000),
         ("LEASE_SECONDS", 1, 86_400),

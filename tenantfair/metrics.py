@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import product
 from threading import Lock
 from typing import Any, Final
 
@@ -176,15 +177,18 @@ def reset() -> None:
 
 
 def render(values: Mapping[Key, float] | None = None) -> str:
-    """Return `values`, by default a new snapshot, as Prometheus text; counters without labels start at 0."""
+    """Return `values`, by default a new snapshot, as Prometheus text.
+
+    Every declared series starts at 0: Prometheus sees no increase in a series that first appears at 1.
+    """
     found = snapshot() if values is None else values
     lines: list[str] = []
     for family in FAMILIES:
         lines += [f"# HELP {family.name} {family.help}", f"# TYPE {family.name} counter"]
-        moved = sorted((labels, value) for (name, labels), value in found.items() if name == family.name)
-        if not moved and not family.labels:
-            moved = [((), 0)]
-        for labels, value in moved:
+        declared = product(*([(label, word) for word in words] for label, words in family.labels.items()))
+        series: dict[tuple[tuple[str, str], ...], float] = dict.fromkeys(declared, 0)
+        series.update({labels: value for (name, labels), value in found.items() if name == family.name})
+        for labels, value in sorted(series.items()):
             # Label values are words from FAMILIES: nothing to escape.
             inner = ",".join(f'{label}="{word}"' for label, word in labels)
             lines.append(f"{family.name}{{{inner}}} {value:.15g}" if inner else f"{family.name} {value:.15g}")

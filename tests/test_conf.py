@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import fields
+from datetime import timedelta
 from typing import Any
 
 import pytest
 from django.test import override_settings
+from hypothesis import given, seed
+from hypothesis import strategies as st
 
 from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.exceptions import ConfigurationError
@@ -65,6 +70,45 @@ def test_a_value_that_cannot_work_is_refused_by_its_key(key: str, values: list[A
     for value in values:
         with pytest.raises(ConfigurationError, match=key):
             reading(**{key: value})
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "remedy"),
+    [
+        ("CONCURRENCY", "4", "int()"),
+        ("DEFAULT_MAX_ACTIVE_RUNS", "", "leave the key out"),
+        ("LEASE_SECONDS", 60.0, "not a float"),
+        ("POLL_INTERVAL", "0.5", "float()"),
+        ("LISTEN", "false", '== "true"'),
+        ("TASK_MODULES", "a,b", 'split(",")'),
+    ],
+)
+def test_a_value_from_the_environment_is_refused_with_its_conversion(key, value, remedy):
+    with pytest.raises(ConfigurationError, match=key) as caught:
+        reading(**{key: value})
+
+    assert remedy in str(caught.value)
+
+
+def test_seconds_may_be_a_timedelta():
+    found = reading(LEASE_SECONDS=timedelta(minutes=2), POLL_INTERVAL=timedelta(milliseconds=500))
+
+    assert (found.lease_seconds, found.poll_interval) == (120, 0.5)
+    with pytest.raises(ConfigurationError, match="LEASE_SECONDS"):
+        reading(LEASE_SECONDS=timedelta(seconds=60.5))
+
+
+SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.binary() | st.timedeltas()
+
+
+@seed(1)
+@given(
+    key=st.sampled_from([field.name.upper() for field in fields(Settings)]) | st.text(),
+    value=SCALARS | st.lists(SCALARS, max_size=2) | st.dictionaries(st.text(), SCALARS, max_size=2),
+)
+def test_any_setting_gives_settings_or_a_configuration_error(key, value):
+    with suppress(ConfigurationError):
+        assert isinstance(reading(**{key: value}), Settings)
 
 
 def test_three_heartbeats_fit_into_a_lease() -> None:

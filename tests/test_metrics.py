@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -81,7 +82,7 @@ def test_denials_are_counted_by_disposition() -> None:
     observe(denials={"cap_debt_denial": 7, "empty_page": 0})
 
     assert value("tenantfair_claim_denials_total", disposition="cap_debt_denial") == 7
-    assert "empty_page" not in metrics.render()
+    assert 'tenantfair_claim_denials_total{disposition="empty_page"} 0' in metrics.render().splitlines()
 
 
 def test_no_caller_can_make_an_identity_a_label() -> None:
@@ -159,6 +160,14 @@ def test_the_text_declares_every_family_and_prints_what_moved() -> None:
     assert "tenantfair_task_seconds_total 0" in samples
     assert len(samples) == len(set(samples))
     assert metrics.render().endswith("\n")
+
+
+def test_every_declared_series_is_zero_before_it_moves() -> None:
+    samples = [line for line in metrics.render({}).splitlines() if not line.startswith("#")]
+
+    assert len(samples) == sum(math.prod(map(len, family.labels.values())) for family in metrics.FAMILIES)
+    assert 'tenantfair_claim_outcomes_total{outcome="admitted_poison"} 0' in samples
+    assert all(sample.endswith(" 0") for sample in samples)
 
 
 def test_counters_are_named_as_counters() -> None:

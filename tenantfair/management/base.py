@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
-from argparse import ArgumentParser, ArgumentTypeError
+from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
-from django.db import connections
+from django.db import InterfaceError, InternalError, OperationalError, ProgrammingError, connections
+from psycopg.errors import InsufficientPrivilege
 
 from tenantfair import schema
 from tenantfair.conf import get_settings
+from tenantfair.display import is_visible, printable, width
 from tenantfair.exceptions import (
     ConfigurationError,
     InvalidCap,
@@ -23,26 +26,41 @@ from tenantfair.exceptions import (
     SchemaMismatch,
     TenantFairError,
 )
+from tenantfair.management.values import integer
 
 EXIT_USAGE: Final = 2
 EXIT_CONFIG: Final = 78
 
-_LIMIT_DIGITS: Final = 9
+row_limit: Final = integer(0, 999_999_999)
 
 _USAGE_ERRORS: Final = (InvalidCap, InvalidRun, InvalidScanBudget, InvalidTenant, InvalidVersion)
 
 
 @contextmanager
 def exit_codes() -> Iterator[None]:
-    """Turn our errors into `CommandError`: 2 for a wrong argument, 78 for settings or schema, else 1."""
+    """Turn expected errors into a `CommandError` of one line; `--traceback` shows the cause.
+
+    The exit code is 2 for a wrong argument, 78 for settings, schema or rights, and 1 otherwise.
+    """
     try:
         yield
     except _USAGE_ERRORS as error:
-        raise CommandError(str(error), returncode=EXIT_USAGE) from error
-    except (ConfigurationError, SchemaMismatch) as error:
-        raise CommandError(str(error), returncode=EXIT_CONFIG) from error
+        raise CommandError(_one_line(error), returncode=EXIT_USAGE) from error
+    except (ConfigurationError, ImproperlyConfigured, SchemaMismatch) as error:
+        raise CommandError(_one_line(error), returncode=EXIT_CONFIG) from error
     except TenantFairError as error:
-        raise CommandError(str(error)) from error
+        raise CommandError(_one_line(error)) from error
+    except (InterfaceError, InternalError, OperationalError) as error:
+        raise CommandError(f"cannot use the database: {_one_line(error)}") from error
+    except ProgrammingError as error:
+        if not isinstance(error.__cause__, InsufficientPrivilege):
+            raise
+        message = f"{_one_line(error)}. Use the role that owns the tables."
+        raise CommandError(message, returncode=EXIT_CONFIG) from error
+
+
+def _one_line(error: Exception) -> str:
+    return printable(" ".join(line.strip() for line in str(error).split("\n")))
 
 
 def add_common_arguments(parser: ArgumentParser) -> None:
@@ -51,7 +69,11 @@ def add_common_arguments(parser: ArgumentParser) -> None:
         "--database", metavar="ALIAS", help='database alias; TENANTFAIR["DATABASE"] unless given'
     )
     parser.add_argument(
-        "--format", choices=("table", "json"), default="table", help="how to print (default: table)"
+        "--format",
+        type=str.lower,
+        choices=("table", "json"),
+        default="table",
+        help="how to print (default: table)",
     )
 
 
@@ -69,6 +91,11 @@ class DomainCommand(BaseCommand):
         for connection in connections.all():
             connection.settings_dict["AUTOCOMMIT"] = True
         super().run_from_argv(argv)
+
+    def warn(self, message: str | None) -> None:
+        """Write `message`, if there is one, to standard error, where it disturbs no reader of the result."""
+        if message:
+            self.stderr.write(message, self.style.WARNING)
 
 
 def alias_of(given: str | None) -> str:
@@ -90,34 +117,19 @@ def checked_alias(given: str | None) -> str:
     return alias
 
 
-def row_limit(text: str) -> int:
-    """Read the value of a `--limit`."""
-    if not text.isascii() or not text.isdigit() or len(text) > _LIMIT_DIGITS:
-        raise ArgumentTypeError(
-            f"{text!r} is not an integer of zero or more, of up to {_LIMIT_DIGITS} digits"
-        )
-    return int(text)
-
-
 def as_json(value: Any) -> str:
-    """Return `value` as indented JSON text."""
-    return json.dumps(value, indent=2, ensure_ascii=False)
+    """Return `value` as indented JSON text, with invisible characters as JSON escapes."""
+    text = json.dumps(value, indent=2, ensure_ascii=False)
+    return "".join(char if char == "\n" or is_visible(char) else json.dumps(char)[1:-1] for char in text)
 
 
 def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
     """Return aligned columns, the first to the left and the others to the right; None prints as a dash."""
-    cells = [list(header), *(["-" if value is None else str(value) for value in row] for row in rows)]
-    widths = [max(len(line[column]) for line in cells) for column in range(len(header))]
-    lines = (
-        [
-            line[0].ljust(widths[0]),
-            *(cell.rjust(width) for cell, width in zip(line[1:], widths[1:], strict=True)),
-        ]
-        for line in cells
-    )
-    return "\n".join("  ".join(line).rstrip() for line in lines)
-
-
-def scope_label(scope_key: str) -> str:
-    """Return how a scope is printed in a table."""
-    return scope_key or "(tenantless)"
+    cells = [header, *(["-" if value is None else printable(str(value)) for value in row] for row in rows)]
+    widths = [max(map(width, column)) for column in zip(*cells, strict=True)]
+    lines = []
+    for line in cells:
+        gaps = [" " * (most - width(cell)) for cell, most in zip(line, widths, strict=True)]
+        right = (gap + cell for gap, cell in zip(gaps[1:], line[1:], strict=True))
+        lines.append("  ".join([line[0] + gaps[0], *right]).rstrip())
+    return "\n".join(lines)

@@ -41,13 +41,18 @@ def prune(
     A dry run tries the same statements in transactions that it rolls back, since only the database knows
     every foreign key; signals of deletion are not sent then. Partitions stay.
     """
-    _arguments.delay(older_than, what="older_than")
     _arguments.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
     alias = _arguments.database(using)
-    pruning = _Pruning(alias, _utc_now(alias) - older_than, batch_size, dry_run)
+    pruning = _Pruning(alias, cutoff(older_than, using=alias), batch_size, dry_run)
     while pruning.step():
         pass
     return PruneResult(pruning.deleted, pruning.protected)
+
+
+def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
+    """Return the time, in UTC, before which a run must have finished to be pruned now."""
+    _arguments.delay(older_than, what="older_than")
+    return _utc_now(_arguments.database(using)) - older_than
 
 
 class _Pruning:

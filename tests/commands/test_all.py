@@ -55,6 +55,18 @@ def test_settings_that_cannot_work_exit_78_and_say_so(command: str, settings: An
     assert "TENANTFAIR['CONCURRENCY']" in said
 
 
+@pytest.mark.parametrize("command", [name for name in COMMANDS if name != "tenantfair_worker"])
+def test_a_wrong_database_name_is_said_in_one_line(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    connection.close()
+    with monkeypatch.context() as patched:
+        patched.setitem(connection.settings_dict, "NAME", "misspelt")
+        code, said = refused(command, *COMMANDS[command])
+
+    assert code == 1
+    assert 'database "misspelt" does not exist' in said
+    assert "\n" not in said
+
+
 def test_what_a_command_line_does_is_committed_where_autocommit_is_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -7,7 +7,7 @@ from io import StringIO
 from typing import Any
 
 import pytest
-from django.core.management import CommandError, call_command
+from django.core.management import CommandError, call_command, load_command_class
 
 from tenantfair import policy
 from tenantfair.models import Partition, Policy
@@ -137,8 +137,39 @@ def test_a_stale_version_of_an_override_exits_1_and_changes_nothing(
 
 
 @pytest.mark.parametrize("arguments", [["set", "acme", "3"], ["reset", "acme"], ["budget", "64"]])
-def test_before_the_first_boot_all_but_the_default_exit_1(arguments: list[str]) -> None:
+def test_without_any_default_cap_all_but_the_default_exit_1(arguments: list[str], settings: Any) -> None:
+    settings.TENANTFAIR = {}
+
     assert exit_code(*arguments) == 1
+
+
+def test_caps_set_before_the_first_worker_hold_after_its_start() -> None:
+    run("set", "acme", "3")
+    run("budget", "64")
+    assert (policy.get_default().cap, policy.get_default().mode) == (10, "legacy")
+
+    policy.synchronize()
+
+    assert (policy.inspect("acme").cap, policy.get_default().scan_budget) == (3, 64)
+
+
+def test_a_refused_cap_does_not_initialise_the_policy() -> None:
+    assert exit_code("set", "acme", "0") == 2
+    assert policy.get_default().cap is None
+
+
+def test_a_missing_cap_is_named(initialised: None) -> None:
+    with pytest.raises(CommandError, match="the cap or the scope is missing"):
+        run("set", "acme")
+
+
+@pytest.mark.parametrize("arguments", [["-v2", "--settings=x", "list"], ["list", "-v2", "--settings=x"]])
+def test_djangos_options_stand_before_or_after_the_action(arguments: list[str]) -> None:
+    parser = load_command_class("tenantfair", "tenantfair_caps").create_parser("manage.py", "tenantfair_caps")
+
+    options = parser.parse_args(arguments)
+
+    assert (options.verbosity, options.settings, options.traceback) == (2, "x", False)
 
 
 @pytest.mark.parametrize(

@@ -113,8 +113,13 @@ def test_the_number_of_scopes_is_limited(initialised: None) -> None:
     assert [one["scope_key"] for one in scopes("--limit", "2")] == ["tenant-0", "tenant-1"]
 
 
-def test_a_legacy_domain_is_shown_and_says_so() -> None:
+def test_a_new_install_says_that_it_waits_for_a_worker() -> None:
+    assert run().splitlines()[0] == "caps take effect when the first worker starts with these settings"
+
+
+def test_a_legacy_domain_is_shown_and_says_so(settings: Any) -> None:
     make_run("acme")
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
 
     assert run().splitlines()[0] == "mode legacy: caps do not hold here"
     assert [one["queued"] for one in scopes()] == [1]

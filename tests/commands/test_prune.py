@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime, timedelta
 from io import StringIO
+from unittest.mock import ANY
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -46,7 +47,7 @@ def test_old_finished_runs_go_and_everything_else_stays() -> None:
 
     output = run("--older-than", "7d")
 
-    assert output == "deleted 3 finished runs; 0 protected by other tables\n"
+    assert output.splitlines()[1] == "deleted 3 finished runs; 0 protected by other tables"
     assert kept() == {young.pk, waiting.pk, queued.pk, poisoned.pk}
     assert policy.inspect_many(["acme"])["acme"].unfinished == 3
 
@@ -55,8 +56,8 @@ def test_a_dry_run_counts_and_deletes_nothing() -> None:
     finished_run()
 
     assert (
-        run("--older-than", "7d", "--dry-run")
-        == "would delete 1 finished runs; 0 protected by other tables\n"
+        run("--older-than", "7d", "--dry-run").splitlines()[1]
+        == "would delete 1 finished runs; 0 protected by other tables"
     )
     assert len(kept()) == 1
 
@@ -73,7 +74,7 @@ def test_runs_that_a_foreign_key_protects_are_skipped_and_counted() -> None:
         with connection.cursor() as cursor:
             cursor.execute("DROP TABLE host_note")
 
-    assert document == {"deleted": 4, "protected": 1, "dry_run": False}
+    assert document == {"deleted": 4, "protected": 1, "dry_run": False, "cutoff": ANY}
     assert left == {runs[2].pk}
 
 
@@ -97,16 +98,31 @@ def test_another_database_is_pruned_when_asked_for() -> None:
         ("7d", timedelta(days=7)),
         ("4w", timedelta(weeks=4)),
         ("0d", timedelta()),
+        ("7 days", timedelta(days=7)),
     ],
 )
 def test_an_age_is_a_number_and_a_unit(text: str, expected: timedelta) -> None:
     assert age(text) == expected
 
 
-@pytest.mark.parametrize("text", ["7", "d", "-7d", "7 d", "7y", "1.5d", "", "7dd", "99999w", "٧d"])  # noqa: RUF001
-def test_anything_else_is_no_age(text: str) -> None:
-    with pytest.raises(CommandError, match=r"no age|100 years|expected one argument"):
-        run("--older-than", text)
+@pytest.mark.parametrize("text", ["7", "0", "6M", "-7d", "P", "", "99999w"])
+def test_an_age_that_is_unclear_deletes_nothing(text: str) -> None:
+    finished_run()
+
+    with pytest.raises(CommandError, match="--older-than"):
+        run(f"--older-than={text}")
+
+    assert len(kept()) == 1
+
+
+def test_the_cut_off_is_printed_with_its_unit_spelled_out() -> None:
+    earliest = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=6)
+
+    line = run("--older-than", "6m").splitlines()[0]
+    in_json = datetime.fromisoformat(json.loads(run("--older-than", "6m", "--format", "JSON"))["cutoff"])
+
+    printed = datetime.strptime(line, "cut-off: %Y-%m-%d %H:%M:%S UTC, 6 minutes ago").replace(tzinfo=UTC)
+    assert earliest <= printed <= in_json <= datetime.now(UTC) - timedelta(minutes=6)
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "many", "1.5", ""])

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentParser
+from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
+from django.db import transaction
 
 from tenantfair import policy
+from tenantfair.conf import get_settings
+from tenantfair.display import quoted, scope_label
+from tenantfair.exceptions import StaleVersion
 from tenantfair.management.base import (
     EXIT_USAGE,
     DomainCommand,
@@ -18,8 +23,9 @@ from tenantfair.management.base import (
     checked_alias,
     exit_codes,
     row_limit,
-    scope_label,
 )
+from tenantfair.management.scopes import suggestion, typed_tenant, unknown_tenant_warning
+from tenantfair.management.values import integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override
 
@@ -27,7 +33,7 @@ from tenantfair.policy import DefaultPolicy, Override
 class Command(DomainCommand):
     help = (
         "Show or change caps. Each change is compare-and-set with --expected-version. Exit codes: 0, 1 for a"
-        " stale version or a domain that no worker has initialised, 2 for wrong usage, 78 for settings or a"
+        " stale version or an unknown tenant to reset, 2 for wrong usage, 78 for settings or a"
         " schema that do not fit."
     )
 
@@ -59,16 +65,19 @@ class Command(DomainCommand):
         default = actions.add_parser(
             "default", help="show or set the default cap", usage="%(prog)s [CAP] [options]"
         )
-        default.add_argument("cap", nargs="?", type=int, metavar="CAP", help="a cap in 1..2147483647")
+        default.add_argument("cap", nargs="?", type=integer(), metavar="CAP", help="a cap in 1..2147483647")
         _add_write_arguments(default)
 
         budget = actions.add_parser(
             "budget", help="show or set the scan budget", usage="%(prog)s [BUDGET] [options]"
         )
         budget.add_argument(
-            "budget", nargs="?", type=int, metavar="BUDGET", help="inspections per claim, 32..4096"
+            "budget", nargs="?", type=integer(), metavar="BUDGET", help="inspections per claim, 32..4096"
         )
         _add_write_arguments(budget)
+
+        for action in actions.choices.values():
+            _add_django_arguments(action)
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes():
@@ -96,18 +105,28 @@ class Command(DomainCommand):
         return OVERRIDE_HEADER, rows, document
 
     def _set(self, alias: str, options: dict[str, Any]) -> Answer:
-        *names, cap_text = options["values"]
-        tenant_id = _tenant(names, options["tenantless"])
-        try:
-            cap = int(cap_text)
-        except ValueError as error:
-            raise CommandError(f"a cap is an integer, not {cap_text!r}", returncode=EXIT_USAGE) from error
-        entry = policy.put_override(tenant_id, cap, expected_version=options["expected_version"], using=alias)
+        tenant_id, cap = _tenant_and_cap(options)
+        with transaction.atomic(using=alias):
+            _initialize(alias)
+            # Asked first: once it has an override, a tenant whose runs were all deleted looks new.
+            warning = unknown_tenant_warning(tenant_id, alias)
+            entry = policy.put_override(
+                tenant_id, cap, expected_version=options["expected_version"], using=alias
+            )
+        self.warn(warning)
         return OVERRIDE_HEADER, [_override_row(entry)], asdict(entry)
 
     def _reset(self, alias: str, options: dict[str, Any]) -> Answer:
-        tenant_id = _tenant(options["values"], options["tenantless"])
-        entry = policy.reset_override(tenant_id, expected_version=options["expected_version"], using=alias)
+        tenant_id = _tenant(options["values"], options)
+        if not Partition.objects.using(alias).filter(scope_key=tenant_id or "").exists():
+            if tenant_id is None:
+                raise CommandError("the tenantless scope has no override")
+            raise CommandError(f"there is no tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}")
+        with transaction.atomic(using=alias):
+            _initialize(alias)
+            entry = policy.reset_override(
+                tenant_id, expected_version=options["expected_version"], using=alias
+            )
         return OVERRIDE_HEADER, [_override_row(entry)], asdict(entry)
 
     def _default(self, alias: str, options: dict[str, Any]) -> Answer:
@@ -120,11 +139,13 @@ class Command(DomainCommand):
     def _budget(self, alias: str, options: dict[str, Any]) -> Answer:
         if options["budget"] is None:
             return _default_answer(policy.get_default(using=alias))
-        return _default_answer(
-            policy.put_scan_budget(
-                options["budget"], expected_version=options["expected_version"], using=alias
+        expected = options["expected_version"]
+        with transaction.atomic(using=alias):
+            if expected is None:  # Initialising changes the version that would be compared.
+                _initialize(alias)
+            return _default_answer(
+                policy.put_scan_budget(options["budget"], expected_version=expected, using=alias)
             )
-        )
 
 
 Answer = tuple[tuple[str, ...], list[list[object]], dict[str, Any]]
@@ -135,18 +156,53 @@ DEFAULT_HEADER = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
 def _add_write_arguments(parser: ArgumentParser, *, scoped: bool = False) -> None:
     if scoped:
+        # Without an option of this name, argparse would take --tenant as short for --tenantless.
+        parser.add_argument("--scope", "--tenant", metavar="TENANT", help="another way to give SCOPE")
         parser.add_argument("--tenantless", action="store_true", help="the tenantless scope")
     parser.add_argument(
-        "--expected-version", type=int, metavar="N", help="change only if this is the stored version"
+        "--expected-version", type=integer(), metavar="N", help="change only if this is the stored version"
     )
     add_common_arguments(parser)
 
 
-def _tenant(names: list[str], tenantless: bool) -> str | None:
+def _add_django_arguments(parser: ArgumentParser) -> None:
+    """Accept Django's own options after the action too, where they stand in other commands."""
+    hidden: dict[str, Any] = {"default": SUPPRESS, "help": SUPPRESS}
+    parser.add_argument("-v", "--verbosity", type=integer(0, 3), **hidden)
+    for name in ("--settings", "--pythonpath"):
+        parser.add_argument(name, **hidden)
+    for name in ("--traceback", "--no-color", "--force-color"):
+        parser.add_argument(name, action="store_true", **hidden)
+
+
+def _initialize(alias: str) -> None:
+    """Store the default cap of the settings if no worker has done so yet. The mode is left to the worker."""
+    settings, stored = get_settings(), policy.get_default(using=alias)
+    if stored.cap is None and settings.engine == "tenant_fair" and settings.default_max_active_runs:
+        with suppress(StaleVersion):  # A worker started meanwhile.
+            policy.put_default(settings.default_max_active_runs, expected_version=stored.version, using=alias)
+
+
+def _tenant(names: list[str], options: dict[str, Any]) -> str | None:
     """Return the tenant id that the command line names, None for the tenantless scope."""
-    if len(names) != (0 if tenantless else 1):
+    if options["scope"] is not None:
+        names = [*names, options["scope"]]
+    if len(names) != (0 if options["tenantless"] else 1):
         raise CommandError("name one SCOPE, or say --tenantless", returncode=EXIT_USAGE)
-    return names[0] if names else None
+    return typed_tenant(names[0]) if names else None
+
+
+def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
+    values = options["values"]
+    if len(values) < (1 if options["tenantless"] or options["scope"] is not None else 2):
+        raise CommandError(
+            "the cap or the scope is missing: write `set SCOPE CAP` or `set --tenantless CAP`",
+            returncode=EXIT_USAGE,
+        )
+    try:
+        return _tenant(values[:-1], options), integer()(values[-1])
+    except ArgumentTypeError as error:
+        raise CommandError(f"the cap {error}", returncode=EXIT_USAGE) from error
 
 
 def _override_row(entry: Override) -> list[object]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from typing import Any, Final
@@ -12,6 +11,7 @@ from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import certify
 from tenantfair.certify import Certificate, Limits, RecordingFailed, RecordingLeft, Violation, Window
+from tenantfair.display import TENANTLESS_LABEL, scope_label
 from tenantfair.management.base import (
     EXIT_USAGE,
     DomainCommand,
@@ -21,33 +21,16 @@ from tenantfair.management.base import (
     checked_alias,
     exit_codes,
     row_limit,
-    scope_label,
 )
+from tenantfair.management.values import HOUR, duration, integer
 from tenantfair.worker.stopping import StopRequests
 
 # Nothing was proven, which must not look like a passed certificate.
 EXIT_NOTHING: Final = EXIT_USAGE
-_LONGEST_SECONDS: Final = 3600.0
 _HEADER: Final = ("SCOPE", "WINDOWS", "GRANTS", "OUTCOMES", "CALLS", "RATIO", "A", "H", "S", "L")
 
-
-def seconds(text: str) -> float:
-    """Return `text` as a number of seconds in 0.1..3600; `ArgumentTypeError` otherwise."""
-    try:
-        found = float(text)
-    except ValueError:
-        found = -1.0
-    if not 0.1 <= found <= _LONGEST_SECONDS:
-        raise ArgumentTypeError(f"{text!r} is not a number of seconds in 0.1..{_LONGEST_SECONDS:.0f}")
-    return found
-
-
-def count(text: str) -> int:
-    """Return `text` as an integer of one or more; `ArgumentTypeError` otherwise."""
-    found = row_limit(text)
-    if not found:
-        raise ArgumentTypeError("0 is not an integer of one or more")
-    return found
+seconds: Final = duration(0.1, HOUR)
+count: Final = integer(1, 999_999_999)
 
 
 class Command(DomainCommand):
@@ -64,8 +47,8 @@ class Command(DomainCommand):
             "--seconds",
             type=seconds,
             default=defaults.seconds,
-            metavar="SECONDS",
-            help=f"how long to record, 0.1..3600 (default: {defaults.seconds:g}); a signal ends it earlier",
+            metavar="DURATION",
+            help=f"how long to record, 0.1s..1h (default: {defaults.seconds:g}s); a signal ends it earlier",
         )
         parser.add_argument(
             "--calls",
@@ -115,7 +98,8 @@ class Command(DomainCommand):
                 found = _certificate(alias, options)
             except (RecordingFailed, RecordingLeft) as error:
                 raise CommandError(str(error), returncode=EXIT_NOTHING) from error
-        label = _anonymous() if options["anonymous"] else scope_label
+        named = _json_label if options["format"] == "json" else scope_label
+        label = _anonymous() if options["anonymous"] else named
         if options["format"] == "json":
             self.stdout.write(as_json(_document(found, label, options["limit"])))
         else:
@@ -134,6 +118,11 @@ def _certificate(alias: str, options: dict[str, Any]) -> Certificate:
             return certify.certify(alias, limits=limits, failures=options["failures"], stop=stop)
     finally:
         stop.close()
+
+
+def _json_label(scope_key: str) -> str:
+    """Return the tenant id itself, unless it would be taken for the tenantless scope."""
+    return scope_label(scope_key) if scope_key in ("", TENANTLESS_LABEL) else scope_key
 
 
 def _anonymous() -> Callable[[str], str]:

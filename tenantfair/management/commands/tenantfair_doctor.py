@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentTypeError
 from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any, Final
 
 from django.core.management.base import CommandError, CommandParser
-from django.db import ProgrammingError
-from psycopg.errors import InsufficientPrivilege
 
 from tenantfair import doctor
+from tenantfair.display import printable
 from tenantfair.doctor import Change, Limits, Report, Severity
 from tenantfair.management.base import (
     EXIT_CONFIG,
@@ -21,19 +19,9 @@ from tenantfair.management.base import (
     as_json,
     exit_codes,
 )
+from tenantfair.management.values import DAY, duration
 
-_LONGEST_SECONDS: Final = 31_536_000.0
-
-
-def seconds(text: str) -> float:
-    """Return `text` as a number of seconds in 0..31536000; `ArgumentTypeError` otherwise."""
-    try:
-        found = float(text)
-    except ValueError:
-        found = -1.0
-    if not 0.0 <= found <= _LONGEST_SECONDS:
-        raise ArgumentTypeError(f"{text!r} is not a number of seconds in 0..{_LONGEST_SECONDS:.0f}")
-    return found
+seconds: Final = duration(0, 365 * DAY)
 
 
 class Command(DomainCommand):
@@ -68,8 +56,8 @@ class Command(DomainCommand):
                 f"--{name}-after",
                 type=seconds,
                 default=default,
-                metavar="SECONDS",
-                help=f"{what} (default: {default:g})",
+                metavar="DURATION",
+                help=f"{what} (default: {default:g}s)",
             )
         add_common_arguments(parser)
 
@@ -78,23 +66,16 @@ class Command(DomainCommand):
         changes: list[Change] = []
         with exit_codes():
             alias = alias_of(options["database"])
-            try:
-                if options["reinstall"]:
-                    changes += doctor.reinstall(alias)
+            if options["reinstall"]:
+                changes += doctor.reinstall(alias)
+            report = doctor.examine(alias, limits)
+            if options["fix"] and report.fits:
+                changes += doctor.repair(alias)
                 report = doctor.examine(alias, limits)
-                if options["fix"] and report.fits:
-                    changes += doctor.repair(alias)
-                    report = doctor.examine(alias, limits)
-            except ProgrammingError as error:
-                if not isinstance(error.__cause__, InsufficientPrivilege):
-                    raise
-                raise CommandError(
-                    f"{error} Use the role that owns the tables.", returncode=EXIT_CONFIG
-                ) from error
         if options["format"] == "json":
             self.stdout.write(as_json(_document(report, changes)))
         else:
-            self.stdout.write("\n".join(_lines(report, changes)))
+            self.stdout.write("\n".join(map(printable, _lines(report, changes))))
         if not report.fits:
             raise CommandError("the schema does not fit, so nothing is repaired", returncode=EXIT_CONFIG)
         if report.count(Severity.GRAVE) or report.count(Severity.WRONG):

@@ -9,6 +9,8 @@ from typing import Any
 from django.core.management.base import CommandParser
 
 from tenantfair import policy
+from tenantfair.conf import get_settings
+from tenantfair.display import scope_label
 from tenantfair.management.base import (
     DomainCommand,
     add_common_arguments,
@@ -17,10 +19,10 @@ from tenantfair.management.base import (
     checked_alias,
     exit_codes,
     row_limit,
-    scope_label,
 )
+from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.policy import DefaultPolicy, Inspection
-from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
+from tenantfair.tenants import TENANTLESS_SCOPE
 
 HEADER = (
     "SCOPE",
@@ -47,7 +49,7 @@ class Command(DomainCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         add_common_arguments(parser)
         which = parser.add_mutually_exclusive_group()
-        which.add_argument("--scope", metavar="TENANT", help="only this tenant, known or not")
+        which.add_argument("--scope", "--tenant", metavar="TENANT", help="only this tenant, known or not")
         which.add_argument("--tenantless", action="store_true", help="only the tenantless scope")
         parser.add_argument(
             "--limit",
@@ -63,7 +65,8 @@ class Command(DomainCommand):
             if options["tenantless"]:
                 scope_keys = [TENANTLESS_SCOPE]
             elif options["scope"] is not None:
-                scope_keys = [validate_tenant(options["scope"])]
+                scope_keys = [typed_tenant(options["scope"])]
+                self.warn(unknown_tenant_warning(scope_keys[0], alias))
             else:
                 scope_keys = policy.list_scopes(options["limit"], using=alias)
             default = policy.get_default(using=alias)
@@ -78,6 +81,8 @@ class Command(DomainCommand):
 
 def _summary(default: DefaultPolicy) -> str:
     if default.mode == "legacy":
+        if get_settings().engine == "tenant_fair":
+            return "caps take effect when the first worker starts with these settings"
         return "mode legacy: caps do not hold here"
     return (
         f"mode {default.mode}, default cap {default.cap}, version {default.version},"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from argparse import ArgumentTypeError
 from dataclasses import asdict
 from datetime import timedelta
@@ -19,27 +18,16 @@ from tenantfair.management.base import (
     checked_alias,
     exit_codes,
 )
+from tenantfair.management.values import DAY, duration, integer, spell_duration
+from tenantfair.runs.pruning import cutoff
 
-UNITS: Final = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
-LONGEST: Final = timedelta(days=36_500)
+positive: Final = integer(1)
+_age_in_seconds: Final = duration(0, 36_500 * DAY, unit_required=True)
 
 
 def age(text: str) -> timedelta:
-    """Return the age that `text` such as `7d` or `12h` names, at most 100 years; else `ArgumentTypeError`."""
-    match = re.fullmatch(rf"([0-9]{{1,9}})([{''.join(UNITS)}])", text)
-    if match is None:
-        raise ArgumentTypeError(f"{text!r} is no age; write a number and one of s, m, h, d, w, such as 7d")
-    found = timedelta(**{UNITS[match[2]]: int(match[1])})
-    if found > LONGEST:
-        raise ArgumentTypeError(f"{text!r} is more than 100 years")
-    return found
-
-
-def positive(text: str) -> int:
-    """Return `text` as a positive integer; `ArgumentTypeError` otherwise."""
-    if not text.isascii() or not text.isdigit() or int(text) < 1:
-        raise ArgumentTypeError(f"{text!r} is not a positive integer")
-    return int(text)
+    """Read an age of up to 100 years. It needs a unit, because a wrong guess deletes runs."""
+    return timedelta(seconds=_age_in_seconds(text))
 
 
 class Command(DomainCommand):
@@ -55,7 +43,7 @@ class Command(DomainCommand):
             # Not `required`: call_command() would have a timedelta read as text.
             type=age,
             metavar="AGE",
-            help="required; age since the run finished: 90m, 12h, 7d, 4w",
+            help="required; age since the run finished: '90 minutes', 12h, 7d, 4w",
         )
         parser.add_argument(
             "--batch-size", type=positive, default=1000, metavar="N", help="runs per commit (default: 1000)"
@@ -75,14 +63,22 @@ class Command(DomainCommand):
             except ArgumentTypeError as error:
                 raise CommandError(str(error), returncode=EXIT_USAGE) from error
         with exit_codes():
+            alias = checked_alias(options["database"])
+            before = cutoff(older_than, using=alias)
+            if options["format"] == "table":
+                # Said first: the oldest runs go first, so there may be time to interrupt a mistake.
+                age_in_words = spell_duration(older_than.total_seconds())
+                self.stdout.write(f"cut-off: {before:%Y-%m-%d %H:%M:%S} UTC, {age_in_words} ago")
+                self.stdout.flush()
             result = runs.prune(
                 older_than=older_than,
                 batch_size=options["batch_size"],
                 dry_run=options["dry_run"],
-                using=checked_alias(options["database"]),
+                using=alias,
             )
         if options["format"] == "json":
-            self.stdout.write(as_json({**asdict(result), "dry_run": options["dry_run"]}))
+            moment = before.isoformat(timespec="seconds")
+            self.stdout.write(as_json({**asdict(result), "dry_run": options["dry_run"], "cutoff": moment}))
             return
         verb = "would delete" if options["dry_run"] else "deleted"
         self.stdout.write(

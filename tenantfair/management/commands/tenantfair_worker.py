@@ -16,9 +16,9 @@ from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
 from tenantfair.management.reloading import Reloader, is_first_start
+from tenantfair.management.values import DAY, HOUR, duration, integer
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
 
-_LONGEST_SECONDS: Final = 86_400.0
 _SWITCH_SECONDS: Final = 0.001
 
 HELP: Final = """\
@@ -52,24 +52,24 @@ class Command(BaseCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument(
             "--concurrency",
-            type=_places,
+            type=integer(1, 1000),
             metavar="N",
             help='tasks at once; TENANTFAIR["CONCURRENCY"] unless given',
         )
         parser.add_argument("--batch", action="store_true", help="end, with 0, once nothing can be claimed")
         parser.add_argument(
-            "--max-tasks", type=_positive, metavar="N", help="start N tasks, then drain and end with 0"
+            "--max-tasks", type=integer(1), metavar="N", help="start N tasks, then drain and end with 0"
         )
         parser.add_argument(
             "--interval",
-            type=_interval,
-            metavar="SECONDS",
+            type=duration(0.01, HOUR),
+            metavar="DURATION",
             help='longest pause between polls; TENANTFAIR["POLL_INTERVAL"] unless given',
         )
         parser.add_argument(
             "--drain-timeout",
-            type=_seconds,
-            metavar="SECONDS",
+            type=duration(0, DAY),
+            metavar="DURATION",
             help='how long running tasks may go on after a signal; TENANTFAIR["DRAIN_TIMEOUT"] unless given',
         )
         parser.add_argument(
@@ -197,34 +197,6 @@ def _show_log(verbosity: int) -> None:
     logger.setLevel(logging.DEBUG if verbosity > 1 else logging.INFO)
 
 
-def _positive(text: str) -> int:
-    if not text.isascii() or not text.isdigit() or int(text) < 1:
-        raise ArgumentTypeError(f"{text!r} is not a positive integer")
-    return int(text)
-
-
-def _places(text: str) -> int:
-    if (found := _positive(text)) > 1000:
-        raise ArgumentTypeError(f"{text!r} is more than 1000")
-    return found
-
-
-def _seconds(text: str) -> float:
-    try:
-        found = float(text)
-    except ValueError:
-        found = -1.0
-    if not 0.0 <= found <= _LONGEST_SECONDS:
-        raise ArgumentTypeError(f"{text!r} is not a number of seconds in 0..{_LONGEST_SECONDS:g}")
-    return found
-
-
-def _interval(text: str) -> float:
-    if not 0.01 <= (found := _seconds(text)) <= 3600.0:
-        raise ArgumentTypeError(f"{text!r} is not a number of seconds in 0.01..3600")
-    return found
-
-
 def _worker_id(text: str) -> str:
     if not (text.isascii() and text.isprintable() and 1 <= len(text) <= 63):
         raise ArgumentTypeError(f"{text!r} is not 1..63 printable ASCII characters")
@@ -233,6 +205,4 @@ def _worker_id(text: str) -> str:
 
 def _address(text: str) -> tuple[str, int]:
     host, _, port = text.rpartition(":")
-    if not port.isascii() or not port.isdigit() or not 0 < int(port) < 65_536:
-        raise ArgumentTypeError(f"{text!r} is not a port in 1..65535, or a host and such a port")
-    return host.strip("[]") or "127.0.0.1", int(port)
+    return host.strip("[]") or "127.0.0.1", integer(1, 65_535)(port)

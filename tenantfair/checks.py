@@ -47,7 +47,7 @@ CHECKS: Final = {
         Check(
             "tenantfair.E002",
             "No default cap is configured, so no worker would start.",
-            'Add to settings: TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 4}.',
+            "Set DEFAULT_MAX_ACTIVE_RUNS to the number of runs that one tenant may have active at a time.",
         ),
         Check(
             "tenantfair.E003",

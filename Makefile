@@ -1,12 +1,15 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test lint types demo admin proof mutants snapshot test-matrix bench bench-peers clean rebuild
+.PHONY: help test test-long lint types demo admin proof mutants snapshot test-matrix bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
 PEERS := .peers
 ARGS ?=
+# Each test process starts its own PostgreSQL. They cannot share the one that DATABASE_URL names.
+JOBS ?= $(if $(DATABASE_URL),0,auto)
+PYTEST := $(PY) -m pytest --numprocesses=$(JOBS) --maxprocesses=8
 export TENANTFAIR_PEERS_PYTHON ?= $(CURDIR)/$(PEERS)/bin/python
 export ABSURD_SQL ?= $(CURDIR)/$(PEERS)/absurd.sql
 
@@ -38,8 +41,11 @@ endif
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-test: $(VENV)/.stamp ## Run the tests (ARGS="-k name" selects)
-	@$(PY) -m pytest $(ARGS)
+test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects)
+	@$(PYTEST) --dist=worksteal --ignore=tests/long --ignore=tests/benchmarks $(ARGS)
+
+test-long: $(VENV)/.stamp ## Run the other tests: processes, faults, interleavings, docs, example
+	@$(PYTEST) --dist=loadfile -o testpaths='tests/long tests/benchmarks' $(ARGS)
 
 lint: $(VENV)/.lint ## Check style, format and import direction
 	@$(PY) -m ruff check .

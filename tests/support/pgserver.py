@@ -1,7 +1,8 @@
 """Pytest plugin that gives a run its PostgreSQL: the one DATABASE_URL names, else a private one of its own.
 
 It is loaded by ``-p`` and acts before pytest-django reads the settings, where a conftest would be too late.
-The workers of pytest-xdist inherit DATABASE_URL and so share one server.
+Each worker of pytest-xdist starts its own server, because tests create roles, change server settings, and
+depend on the oldest snapshot and on WAL positions, all of which are server-wide.
 """
 
 import os
@@ -16,7 +17,7 @@ _SERVER = pytest.StashKey[PrivateServer]()
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    if os.environ.get("DATABASE_URL"):
+    if os.environ.get("DATABASE_URL") or _only_starts_workers(early_config):
         return
     try:
         server = PrivateServer().start()
@@ -30,6 +31,8 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> str:
+    if not os.environ.get("DATABASE_URL"):
+        return "postgresql: one private server per worker"
     kind = "private" if _SERVER in config.stash else "from DATABASE_URL"
     return f"postgresql: {_server_version()} ({kind})"
 
@@ -40,6 +43,13 @@ def pytest_unconfigure(config: pytest.Config) -> None:
         del os.environ["DATABASE_URL"]
         del config.stash[_SERVER]
         server.stop()
+
+
+def _only_starts_workers(config: pytest.Config) -> bool:
+    options = config.known_args_namespace
+    # With --pdb, pytest-xdist runs the tests in this process.
+    is_parallel = bool(getattr(options, "numprocesses", None)) and not options.usepdb
+    return is_parallel and "PYTEST_XDIST_WORKER" not in os.environ
 
 
 def _server_version() -> str:

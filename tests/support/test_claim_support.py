@@ -2,18 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.claim_support import Bench, Gate, bench, connect
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
+from tests.support.claim_support import Bench, Gate, connect
 
 
 @pytest.mark.django_db

@@ -44,11 +44,13 @@ FAULTS: dict[str, Fault] = {
     "F5": Fault("duplicate worker ids, cloned random seeds"),
     "F6": Fault(
         "fork after connect",
-        ("tests/cases/test_tf_frozen.py::test_a_forked_child_ends_with_the_task_and_touches_no_session",),
+        (
+            "tests/worker/test_misbehaving_tasks.py::test_a_forked_child_ends_with_the_task_and_touches_no_session",
+        ),
     ),
     "F7": Fault(
         "a thread that outlives its task",
-        ("tests/cases/test_tf_frozen.py::test_whatever_opened_a_transaction_it_ends_with_its_task",),
+        ("tests/worker/test_misbehaving_tasks.py::test_whatever_opened_a_transaction_it_ends_with_its_task",),
         "what such a thread does with connections of its own is the host's affair",
     ),
     "F8": Fault(
@@ -102,7 +104,7 @@ FAULTS: dict[str, Fault] = {
     "F27": Fault("a network that delays, drops, resets, splits, falls silent"),
     "F28": Fault(
         "PgBouncer in transaction mode, Django's pool",
-        ("tests/cases/test_tf_pooler.py::test_a_session_is_given_back_as_it_was",),
+        ("tests/db/test_session_state.py::test_a_session_is_given_back_as_it_was",),
     ),
     "F29": Fault("a name that does not resolve"),
     "F30": Fault("workers whose clocks are an hour apart"),
@@ -122,9 +124,9 @@ FAULTS: dict[str, Fault] = {
     "F33": Fault(
         "values that cannot be stored, odd tenants, odd times",
         (
-            "tests/cases/test_odd_tenants.py",
-            "tests/cases/test_tf_batch.py",
-            "tests/cases/test_tf_time.py",
+            "tests/test_odd_tenants.py",
+            "tests/execution/test_unreadable_rows.py",
+            "tests/test_time_zones.py",
             "tests/test_payloads.py::test_what_cannot_be_stored_is_refused_by_one_error",
         ),
     ),
@@ -134,7 +136,7 @@ FAULTS: dict[str, Fault] = {
         "TRUNCATE, flush, loaddata",
         (
             "tests/sql/test_ring_truncate.py::test_flush_command_leaves_a_usable_domain",
-            "tests/cases/test_tf_copy.py",
+            "tests/sql/test_dump_and_load.py",
             "tests/doctor/test_repair.py",
         ),
     ),

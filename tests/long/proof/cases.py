@@ -5,17 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests import cases
 from tests.long.proof import pytests
-from tests.long.proof.build import ROOT
 from tests.long.proof.record import Row
 
 PART = "cases"
+FILES = (
+    "tests/commands/test_wrong_usage.py",
+    "tests/db/test_session_state.py",
+    "tests/execution/test_unreadable_rows.py",
+    "tests/sql/test_dump_and_load.py",
+    "tests/test_odd_tenants.py",
+    "tests/test_other_database.py",
+    "tests/test_time_zones.py",
+    "tests/worker/test_misbehaving_tasks.py",
+    "tests/worker/test_shortened_lease.py",
+)
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    for path in sorted(Path(cases.__file__).parent.glob("test_*.py")):
+    for path in map(Path, FILES):
         if path.stem not in done:
-            yield pytests.run(
-                PART, path.stem, "known failures of queues, ruled out", str(path.relative_to(ROOT))
-            )
+            yield pytests.run(PART, path.stem, "known failures of queues, ruled out", str(path))

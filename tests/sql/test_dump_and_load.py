@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from django.core.management import call_command
-from django.db import DatabaseError
+from django.db import DatabaseError, connection
 
 from tenantfair import policy, runs
 from tenantfair.models import Policy, Run, Schedule
@@ -43,6 +43,9 @@ def test_a_fixture_without_the_ring_is_loaded_exactly(tmp_path: Path) -> None:
 
 
 def test_a_fixture_with_the_ring_is_refused_whole(tmp_path: Path) -> None:
+    # Leave a gap: positions that happen to equal the newly assigned ones would be accepted.
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT nextval(pg_get_serial_sequence('tenantfair_schedule', 'ring_position'))")
     fill()
     fixture = tmp_path / "domain.json"
     call_command("dumpdata", "tenantfair", output=str(fixture), verbosity=0)

@@ -1,0 +1,16 @@
+"""Fixtures for all tests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.claim_support import Bench, bench
+
+
+@pytest.fixture
+def domain(db: None) -> Iterator[Bench]:
+    """An empty domain in mode tenant_fair with a cap of 10, cleared after the test."""
+    with bench() as found:
+        yield found

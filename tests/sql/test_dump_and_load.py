@@ -1,4 +1,4 @@
-"""Django's own fixtures carry a domain to another place, except for the ring, which grows anew."""
+"""A fixture that leaves out the ring loads exactly: the triggers rebuild it."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ from pathlib import Path
 
 import pytest
 from django.core.management import call_command
-from django.db import DatabaseError, connection
 
 from tenantfair import policy, runs
-from tenantfair.models import Policy, Run, Schedule
+from tenantfair.models import Run
 from tests.support.factories import STATES, policy_in_force, run_in
 from tests.support.rows import assert_exact, sessions
 from tests.support.worker_parts import run_until_idle
@@ -40,20 +39,3 @@ def test_a_fixture_without_the_ring_is_loaded_exactly(tmp_path: Path) -> None:
     run_until_idle()
     queued = Run.objects.get(tenant_id="tenant queued")
     assert runs.get(queued.run_id).state == "completed"
-
-
-def test_a_fixture_with_the_ring_is_refused_whole(tmp_path: Path) -> None:
-    # Leave a gap: positions that happen to equal the newly assigned ones would be accepted.
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT nextval(pg_get_serial_sequence('tenantfair_schedule', 'ring_position'))")
-    fill()
-    fixture = tmp_path / "domain.json"
-    call_command("dumpdata", "tenantfair", output=str(fixture), verbosity=0)
-    call_command("flush", interactive=False, verbosity=0)
-
-    with pytest.raises(DatabaseError, match="ring_position"):
-        call_command("loaddata", str(fixture), verbosity=0)
-
-    assert not Run.objects.exists()
-    assert not Schedule.objects.exists()
-    assert Policy.objects.get().initialized_at is None

@@ -19,6 +19,7 @@ from example_project.demo.report import Served, comparison, served, verdict_line
 from example_project.devserver.database import server
 from example_project.devserver.postgres import PostgresError
 from example_project.devserver.processes import ChildFailed, Stopped, pause, stoppable
+from tenantfair.management.values import integer
 
 THREADS = 8
 LOOK_SECONDS = 0.1
@@ -146,13 +147,6 @@ def _parse(arguments: Sequence[str] | None) -> Load:
         ("windows", 20, "eligible windows that must be judged"),
     ):
         parser.add_argument(
-            f"--{name}", type=_positive, default=default, metavar="N", help=f"{what} (%(default)s)"
+            f"--{name}", type=integer(1), default=default, metavar="N", help=f"{what} (%(default)s)"
         )
     return Load(**vars(parser.parse_args(arguments)))
-
-
-def _positive(text: str) -> int:
-    number = int(text)
-    if number < 1:
-        raise argparse.ArgumentTypeError("must be 1 or more")
-    return number

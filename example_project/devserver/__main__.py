@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from example_project.devserver.database import scratch_database, server
 from example_project.devserver.postgres import PostgresError
 from example_project.devserver.processes import ChildFailed, Stopped, child, manage, pause, stoppable
+from tenantfair.management.values import integer
 
 HOST = "127.0.0.1"
 USER = "admin"
@@ -19,10 +20,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Serve until asked to stop; return the exit code of the process."""
     parser = argparse.ArgumentParser(prog="python -m example_project.devserver", description=__doc__)
     parser.add_argument(
-        "--port", type=int, default=8000, help="where to listen (%(default)s, or a free one if taken)"
+        "--port",
+        type=integer(0, 65_535),
+        default=8000,
+        help="where to listen (%(default)s, or a free one if taken)",
     )
     parser.add_argument(
-        "--noisy", type=int, default=500, metavar="N", help="uploads of the noisy customer (%(default)s)"
+        "--noisy",
+        type=integer(0),
+        default=500,
+        metavar="N",
+        help="uploads of the noisy customer (%(default)s)",
     )
     options = parser.parse_args(arguments)
     try:

@@ -3,6 +3,8 @@
 from django import forms
 from django.core.files.uploadedfile import UploadedFile
 
+from example_project.statements.csvfile import BadStatement, decode
+
 MAX_BYTES = 256 * 1024
 
 
@@ -11,7 +13,7 @@ class UploadForm(forms.Form):
 
     file = forms.FileField(
         label="Statement",
-        help_text="A CSV file with the columns date, text and amount.",
+        help_text="A CSV file with the columns date, text and amount, in any order.",
         max_length=200,
         widget=forms.FileInput(attrs={"accept": ".csv,text/csv"}),
     )
@@ -21,9 +23,6 @@ class UploadForm(forms.Form):
         if uploaded.size > MAX_BYTES:
             raise forms.ValidationError(f"The file is larger than {MAX_BYTES // 1024} KiB.")
         try:
-            text = uploaded.read().decode("utf-8-sig")
-        except UnicodeDecodeError:
-            raise forms.ValidationError("The file is not text in UTF-8.") from None
-        if "\x00" in text:
-            raise forms.ValidationError("The file is not text.")
-        return uploaded.name, text
+            return uploaded.name, decode(uploaded.read())
+        except BadStatement as error:
+            raise forms.ValidationError(str(error)) from error

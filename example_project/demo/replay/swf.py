@@ -3,6 +3,7 @@
 https://www.cs.huji.ac.il/labs/parallel/workload/swf.html
 """
 
+import codecs
 import gzip
 import math
 import re
@@ -52,13 +53,16 @@ def read_log(path: Path, limit: int | None = None) -> Log:
     """Read a plain or gzipped log, up to `limit` jobs; `UnreadableLog` when there is none in it."""
     try:
         with path.open("rb") as plain:
-            packed = plain.read(2) == b"\x1f\x8b"
-        with gzip.open(path, "rb") if packed else path.open("rb") as lines:
-            log = parse_log((line.decode("utf-8", "replace") for line in lines), limit)
+            opener = gzip.open if plain.read(2) == b"\x1f\x8b" else open
+        with opener(path, "rb") as raw:
+            is_utf16 = raw.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+        with opener(path, "rt", encoding="utf-16" if is_utf16 else "utf-8-sig", errors="replace") as lines:
+            log = parse_log(lines, limit)
     except (OSError, EOFError, zlib.error) as error:
         raise UnreadableLog(f"{path} cannot be read: {error}") from error
     if not log.jobs:
-        raise UnreadableLog(f"{path} holds no jobs")
+        cause = "".join(f"; line {number}: {reason}" for number, reason in log.problems[:1])
+        raise UnreadableLog(f"{path} holds no jobs{cause}")
     return log
 
 

@@ -6,9 +6,12 @@ import gzip
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
 
 from example_project.demo.replay.figures import Figures, Finished, by_tenant, jain, percentile
 from example_project.demo.replay.swf import BadLine, Job, UnreadableLog, parse_job, parse_log, read_log
@@ -101,7 +104,7 @@ def test_a_log_is_read_plain_or_packed_whatever_its_name(tmp_path: Path) -> None
     ("content", "message"),
     [
         (b"; Version: 2.2\n", "holds no jobs"),
-        (b"nonsense\n", "holds no jobs"),
+        (b"nonsense\n", "holds no jobs; line 1: 1 fields instead of 18"),
         (gzip.compress(GOOD.encode())[:-12], "cannot be read"),
         (None, "cannot be read"),
     ],
@@ -113,6 +116,39 @@ def test_a_file_without_jobs_is_an_error(tmp_path: Path, content: bytes | None, 
 
     with pytest.raises(UnreadableLog, match=message):
         read_log(path)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_line_ends_and_byte_order_marks_lose_no_job(tmp_path, encoding, end, pack):
+    path = tmp_path / "log.swf"
+    path.write_bytes(pack(end.join([GOOD, "; a note", GOOD]).encode(encoding)))
+
+    log = read_log(path)
+
+    assert (log.jobs, log.problems) == ([parse_job(GOOD)] * 2, [])
+
+
+FIELD = st.integers(-1, 9).map(str) | st.floats().map(str) | st.text(max_size=3)
+
+
+@seed(1)
+@given(st.text() | st.builds(GOOD.replace, st.sampled_from(GOOD.split()), FIELD))
+def test_any_line_gives_a_job_or_says_what_is_wrong(line):
+    with suppress(BadLine):
+        job = parse_job(line)
+        assert min(job.submit, job.run) >= 0
+
+
+@seed(1)
+@given(start=st.sampled_from([b"", b"\x1f\x8b", b"\xff\xfe", f"{GOOD}\n".encode()]), rest=st.binary())
+def test_any_file_gives_jobs_or_is_unreadable(tmp_path_factory, start, rest):
+    path = tmp_path_factory.getbasetemp() / "any.swf"
+    path.write_bytes(start + rest)
+
+    with suppress(UnreadableLog):
+        assert read_log(path).jobs
 
 
 def test_the_synthetic_log_has_300_lines_of_which_8_are_bad() -> None:

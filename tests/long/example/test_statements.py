@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import date
-from decimal import Decimal
 from typing import Any
 
 import django
@@ -16,7 +14,6 @@ from django.core.files.uploadedfile import SimpleUploadedFile
 from django.core.management import call_command
 from django.test import Client, override_settings
 
-from example_project.statements.csvfile import BadStatement, Line, read_statement
 from tenantfair import runs
 from tenantfair.testing import drain
 
@@ -47,34 +44,6 @@ def customer(site: Client) -> Any:
     return Customer.objects.create(name="Acme", slug="acme", email="books@acme.example")
 
 
-def test_a_statement_is_read_line_by_line() -> None:
-    assert read_statement(GOOD) == [
-        Line(date(2026, 3, 1), "Rent, March", Decimal("-950.00")),
-        Line(date(2026, 3, 2), "Salary", Decimal("3100")),
-    ]
-
-
-@pytest.mark.parametrize(
-    ("content", "message"),
-    [
-        ("", "line 1: the columns must be date,text,amount"),
-        ("day,text,amount\n", "line 1: the columns must be date,text,amount"),
-        ("date,text,amount\n", "the file has no transactions"),
-        ("date,text,amount\n2026-03-01,Rent\n", "line 2: 2 columns instead of 3"),
-        ("date,text,amount\n2026-03-01,Rent,1\n2026-02-30,Rent,1\n", "line 3: day"),
-        ("date,text,amount\n2026-03-01,Rent,much\n", "line 2: 'much' is not an amount"),
-        ("date,text,amount\n2026-03-01,Rent,NaN\n", "line 2: 'NaN' is not an amount of money"),
-        ("date,text,amount\n2026-03-01,Rent,0.001\n", "line 2: '0.001' is not an amount of money"),
-        ("date,text,amount\n2026-03-01,Rent,1e10\n", "line 2: '1e10' is not an amount of money"),
-        ("date,text,amount\n2026-03-01, ,1\n", "line 2: the text must have 1 to 200 characters"),
-        ('date,text,amount\n2026-03-01,"Rent,1\n', "line 2: unexpected end of data"),
-    ],
-)
-def test_a_bad_statement_names_the_line(content: str, message: str) -> None:
-    with pytest.raises(BadStatement, match=message):
-        read_statement(content)
-
-
 def test_an_upload_is_booked_by_a_run_of_its_customer(site: Client, customer: Any) -> None:
     from example_project.statements.models import Import, Transaction
 
@@ -93,6 +62,16 @@ def test_an_upload_is_booked_by_a_run_of_its_customer(site: Client, customer: An
     assert b"2 transactions booked" in site.get("/customers/acme/").content
     (message,) = mail.outbox
     assert (message.to, message.body) == (["books@acme.example"], "march.csv: 2 transactions booked.")
+
+
+def test_an_upload_from_a_german_spreadsheet_is_booked(site: Client, customer: Any) -> None:
+    from example_project.statements.models import Transaction
+
+    content = "Date;Text;Amount\r\n02.03.2026;Bücher;-1.034,90\r\n".encode("cp1252")
+    site.post("/customers/acme/upload/", {"file": SimpleUploadedFile("march.csv", content)})
+    drain()
+
+    assert str(Transaction.objects.get()) == "2026-03-02 Bücher -1034.90"
 
 
 def test_a_bad_upload_is_refused_whole_and_the_customer_told(site: Client, customer: Any) -> None:

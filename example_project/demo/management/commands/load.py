@@ -11,6 +11,7 @@ from django.core.management.base import BaseCommand
 from example_project.statements.models import Customer
 from example_project.statements.uploads import submit_many
 from tenantfair.conf import get_settings
+from tenantfair.management.values import integer
 
 _LINES = 10
 _TEXTS = ["Rent", "Groceries", "Salary", "Train ticket", "Books", "Insurance", "Coffee"]
@@ -23,13 +24,17 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
-            "--noisy", type=int, default=5000, metavar="N", help="imports of the noisy one (%(default)s)"
+            "--noisy",
+            type=integer(0),
+            default=5000,
+            metavar="N",
+            help="imports of the noisy one (%(default)s)",
         )
         parser.add_argument(
-            "--quiet", type=int, default=20, metavar="N", help="how many quiet ones (%(default)s)"
+            "--quiet", type=integer(0), default=20, metavar="N", help="how many quiet ones (%(default)s)"
         )
         parser.add_argument(
-            "--each", type=int, default=3, metavar="N", help="imports of each quiet one (%(default)s)"
+            "--each", type=integer(0), default=3, metavar="N", help="imports of each quiet one (%(default)s)"
         )
 
     def handle(self, *args: Any, noisy: int, quiet: int, each: int, **options: Any) -> None:

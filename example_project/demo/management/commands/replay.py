@@ -14,6 +14,7 @@ from example_project.demo.replay.run import Pace, Replayed, replay
 from example_project.demo.replay.swf import Log, UnreadableLog, read_log
 from example_project.demo.report import verdict_lines
 from example_project.devserver.processes import ChildFailed, Stopped, stoppable
+from tenantfair.management.values import DAY, duration, integer
 
 # Much faster, and the waits would be those for the worker's own doings.
 _JOBS_A_SECOND = 50
@@ -29,20 +30,28 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("path", type=Path, help="the log")
-        parser.add_argument("--limit", type=_whole, metavar="N", help="replay the first N jobs only")
+        parser.add_argument("--limit", type=integer(1), metavar="N", help="replay the first N jobs only")
         pace = parser.add_mutually_exclusive_group()
         pace.add_argument("--speed", type=_positive, metavar="X", help="let X seconds of the log pass in one")
         pace.add_argument(
             "--seconds",
-            type=_positive,
-            metavar="S",
-            help=f"submit all jobs within S seconds ({_SECONDS}, or one for every {_JOBS_A_SECOND} jobs)",
+            type=duration(0.001, 365 * DAY),
+            metavar="DURATION",
+            help=f"time to submit all jobs in ({_SECONDS}s, or 1s per {_JOBS_A_SECOND} jobs)",
         )
         parser.add_argument(
-            "--concurrency", type=_whole, default=4, metavar="N", help="threads of the worker (%(default)s)"
+            "--concurrency",
+            type=integer(1),
+            default=4,
+            metavar="N",
+            help="threads of the worker (%(default)s)",
         )
         parser.add_argument(
-            "--cap", type=_whole, default=2, metavar="N", help="runs of one tenant at a time (%(default)s)"
+            "--cap",
+            type=integer(1),
+            default=2,
+            metavar="N",
+            help="runs of one tenant at a time (%(default)s)",
         )
 
     def handle(self, *args: Any, path: Path, limit: int | None, **options: Any) -> None:
@@ -88,13 +97,6 @@ def _speed(log: Log, speed: float | None, seconds: float | None) -> float:
     span = log.jobs[-1].submit - log.jobs[0].submit
     longest = max(job.run for job in log.jobs)
     return speed or max(span, longest) / (seconds or max(_SECONDS, len(log.jobs) / _JOBS_A_SECOND)) or 1.0
-
-
-def _whole(text: str) -> int:
-    number = int(text)
-    if number < 1:
-        raise ArgumentTypeError("must be 1 or more")
-    return number
 
 
 def _positive(text: str) -> float:

@@ -1,0 +1,139 @@
+"""The example reads statements as people save them, and refuses what has two readings."""
+
+from contextlib import suppress
+from datetime import date
+from decimal import Decimal
+
+import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from example_project.statements.csvfile import BadStatement, Line, decode, read_statement
+
+BOOKED = [
+    Line(date(2026, 3, 2), "Bücher", Decimal("-34.90")),
+    Line(date(2026, 3, 27), "Salary", Decimal(3100)),
+]
+PLAIN = "date,text,amount\n2026-03-02,Bücher,-34.90\n2026-03-27,Salary,3100\n"
+
+
+def dates(*cells):
+    content = "date;text;amount\n" + "".join(f"{cell};Rent;1\n" for cell in cells)
+    return [str(line.booked_on) for line in read_statement(content)]
+
+
+def amounts(*cells):
+    content = "date;text;amount\n" + "".join(f"2026-03-01;Rent;{cell}\n" for cell in cells)
+    return [f"{line.amount:.2f}" for line in read_statement(content)]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        PLAIN,
+        PLAIN.replace("\n", "\r"),
+        PLAIN.replace(",", "\t"),
+        PLAIN.replace(",", " | "),
+        PLAIN.replace("\n", ",\r\n") + ",,,\r\n   \r\n",
+        '"DATE","Text","Amount"\n"2026-03-02","Bücher","-34.90"\n"2026-03-27","Salary","3,100.00"',
+        "sep=;\nDate;Text;Amount;Fee, net\n02.03.2026;Bücher;-34,90;0\n27.03.2026;Salary;3.100;0\n",
+        "By date, with text and amount\n\nid, amount, text, date\n"
+        '1, -34.9, Bücher, 3/2/26\n2, "3,100", Salary, 3/27/26',
+    ],
+)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+def test_every_layout_and_encoding_books_the_same(content, encoding):
+    assert read_statement(decode(content.encode(encoding))) == BOOKED
+
+
+@pytest.mark.parametrize(
+    ("text", "encoding"),
+    [("Bücher", "mac_roman"), ("Opłata", "cp1250"), ("Аренда квартиры", "cp1251"), ("Rent", "utf-16-le")],
+)
+def test_another_encoding_is_refused(text, encoding):
+    with pytest.raises(BadStatement, match="Save it as CSV in UTF-8"):
+        decode(f"date,text,amount\n2026-03-02,{text},1\n".encode(encoding))
+
+
+def test_dates_are_read_in_each_usual_form():
+    forms = [
+        "20260302",
+        "2026/3/2",
+        "2026-03-02 00:00:00",
+        "2.3.2026",
+        "02.03.26",
+        "2-Mar-26",
+        "March 2, 2026",
+    ]
+
+    assert [dates(form) for form in forms] == [["2026-03-02"]] * len(forms)
+
+
+def test_other_rows_settle_the_order_of_day_and_month():
+    assert dates("05/06/2026", "13/06/2026")[0] == "2026-06-05"
+    assert dates("05/06/2026", "06/13/2026")[0] == dates("05.06.2026", "06.13.2026")[0] == "2026-05-06"
+
+
+@pytest.mark.parametrize("others", [[], ["2026-06-13"], ["13 Jun 2026"], ["13/06/2026", "06/13/2026"]])
+def test_a_date_with_two_readings_is_refused_with_both(others):
+    with pytest.raises(BadStatement, match="line 2: '05/06/2026' can be 2026-05-06 or 2026-06-05"):
+        dates("05/06/2026", *others)
+
+
+def test_amounts_are_read_in_each_usual_form():
+    forms = ["-2300.5", "-2,300.50", "-2.300,50", "-2\u202f300,50", "-2'300.50", "(2300.50)", "2300,50-"]
+    forms += ["\u22122300.50", "-$2,300.50", "-2.300,50 €", "-2300.500"]
+
+    assert [amounts(form) for form in forms] == [["-2300.50"]] * len(forms)
+
+
+def test_other_rows_confirm_thousands():
+    assert amounts("2.300", "4,50")[0] == amounts("2,300", "4.50")[0] == "2300.00"
+
+
+@pytest.mark.parametrize(
+    "cells", [["2.300"], ["2,300"], ["2.300", "7"], ["2.300", "4.50"], ["2.300", "4,5", "4.5"]]
+)
+def test_an_amount_with_two_readings_is_refused_with_both(cells):
+    with pytest.raises(BadStatement, match=r"line 2: '2.300' can be 2\.3 or 2300"):
+        amounts(*cells)
+
+
+@pytest.mark.parametrize(
+    "cell", ["", "much", "NaN", "1e3", "1_000", "0.001", "--1", "1,23,4", "9" * 40, "-", "$"]
+)
+def test_what_is_no_money_is_refused(cell):
+    with pytest.raises(BadStatement, match=r"line 2: .* is not an amount"):
+        amounts(cell)
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("", "line 1: the columns must be date,text,amount"),
+        ("day,text,amount\n", "line 1: the columns must be date,text,amount; found 'day,text,amount'"),
+        ("date,text,amount,Amount\n", "line 1: there are two columns named amount"),
+        ("date,text,amount\n", "the file has no transactions"),
+        ("date,text,amount\n2026-03-01,Rent\n", "line 2: 2 columns instead of 3"),
+        ("date,text,amount,\n2026-03-01,Rent,4,50\n", "line 2: 4 columns instead of 3"),
+        ("March\ndate,text,amount\n\n2026-02-30,Rent,1\n", "line 4: '2026-02-30' is not a date"),
+        ("date,text,amount\n2026-03-01, ,1\n", "line 2: the text must have 1 to 200 characters"),
+        ('date,text,amount\n2026-03-01,"Rent,1\n2026-03-02,Tea,1\n', "line 2: a quotation mark is misplaced"),
+    ],
+)
+def test_a_bad_statement_names_the_line(content, message):
+    with pytest.raises(BadStatement, match=message):
+        read_statement(content)
+
+
+CELL = st.text() | st.text("0123456789.,-/ ()$+'T:", max_size=14)
+CONTENT = st.text() | st.builds(PLAIN.replace, st.sampled_from(["2026-03-02", "-34.90", ",", "\n"]), CELL)
+
+
+@seed(1)
+@given(st.binary() | CONTENT.map(str.encode))
+def test_any_file_gives_transactions_or_says_what_is_wrong(content):
+    with suppress(BadStatement):
+        lines = read_statement(decode(content))
+        assert lines
+        assert all(line.amount == round(line.amount, 2) for line in lines)

@@ -1,0 +1,74 @@
+"""Any text gives each small parser a value or its typed error.
+
+The parsers of options, settings and the example's files have this property beside their other tests.
+"""
+
+from contextlib import suppress
+
+from django.contrib.admin.utils import unquote
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from tenantfair import payloads
+from tenantfair.admin import object_ids
+from tenantfair.backend import Options
+from tenantfair.compat import InvalidTaskBackend
+from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
+from tenantfair.execution import UnknownTask, resolve
+from tenantfair.runs import _arguments
+from tenantfair.tenants import validate_tenant
+
+# With lone surrogates, which a command line can hold, and with the characters that have rules of their own.
+TEXT = st.text(st.characters()) | st.text(" ._/%3A\x00\u0301\u200b\u2028e")
+
+
+@seed(1)
+@given(TEXT)
+def test_a_tenant_id_is_kept_as_it_is_or_refused(text):
+    with suppress(InvalidTenant):
+        assert validate_tenant(text) == text
+
+
+@seed(1)
+@given(TEXT)
+def test_an_admin_object_id_names_no_scope_or_one_that_survives_a_url(text):
+    scope_key = object_ids.to_scope_key(text)
+
+    assert scope_key is None or object_ids.to_scope_key(unquote(object_ids.quoted_id(scope_key))) == scope_key
+
+
+@seed(1)
+@given(TEXT | st.uuids().map(str) | st.text("0af-_ {}", min_size=32, max_size=36))
+def test_a_run_id_is_read_or_refused(text):
+    with suppress(InvalidRun):
+        found = _arguments.run_id(text)
+        assert _arguments.run_id(str(found)) == found
+
+
+@seed(1)
+@given(TEXT)
+def test_a_label_is_kept_as_it_is_or_refused(text):
+    with suppress(InvalidRun):
+        assert _arguments.label(text, what="queue") == text
+
+
+@seed(1)
+@given(TEXT)
+def test_a_payload_is_kept_as_it_is_or_refused(text):
+    with suppress(InvalidPayload):
+        assert payloads.normalize({text: [text]}, what="result") == {text: [text]}
+
+
+# Inside a package of the tests, so that no generated name imports some other module.
+@seed(1)
+@given(TEXT | st.sampled_from(["add", "add.func", "__name__"]))
+def test_a_task_path_gives_a_task_or_is_unknown(text):
+    with suppress(UnknownTask):
+        assert resolve(f"tests.support.tasks.{text}", "default") is not None
+
+
+@seed(1)
+@given(st.sampled_from(["database", "retry_limit"]) | TEXT, TEXT)
+def test_a_backend_option_is_read_or_refused(key, text):
+    with suppress(InvalidTaskBackend):
+        assert isinstance(Options.of({key: text}, "default"), Options)

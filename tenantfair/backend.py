@@ -10,21 +10,26 @@
 
 A run's tenant is the one named by `for_tenant()`, else the one current by `tenant()`, else what the callable
 returns. A run without any is refused: it never lands in the tenantless scope by accident.
+
+`@task` imports this module, possibly before Django's app registry is ready: from an `apps.py`, or in the
+child of a process pool. So the modules that import models are imported by the methods that need them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
 from functools import cached_property
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from django.conf import settings as django_settings
 from django.core import checks
 from django.utils.module_loading import import_string
 
-from tenantfair import runs
+from tenantfair import payloads
 from tenantfair.compat import (
     AnyTask,
     AnyTaskResult,
@@ -41,13 +46,20 @@ from tenantfair.compat import (
 )
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
-from tenantfair.execution import UnknownTask, change, resolve, task_errors
-from tenantfair.runs import TENANTLESS, NewRun, RunView
-from tenantfair.runs.enqueuing import create
-from tenantfair.runs.new import RunDefaults, Tenantless
-from tenantfair.tenants import current_tenant, validate_tenant
+from tenantfair.signatures import require_arguments_fit
+from tenantfair.tenant_schemas import public_schema, tenant_connection
+from tenantfair.tenants import (
+    TENANTLESS,
+    TenantKey,
+    Tenantless,
+    chosen_tenant,
+    current_tenant,
+    validate_tenant,
+)
 
-__all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant"]
+if TYPE_CHECKING:
+    from tenantfair.runs import RunView
+    from tenantfair.runs.new import RunDefaults
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -60,6 +72,8 @@ _STATUS = {
     "cancelled": TaskResultStatus.FAILED,
     "poisoned": TaskResultStatus.FAILED,
 }
+# The django-tenants tenant that the connection had when the running task started.
+_schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", default=None)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -68,7 +82,7 @@ class TenantTask(AnyTask):
 
     tenant: str | Tenantless | None = field(default=None, compare=False)
 
-    def using(self, *, tenant: str | Tenantless | None = None, **changes: Any) -> TenantTask:
+    def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
         """Return a copy with other defaults, as `Task.using()`, or for another tenant."""
         changed = super().using(**changes)
         return cast("TenantTask", changed if tenant is None else for_tenant(changed, tenant))
@@ -81,15 +95,17 @@ class TenantTask(AnyTask):
     __hash__ = Task.__hash__
 
 
-def for_tenant(task: Task[P, R], tenant: str | Tenantless) -> Task[P, R]:
+def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:
     """Return `task` bound to a tenant: `for_tenant(task, "acme").enqueue(...)`.
 
     `runs.TENANTLESS` asks for the tenantless scope by name. `InvalidTask` for what cannot name a tenant, None
     and the empty string included: a key that is missing must not mean whichever tenant is current.
     """
+    if not issubclass(type(task), Task):
+        raise InvalidTask(f"for_tenant() takes a Task, not a {type(task).__name__}: decorate it with @task")
     if tenant is not TENANTLESS:
         try:
-            validate_tenant(tenant)
+            tenant = validate_tenant(tenant)
         except InvalidTenant as error:
             raise InvalidTask(str(error)) from error
     return cast(
@@ -102,7 +118,7 @@ def for_tenant(task: Task[P, R], tenant: str | Tenantless) -> Task[P, R]:
 class Options:
     """OPTIONS of one alias, checked."""
 
-    tenant: Callable[[], str | Tenantless | None] | None = None
+    tenant: Callable[[], TenantKey | Tenantless | None] | None = None
     retry_limit: int | None = None
     database: str | None = None
 
@@ -154,11 +170,16 @@ class TenantFairBackend(BaseTaskBackend):
         """Create a run of `task`; others see it if and only if the caller's transaction commits.
 
         `InvalidTask`: no tenant, a bad tenant id, or a task that no worker could find. `TypeError` and
-        `InvalidPayload`: arguments that cannot be stored. Nothing is written then. `task_enqueued` is sent at
-        once, in the caller's transaction.
+        `InvalidPayload`: arguments that cannot be stored or do not fit the function. Nothing is written then.
+        `task_enqueued` is sent at once, in the caller's transaction.
         """
+        from tenantfair.execution import change
+        from tenantfair.runs.enqueuing import create
+        from tenantfair.runs.new import NewRun
+
         self.validate_task(task)
         result = self._queued(task, list(args), dict(kwargs))
+        require_arguments_fit(task.func, task.takes_context + len(result.args), tuple(result.kwargs))
         try:
             run_id, enqueued_at = create(
                 NewRun(
@@ -181,6 +202,9 @@ class TenantFairBackend(BaseTaskBackend):
 
         `TaskResultDoesNotExist`: there is no such run. `TaskResultMismatch`: its task cannot be found.
         """
+        from tenantfair import runs
+        from tenantfair.execution import UnknownTask, resolve
+
         try:
             view = runs.get(result_id, using=self._database)
         except (InvalidRun, RunNotFound) as error:
@@ -199,9 +223,28 @@ class TenantFairBackend(BaseTaskBackend):
             return [checks.Error(str(error), obj=self.alias, id="tenantfair.E101")]
         return []
 
+    def default_tenant(self) -> TenantKey | Tenantless | None:
+        """Return the tenant of a run whose task is not bound to one, or None."""
+        found = chosen_tenant() or self._entered_schema() or current_tenant()
+        if found is None and self._checked.tenant is not None:
+            return self._checked.tenant()
+        return found
+
+    def attempt_context(self, tenant_id: str | None) -> AbstractContextManager[None]:
+        """Return the context manager that a worker enters around an attempt and its signals."""
+        if self.options.get("tenant") is not None and (connection := tenant_connection()) is not None:
+            _schema_at_start.set(connection.tenant)
+        return nullcontext()
+
+    def call_task(self, task: AnyTask, args: list[Any], kwargs: dict[str, Any]) -> Any:
+        """Call the task's function for a worker and return its result."""
+        return task.call(*args, **kwargs)
+
     @cached_property
     def run_defaults(self) -> RunDefaults:
         """What OPTIONS say of every run of this alias, however it is enqueued."""
+        from tenantfair.runs.new import RunDefaults
+
         return RunDefaults(database=self._checked.database, retry_limit=self._checked.retry_limit)
 
     @cached_property
@@ -212,23 +255,43 @@ class TenantFairBackend(BaseTaskBackend):
     def _database(self) -> str:
         return self._checked.database or get_settings().database
 
-    def _tenant_of(self, task: AnyTask) -> str | Tenantless | None:
-        """Return whose run this will be; `InvalidTask` where nobody says and tenants are required."""
+    def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless | None:
+        """Return whose run this will be; `InvalidTask` where there is no tenant and tenants are required."""
         found = getattr(task, "tenant", None)
         if found is None:
-            found = current_tenant()
-        if found is None and self._checked.tenant is not None:
-            found = self._checked.tenant()
-        if not found and get_settings().tenant_mode == "required":
+            found = self.default_tenant()
+        if found is not None and found != "":
+            return found
+        if get_settings().tenant_mode == "required":
             raise InvalidTask(
                 f"no tenant for {task.module_path}: bind one by for_tenant(task, key) or `with tenant(key):`,"
                 " or name a callable in OPTIONS['tenant']"
             )
-        return found or None
+        return None
+
+    def _entered_schema(self) -> str | Tenantless | None:
+        """Return the django-tenants schema that the running task has entered, if OPTIONS["tenant"] names it.
+
+        Where that callable makes the schema the tenant, `schema_context()` overrides the run's tenant.
+        """
+        at_start = _schema_at_start.get()
+        if at_start is None or self._checked.tenant is None or tenant_connection().tenant is at_start:
+            return None
+        schema: str = tenant_connection().schema_name
+        with suppress(Exception):  # a callable that was written for requests need not work in a task
+            answer = self._checked.tenant()
+            if answer == schema:
+                return schema
+            if answer is TENANTLESS and schema == public_schema():
+                return TENANTLESS
+        return None
 
     def _queued(self, task: Task[P, R], args: list[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
         """Return the result that describes a run before it exists; `TypeError` as the framework raises it."""
         try:
+            # The framework copies the arguments whole, however large they are.
+            payloads.require_bounded(args, what="args")
+            payloads.require_bounded(kwargs, what="kwargs")
             return TaskResult(
                 task=task,
                 id="",
@@ -243,6 +306,8 @@ class TenantFairBackend(BaseTaskBackend):
                 errors=[],
                 worker_ids=[],
             )
+        except InvalidPayload:
+            raise
         except RecursionError:
             raise InvalidPayload("the arguments are nested too deep") from None
         except ValueError as error:
@@ -251,6 +316,8 @@ class TenantFairBackend(BaseTaskBackend):
 
 
 def _result(task: AnyTask, view: RunView) -> AnyTaskResult:
+    from tenantfair.execution import change, task_errors
+
     result = TaskResult(
         task=task,
         id=str(view.run_id),

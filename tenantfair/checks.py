@@ -22,6 +22,7 @@ from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
+from tenantfair.tenant_schemas import in_public_schema
 
 __all__ = ["CHECKS", "Check", "register_checks"]
 
@@ -199,7 +200,10 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
         yield from other_vendor
         return
     yield from _driver_messages(connections[alias])
-    if not router.allow_migrate_model(alias, Run):
+    # migrate_schemas runs the checks in each tenant's schema, where shared apps have no tables.
+    with in_public_schema():
+        is_allowed = router.allow_migrate_model(alias, Run)
+    if not is_allowed:
         yield _error("tenantfair.E006", f"no router allows tenantfair's tables on the alias {alias!r}")
     # Routers can answer one alias only; whoever asks another domain names its alias.
     if alias == settings.database:

@@ -13,6 +13,8 @@ TenantFairError
 ├── NotInitialized              the policy has not been initialised by a worker start yet
 ├── InactiveEngine              the domain runs another admission mode
 ├── StaleVersion                compare-and-set lost; nothing changed
+├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
+├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── RunNotFound                 no run has this id
 ├── RunExists                   a run with this id is already there; nothing was written
 ├── RunBusy                     another session holds the run's row, or its tenant's count
@@ -81,7 +83,7 @@ class ClaimUnavailable(TenantFairError):
 
 
 class InvalidTenant(TenantFairError, ValueError):
-    """The tenant id is not a string of the permitted form, or the tenant mode forbids it."""
+    """The tenant id is not a valid string, an integer or a UUID, or the tenant mode forbids it."""
 
 
 class InvalidPayload(TenantFairError, ValueError):
@@ -132,6 +134,14 @@ class StaleVersion(TenantFairError):
         self.actual = actual
         found = "there is no such row" if actual is None else f"found {actual}"
         super().__init__(f"expected version {expected}, {found}")
+
+
+class TransactionLeftOpen(TenantFairError):
+    """A task ended with a transaction open. The transaction was rolled back and the attempt has failed."""
+
+
+class RunPoisoned(TenantFairError):
+    """A run was started too often without an outcome. Logged and sent to error trackers, never raised."""
 
 
 class RunNotFound(TenantFairError, LookupError):

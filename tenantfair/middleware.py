@@ -14,7 +14,7 @@ from django.utils.module_loading import import_string
 
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
-from tenantfair.tenants import tenant, validate_tenant
+from tenantfair.tenants import tenant, tenant_text, validate_tenant
 
 __all__ = ["TenantMiddleware"]
 
@@ -25,8 +25,9 @@ class TenantMiddleware:
     """Makes a tenant current for what a request enqueues.
 
     `TENANTFAIR["TENANT_FROM_REQUEST"]` is the dotted path of a synchronous callable that is given the request
-    and returns a tenant id, or None for a request that has no tenant. An id that cannot name a tenant ends
-    the request with 400. The body of a streaming response is sent after the tenant is no longer current.
+    and returns a tenant id, or None for a request that has no tenant. Text that cannot name a tenant ends the
+    request with 400; a value of another type than string, integer or UUID is a `ConfigurationError`.
+    The body of a streaming response is sent after the tenant is no longer current.
     Works in synchronous and asynchronous stacks.
     """
 
@@ -40,7 +41,7 @@ class TenantMiddleware:
                 f"TenantMiddleware needs {SETTING}['TENANT_FROM_REQUEST'], the dotted path of a callable"
             )
         self.get_response = get_response
-        self.tenant_of: Callable[[HttpRequest], str | None] = import_string(path)
+        self.tenant_of: Callable[[HttpRequest], object] = import_string(path)
         self.is_async = iscoroutinefunction(get_response)
         if self.is_async:
             markcoroutinefunction(self)
@@ -57,11 +58,17 @@ class TenantMiddleware:
             return await cast("Awaitable[HttpResponseBase]", self.get_response(request))
 
 
-def _current(tenant_id: str | None) -> AbstractContextManager[None]:
+def _current(tenant_id: object) -> AbstractContextManager[None]:
     """Return the block in which `tenant_id` is current; `BadRequest` when it cannot name a tenant."""
     if tenant_id is None:
         return nullcontext()
     try:
-        return tenant(validate_tenant(tenant_id))
+        text = tenant_text(tenant_id)
+    except InvalidTenant as error:
+        raise ConfigurationError(
+            f"{SETTING}['TENANT_FROM_REQUEST'] returned no tenant id: {error}"
+        ) from error
+    try:
+        return tenant(validate_tenant(text))
     except InvalidTenant as error:
         raise BadRequest(str(error)) from error

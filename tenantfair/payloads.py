@@ -15,12 +15,12 @@ from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final, NoReturn
 
+from tenantfair.bounded_errors import MAX_FRAMES, bounded
 from tenantfair.conf import Settings, get_settings
 from tenantfair.exceptions import InvalidPayload
 
 ERROR_BYTES: Final = 8192
 _PATH_BYTES: Final = 512
-_FRAMES: Final = 64
 _CUT: Final = "\n[... cut ...]\n"
 # Longer containers are written piece by piece, which ends early when they are too large.
 _FLAT_ITEMS: Final = 64
@@ -59,6 +59,26 @@ def normalize(value: object, *, what: str) -> Any:
     return json.loads(encode(value, what=what))
 
 
+def require_bounded(value: object, *, what: str) -> None:
+    """Raise `InvalidPayload` if `value` is certainly too large or too deep; the work is bounded."""
+    limits = get_settings()
+    room = limits.max_payload_bytes
+
+    def visit(item: object, depth: int) -> None:
+        nonlocal room
+        room -= 1 + (len(item) if isinstance(item, (str, bytes)) else 0)
+        if room < 0:
+            raise InvalidPayload(f"{what} has more than {limits.max_payload_bytes} bytes of JSON")
+        if isinstance(item, (str, bytes)) or not isinstance(item, (Mapping, Sequence)):
+            return
+        if depth == limits.max_payload_depth:
+            raise InvalidPayload(f"{what} is nested more than {limits.max_payload_depth} deep")
+        for member in item.values() if isinstance(item, Mapping) else item:
+            visit(member, depth + 1)
+
+    visit(value, 0)
+
+
 def size_of(text: str) -> int:
     """Return the bytes that the limits count for text returned by `encode`."""
     return len(text) if text.isascii() else len(text.encode())
@@ -83,9 +103,10 @@ def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
 
 def error_record(exc: BaseException) -> dict[str, str]:
     """Return what is kept of an exception: its class path and its traceback, storable whatever it holds."""
+    exc = bounded(exc)
     kind = type(exc)
     try:
-        found = traceback.TracebackException.from_exception(exc, limit=-_FRAMES, compact=True)
+        found = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)
         text = "".join(found.format())
     except Exception:  # the exception's own code runs here; its record must exist all the same
         text = f"{kind.__name__} (its traceback cannot be formatted)"

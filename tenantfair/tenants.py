@@ -2,7 +2,7 @@
 
 A tenant id is a string in Unicode form NFC, 1..255 bytes of UTF-8, without control characters and without
 white space at either end. Triggers hold the database to the same rule (`tenantfair_tenant_is_well_formed`).
-`None` is the tenantless scope, whose scope key is `''`.
+An integer or a UUID stands for its usual text. `None` is the tenantless scope, whose scope key is `''`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ import unicodedata
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final
+from enum import Enum
+from typing import Final, TypeAlias
+from uuid import UUID
 
 from tenantfair.exceptions import InvalidTenant
 
@@ -24,6 +26,18 @@ __all__ = [
     "validate_scope",
     "validate_tenant",
 ]
+
+TenantKey: TypeAlias = str | int | UUID
+
+
+class Tenantless(Enum):
+    """The type of `TENANTLESS`."""
+
+    TENANTLESS = "tenantless"
+
+
+# Asks for the tenantless scope by name, which "no tenant given" never does by accident.
+TENANTLESS: Final = Tenantless.TENANTLESS
 
 MAX_BYTES: Final = 255
 TENANTLESS_SCOPE: Final = ""
@@ -40,15 +54,14 @@ _SPACE_CHARACTERS: Final = "".join(
 )
 
 _current: ContextVar[str | None] = ContextVar("tenantfair_tenant", default=None)
+_of_run: ContextVar[str | None] = ContextVar("tenantfair_run_tenant", default=None)
 
 
 def validate_tenant(tenant_id: object) -> str:
     """Return a valid `tenant_id` as a plain string; `InvalidTenant` says what is wrong with another."""
-    # The type as well, because a lazy object claims to be an instance of whatever it stands for.
-    if not isinstance(tenant_id, str) or not issubclass(type(tenant_id), str):
-        raise InvalidTenant(f"a tenant id is a string, not {type(tenant_id).__name__}")
+    tenant_id = tenant_text(tenant_id)
     if tenant_id == "":
-        raise InvalidTenant("a tenant id is not empty; None is the tenantless scope")
+        raise InvalidTenant("a tenant id is not empty; runs.TENANTLESS asks for the tenantless scope")
     try:
         size = len(tenant_id.encode())
     except UnicodeEncodeError as error:
@@ -63,8 +76,39 @@ def validate_tenant(tenant_id: object) -> str:
         raise InvalidTenant(
             "a tenant id is in Unicode form NFC; unicodedata.normalize('NFC', ...) makes it so"
         )
-    # A member of an Enum that is a string, too, is its value in the database and its name in a text.
-    return str.__str__(tenant_id)
+    if not tenant_id.isascii() and any(map(_may_normalize_differently, tenant_id)):
+        raise InvalidTenant("a tenant id holds no characters that this Python's Unicode version lacks")
+    return tenant_id
+
+
+def tenant_text(key: object) -> str:
+    """Return a string, an integer or a UUID as plain text; `InvalidTenant` for any other type."""
+    # By type, because a lazy object claims to be an instance of whatever it stands for. The methods of the
+    # base classes give the value of an Enum's member, not its name.
+    kind = type(key)
+    if issubclass(kind, str):
+        return str.__str__(key)
+    if issubclass(kind, UUID):
+        return str(key)
+    if issubclass(kind, int) and kind is not bool:
+        try:
+            return int.__repr__(key)
+        except ValueError as error:
+            raise InvalidTenant(f"a tenant id has at most {MAX_BYTES} digits") from error
+    hint = ""
+    if key is None:
+        hint = "; runs.TENANTLESS asks for the tenantless scope"
+    elif hasattr(kind, "pk"):
+        hint = "; pass its pk"
+    raise InvalidTenant(f"a tenant id is a string, an integer or a UUID, not {kind.__name__}{hint}")
+
+
+def _may_normalize_differently(character: str) -> bool:
+    """Return whether a PostgreSQL with newer Unicode tables could disagree with Python about NFC.
+
+    New emoji and ideographs, from U+1F000 on, neither combine nor decompose.
+    """
+    return character < "\U0001f000" and unicodedata.category(character) == "Cn"
 
 
 def validate_scope(tenant_id: object) -> str:
@@ -73,7 +117,7 @@ def validate_scope(tenant_id: object) -> str:
 
 
 @contextmanager
-def tenant(tenant_id: str) -> Iterator[None]:
+def tenant(tenant_id: TenantKey) -> Iterator[None]:
     """Make `tenant_id` current for enqueues inside the block, in this thread or async task."""
     token = _current.set(validate_tenant(tenant_id))
     try:
@@ -83,5 +127,15 @@ def tenant(tenant_id: str) -> Iterator[None]:
 
 
 def current_tenant() -> str | None:
-    """Return the tenant made current by `tenant()`, or None when none is."""
+    """Return the tenant made current by `tenant()`, else that of the running task, else None."""
+    return _current.get() or _of_run.get()
+
+
+def chosen_tenant() -> str | None:
+    """Return the tenant made current by `tenant()`, leaving aside that of the running task."""
     return _current.get()
+
+
+def set_run_tenant(tenant_id: str | None) -> None:
+    """Record whose run the current context belongs to, for the life of that context."""
+    _of_run.set(tenant_id)

@@ -8,6 +8,7 @@ def test_import(self):
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -18,8 +19,13 @@ from tenantfair import claim, policy, runs
 from tenantfair.claim.base import Lease
 from tenantfair.conf import get_settings
 from tenantfair.execution import execute
+from tenantfair.execution.caches import SharedCaches
 from tenantfair.runs import Outcome, Retry
+from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.outcomes import longest_retry_backoff
+from tenantfair.tenant_schemas import schema_restored
+
+logger = logging.getLogger("tenantfair.execution")
 
 __all__ = ["drain"]
 
@@ -33,6 +39,9 @@ def drain(*, using: str | None = None, limit: int = 1000) -> list[Outcome]:
     the back-off is always the longest, where a worker's may be as good as none. More than `limit` attempts
     raise `RuntimeError`, for some run comes back for ever. Works inside `TestCase`: a task's statement that
     fails there takes back what that attempt wrote, so that the test can go on.
+
+    Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
+    django-tenants the test's schema is restored after each task.
     """
     alias = using if using is not None else get_settings().database
     policy.synchronize(using=alias)
@@ -60,6 +69,8 @@ def _batches(alias: str) -> Iterator[Sequence[Lease]]:
     fruitless_since: tuple[int, int] | None = None
     while True:
         batch = claim.claim_due(_BATCH, using=alias, allow_in_transaction=True)
+        for run in batch.poisoned:
+            report_poisoned(logger, run, "drain")
         yield batch.leases
         if batch.call.outcomes:
             fruitless_since = None
@@ -75,7 +86,8 @@ def _run(lease: Lease, alias: str) -> Outcome:
     connection = connections[alias]
     # Not an atomic block: a task may open a durable one, which must not be nested.
     savepoint = connection.savepoint()
-    outcome = execute(lease, using=alias, worker_id="drain")
+    with schema_restored():
+        outcome = execute(lease, using=alias, worker_id="drain", caches=SharedCaches())
     if savepoint is None:
         return outcome
     status = connection.connection.info.transaction_status

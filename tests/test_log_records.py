@@ -39,6 +39,10 @@ def attempt_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.fail", args=[]))
 
 
+def run_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.fail", args=[], retry_limit=0))
+
+
 def run_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
     execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.nobody_has_it"))
 
@@ -109,6 +113,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     occasion.__name__: occasion
     for occasion in (
         attempt_failed,
+        run_failed,
         run_abandoned,
         run_unaccounted,
         receiver_left,

@@ -61,8 +61,8 @@ LAZY = SimpleLazyObject(lambda: "acme")
 class TestIds:
     """The rule itself is in test_tenant_rule; here is what is no text at all."""
 
-    @pytest.mark.parametrize("invalid", [None, 1, True, b"a", ["a"], TENANTLESS, "\ud800", LAZY])
-    def test_a_tenant_id_is_text(self, invalid: Any) -> None:
+    @pytest.mark.parametrize("invalid", [None, 1.0, True, b"a", ["a"], TENANTLESS, "\ud800", LAZY])
+    def test_a_tenant_id_is_text_an_integer_or_a_uuid(self, invalid: Any) -> None:
         with pytest.raises(InvalidTenant):
             validate_tenant(invalid)
 
@@ -160,7 +160,7 @@ class TestWhoseRun:
         with tenant("acme"):
             assert tenant_of(for_tenant(tasks.add, TENANTLESS).enqueue(1)) is None
 
-    @pytest.mark.parametrize("invalid", [" a", "a\0", "x" * 256, 7, "", None])
+    @pytest.mark.parametrize("invalid", [" a", "a\0", "x" * 256, True, "", None])
     def test_a_key_that_names_no_tenant_is_refused_and_never_means_the_current_one(
         self, invalid: Any
     ) -> None:
@@ -169,7 +169,7 @@ class TestWhoseRun:
 
         assert not Run.objects.exists()
 
-    @pytest.mark.parametrize("invalid", [" a", "a\0", "x" * 256, 7])
+    @pytest.mark.parametrize("invalid", [" a", "a\0", "x" * 256, True])
     def test_a_callable_that_returns_no_valid_key_is_refused(self, invalid: Any) -> None:
         with with_options(tenant=lambda: invalid), pytest.raises(InvalidTask, match="tenant"):
             tasks.add.enqueue(1)

@@ -1,7 +1,7 @@
 """One lease, run to its outcome.
 
-Nothing that a task does leaves `execute()` as an exception, and nothing here reads the database: a lease
-carries all that a start needs. Storing the outcome and closing connections are the worker's business.
+Nothing that a task does leaves `execute()` as an exception. A lease carries all that a start needs. The
+caller stores the outcome and resets the connections.
 """
 
 from __future__ import annotations
@@ -9,27 +9,30 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import ExitStack
 from contextvars import Context
 from dataclasses import replace
-from functools import lru_cache
-from inspect import Signature, signature
 from typing import Any
 
 from django.dispatch import Signal
 from django.utils import timezone
 
 from tenantfair import payloads
+from tenantfair.bounded_errors import bounded
 from tenantfair.claim.base import Lease
 from tenantfair.compat import AnyTask, TaskResultStatus, signals, task_backends
+from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.execution import results
+from tenantfair.execution.caches import SharedCaches
 from tenantfair.execution.context import Attempt, AttemptEnded, LeaseMonitor, RunContext
 from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.execution.transactions import OpenTransactions
+from tenantfair.failures import already_reported, report_failure
 from tenantfair.logs import log_safely
 from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
-from tenantfair.tenants import tenant
+from tenantfair.signatures import require_arguments_fit
+from tenantfair.tenants import set_run_tenant
 
 logger = logging.getLogger("tenantfair.execution")
 
@@ -46,12 +49,13 @@ def execute(
     using: str | None = None,
     worker_id: str | None = None,
     monitor: LeaseMonitor | None = None,
+    caches: SharedCaches | None = None,
 ) -> Outcome:
     """Run a lease in this thread and return what became of it; never raises for what the task does.
 
     - A task that this host cannot find: `Abandoned`.
     - Stored arguments that are no list and mapping, or do not fit the task: `Failed`, without a call.
-    - The task raises, `SystemExit` and `KeyboardInterrupt` included: `Retry`.
+    - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, for a second attempt would end the same.
     - The run is known to be somebody else's before it begins: `Released`, without a call.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
@@ -59,12 +63,13 @@ def execute(
     Coroutines run on an event loop of their own, with synchronous parts back in this thread. Each attempt
     starts in an empty `contextvars` context in which the run's tenant is current, so what it enqueues belongs
     to the same tenant unless it says otherwise. The framework's `task_started` is sent before the call, its
-    `task_finished` once the run has ended: not for an attempt that will be followed by another.
+    `task_finished` once the run has ended: not for an attempt that will be followed by another. The task uses
+    the backends of `caches`, or builds its own.
     """
     attempt = Attempt(lease, using=using, monitor=monitor or LeaseMonitor())
     try:
         task = resolve(lease.task_path, lease.backend, lease.queue_name)
-        return Context().run(_Execution(task, attempt, worker_id).outcome)
+        return Context().run(_Execution(task, attempt, worker_id).outcome, caches)
     except UnknownTask as error:
         log_safely(
             logger,
@@ -75,14 +80,14 @@ def execute(
             extra=about("run_abandoned", lease, worker_id),
         )
         return Abandoned(lease, error.reason)
-    except BaseException:  # the last resort: no run may take its worker along
-        log_safely(
+    except BaseException as error:  # the last resort: no run may take its worker along
+        report_failure(
             logger,
-            logging.CRITICAL,
             "Run %s: the attempt could not be accounted for",
             lease.run_id,
-            exc_info=True,
+            error=bounded(error),
             extra=about("run_unaccounted", lease, worker_id),
+            level=logging.CRITICAL,
         )
         return Retry(attempt.lease, dict(_UNDESCRIBED), None)
 
@@ -94,10 +99,26 @@ class _Execution:
         self.task = task
         self.attempt = attempt
         self.worker_id = worker_id
-        self.sender = type(task_backends[attempt.lease.backend])
+        self.backend = task_backends[attempt.lease.backend]
         self.result = results.from_lease(task, attempt.lease)
 
-    def outcome(self) -> Outcome:
+    def outcome(self, caches: SharedCaches | None) -> Outcome:
+        """Set up the empty context for the run's tenant, and make the attempt in it."""
+        tenant_id = self.attempt.lease.tenant_id
+        set_run_tenant(tenant_id)
+        with ExitStack() as stack:
+            if caches is not None:
+                caches.install()
+                stack.callback(caches.close)
+            # A run may name an alias that this host gives to a backend of another package.
+            if hasattr(self.backend, "attempt_context"):
+                try:
+                    stack.enter_context(self.backend.attempt_context(tenant_id))
+                except BaseException as error:
+                    return self._retry(error)
+            return self._attempt()
+
+    def _attempt(self) -> Outcome:
         try:
             positional, named = self._arguments()
         except TypeError as error:
@@ -123,44 +144,48 @@ class _Execution:
         return Completed(self.attempt.lease, value)
 
     def _call(self, positional: list[Any], named: dict[str, Any]) -> Any:
-        """Call the task. A child process that it forks and that comes out of it ends here, unnoticed.
+        """Call the task; `TransactionLeftOpen` if it ends without an error while its writes are uncommitted.
 
-        The child has neither the worker's other threads nor connections of its own: whatever it did on would
-        be done on the sessions of this process.
+        A forked child that returns from the task exits here: it would go on with this process's sessions.
         """
-        process = os.getpid()
+        process, transactions, callers_error = os.getpid(), OpenTransactions(), sys.exception()
         try:
-            with _current_tenant(self.attempt.lease):
-                return self.task.call(*positional, **named)
+            if hasattr(self.backend, "call_task"):
+                return self.backend.call_task(self.task, positional, named)
+            return self.task.call(*positional, **named)
         finally:
+            error = sys.exception()
             if os.getpid() != process:
-                os._exit(_exit_status(sys.exception()))
+                os._exit(_exit_status(error))
+            if (aliases := transactions.roll_back_new()) and (error is callers_error or _ended_by(error)):
+                raise TransactionLeftOpen(
+                    f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
+                    " were rolled back. Commit, or leave the atomic block, before the task ends."
+                ) from None
 
     def _arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """Return the call's arguments; TypeError when the stored ones do not fit the task's signature.
-
-        A decorated function is taken by its own signature, not by that of what it wraps: the decorator may
-        add arguments.
-        """
+        """Return the call's arguments; TypeError when the stored ones do not fit the task's signature."""
         positional, named = self.result.args, self.result.kwargs
         if not isinstance(positional, list) or not isinstance(named, dict):
             raise TypeError("the stored arguments are not a list and a mapping")
         if self.task.takes_context:
             positional = [RunContext(task_result=self.result, running=self.attempt), *positional]
-        _signature_of(self.task.func).bind(*positional, **named)
+        require_arguments_fit(self.task.func, len(positional), tuple(named))
         return positional, named
 
     def _fail(self, error: BaseException) -> Outcome:
         """End the run as failed; call it while `error` is being handled."""
-        record = payloads.error_record(error)
-        self._finish_failed(record)
+        shown = bounded(error)
+        record = payloads.error_record(shown)
+        self._finish_failed(shown, record)
         return Failed(self.attempt.lease, record)
 
     def _retry(self, error: BaseException) -> Outcome:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
-        lease, record = self.attempt.lease, payloads.error_record(error)
+        shown = bounded(error)
+        lease, record = self.attempt.lease, payloads.error_record(shown)
         if lease.failures + 1 > lease.retry_limit:
-            self._finish_failed(record)
+            self._finish_failed(shown, record)
         else:
             log_safely(
                 logger,
@@ -169,26 +194,38 @@ class _Execution:
                 lease.run_id,
                 lease.failures + 1,
                 lease.retry_limit,
-                exc_info=True,
+                exc_info=shown,
                 extra=about("attempt_failed", lease, self.worker_id),
             )
         return Retry(lease, record, None)
 
-    def _finish_failed(self, record: dict[str, str]) -> None:
+    def _finish_failed(self, shown: BaseException, record: dict[str, str]) -> None:
+        lease = self.attempt.lease
+        if self.attempt.monitor.lost.is_set():
+            return  # this outcome will be dropped, so the run has not failed
+        report_failure(
+            logger,
+            "Run %s of %s failed",
+            lease.run_id,
+            lease.task_path,
+            error=shown,
+            extra=about("run_failed", lease, self.worker_id),
+        )
         results.change(
             self.result,
             status=TaskResultStatus.FAILED,
             finished_at=timezone.now(),
             errors=[*self.result.errors, *results.task_errors([record])],
         )
-        self._send(signals.task_finished)
+        with already_reported(logger, shown):
+            self._send(signals.task_finished)
 
     def _send(self, signal: Signal) -> None:
         """Tell the receivers, unless the run is known to be somebody else's; none of them can harm it."""
         if self.attempt.monitor.lost.is_set():
             return
         try:
-            signal.send_robust(sender=self.sender, task_result=self.result)
+            signal.send_robust(sender=type(self.backend), task_result=self.result)
         except BaseException:  # send_robust lets SystemExit and its like pass
             log_safely(
                 logger,
@@ -200,20 +237,11 @@ class _Execution:
             )
 
 
-@lru_cache(maxsize=1000)
-def _signature_of(function: Callable[..., Any]) -> Signature:
-    return signature(function, follow_wrapped=False)
-
-
-def _ended_by(error: BaseException) -> AttemptEnded | None:
+def _ended_by(error: BaseException | None) -> AttemptEnded | None:
     """Return the end of the attempt, also one that comes in a group alone, as out of a `TaskGroup`."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error if isinstance(error, AttemptEnded) else None
-
-
-def _current_tenant(lease: Lease) -> Any:
-    return nullcontext() if lease.tenant_id is None else tenant(lease.tenant_id)
 
 
 def _exit_status(error: BaseException | None) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Final
 
+from tenantfair.bounded_errors import bounded
 from tenantfair.compat import AnyTask, Task, copy_task, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import TenantFairError
@@ -72,9 +73,6 @@ def _is_within(module_name: str, prefix: str) -> bool:
 
 
 def _describe(error: BaseException) -> str:
-    """`type: text` of an exception, also of one that cannot be turned into text."""
-    try:
-        text = str(error)
-    except BaseException:  # the exception's own code
-        text = "<no text>"
-    return f"{type(error).__name__}: {text}"
+    """Return `type: message`, also of an exception whose own code hangs or raises."""
+    shown = bounded(error)
+    return f"{type(shown).__name__}: {shown}"

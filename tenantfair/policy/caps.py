@@ -22,7 +22,7 @@ from tenantfair.policy.records import (
 )
 from tenantfair.signals import cap_changed
 from tenantfair.sql import load
-from tenantfair.tenants import validate_scope
+from tenantfair.tenants import TenantKey, validate_scope
 
 # What a row says that was never written to; also what holds while there is no row.
 PRISTINE = DefaultPolicy(
@@ -111,7 +111,7 @@ def put_scan_budget(
 
 
 def put_override(
-    tenant_id: str | None, cap: int, *, expected_version: int | None = None, using: str | None = None
+    tenant_id: TenantKey | None, cap: int, *, expected_version: int | None = None, using: str | None = None
 ) -> Override:
     """Give one scope its own cap, creating its partition if need be, and return the override.
 
@@ -133,7 +133,7 @@ def put_override(
 
 
 def reset_override(
-    tenant_id: str | None, *, expected_version: int | None = None, using: str | None = None
+    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
 ) -> Override:
     """Make one scope inherit the default cap again; its partition and ring position stay.
 

@@ -13,10 +13,10 @@ from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.records import Inspection
 from tenantfair.sql import load
-from tenantfair.tenants import validate_scope
+from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
 
-def inspect(tenant_id: str | None, *, using: str | None = None) -> Inspection:
+def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspection:
     """Return one scope's effective cap and counts; a scope nobody has used reads as zeros and is not created.
 
     Raises `InvalidTenant`, `NotInitialized` before the first boot, and `InactiveEngine` in a legacy domain,
@@ -32,12 +32,12 @@ def inspect(tenant_id: str | None, *, using: str | None = None) -> Inspection:
     return _decode(row)
 
 
-def inspect_many(scope_keys: Iterable[str], *, using: str | None = None) -> dict[str, Inspection]:
+def inspect_many(scope_keys: Iterable[TenantKey], *, using: str | None = None) -> dict[str, Inspection]:
     """Return the inspections of up to a few hundred scopes by scope key, from one statement.
 
     Never refuses: in a legacy domain `mode` says so, and before the first boot `cap` is None.
     """
-    rows = _rows(list(dict.fromkeys(scope_keys)), using or get_settings().database)
+    rows = _rows(list(dict.fromkeys(map(tenant_text, scope_keys))), using or get_settings().database)
     for row in rows:
         del row["initialized"]
     return {row["scope_key"]: _decode(row) for row in rows}

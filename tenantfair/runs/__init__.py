@@ -9,7 +9,7 @@ from tenantfair.runs.enqueuing import enqueue, enqueue_many
 from tenantfair.runs.finishing import Settlement, finish, settle
 from tenantfair.runs.holder import checkpoint, heartbeat
 from tenantfair.runs.manage import cancel, interrupt, retry, signal
-from tenantfair.runs.new import TENANTLESS, NewRun
+from tenantfair.runs.new import NewRun
 from tenantfair.runs.outcomes import (
     MAX_SIGNALS,
     UNSET,
@@ -25,6 +25,7 @@ from tenantfair.runs.outcomes import (
 )
 from tenantfair.runs.pruning import PruneResult, prune
 from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, get, state_of
+from tenantfair.tenants import TENANTLESS
 
 __all__ = [
     "MAX_SIGNALS",

@@ -13,8 +13,9 @@ from django.db import connections, transaction
 from tenantfair import wakeups
 from tenantfair.exceptions import RunExists
 from tenantfair.runs import _copying
-from tenantfair.runs.new import Columns, NewRun, Preparation, Tenantless
-from tenantfair.sql import load
+from tenantfair.runs.new import Columns, NewRun, Preparation
+from tenantfair.sql import statement
+from tenantfair.tenants import TenantKey, Tenantless
 
 
 def enqueue(
@@ -22,7 +23,7 @@ def enqueue(
     *,
     args: Sequence[Any] = (),
     kwargs: Mapping[str, Any] | None = None,
-    tenant_id: str | Tenantless | None = None,
+    tenant_id: TenantKey | Tenantless | None = None,
     run_id: UUID | str | None = None,
     run_after: datetime | timedelta | None = None,
     queue_name: str | None = None,
@@ -80,7 +81,7 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
 
 def _insert(alias: str, columns: Columns) -> datetime:
     with connections[alias].cursor() as cursor:
-        cursor.execute(load("enqueue_run"), columns._asdict())
+        cursor.execute(statement("enqueue_run"), columns._asdict())
         inserted = cursor.fetchone()
     if inserted is None:
         raise RunExists(columns.run_id)

@@ -14,6 +14,8 @@ from django.db import DatabaseError, DataError, Error
 from tenantfair import wakeups
 from tenantfair.claim.base import Lease
 from tenantfair.db import prepared
+from tenantfair.exceptions import InvalidPayload
+from tenantfair.failures import report_failure
 from tenantfair.logs import log_safely
 from tenantfair.runs import _arguments, _statements
 from tenantfair.runs._writes import Write, write
@@ -136,13 +138,27 @@ def _last_resort(
             "bounded": not _statements.in_transaction(alias),
         }
         try:
-            return _store(alias, "fail_run", params)
+            settled = _store(alias, "fail_run", params)
         except DatabaseError as error:
             if _is_lock(error):
                 return _blocked([single])
             if not _is_about_a_run(error):
                 raise
             refusal = error
+        else:
+            is_reported = single.kind == "failed" or (
+                single.kind == "retry" and lease.failures >= lease.retry_limit
+            )
+            if settled.accepted and not is_reported:
+                report_failure(
+                    logger,
+                    "Run %s of %s failed: the database refused its outcome",
+                    lease.run_id,
+                    lease.task_path,
+                    error=_without_values(refusal),
+                    extra=about("run_failed", lease),
+                )
+            return settled
     log_safely(
         logger,
         logging.ERROR,
@@ -151,6 +167,13 @@ def _last_resort(
         exc_info=refusal,
     )
     return _together([])
+
+
+def _without_values(refusal: DatabaseError | UnicodeError) -> InvalidPayload:
+    """Return an error that names the refusal by class and SQLSTATE: its message may quote the payload."""
+    state = _statements.sqlstate(refusal) if isinstance(refusal, DatabaseError) else None
+    error = InvalidPayload(f"the outcome was refused with {type(refusal).__name__}, SQLSTATE {state}")
+    return error.with_traceback(refusal.__traceback__)
 
 
 def _store(alias: str, name: str, params: Mapping[str, Any]) -> Settlement:

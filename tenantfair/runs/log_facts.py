@@ -1,11 +1,14 @@
-"""The facts that log records about one run carry in `extra`, under names that do not change."""
+"""Log records about one run: the facts that they carry in `extra`, and the record of a poisoned run."""
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 from tenantfair.claim.base import Lease, Poisoned
 from tenantfair.conf import get_settings
+from tenantfair.exceptions import RunPoisoned
+from tenantfair.failures import report_failure
 
 
 def about(event: str, run: Lease | Poisoned, worker_id: str | None = None) -> dict[str, Any]:
@@ -19,3 +22,17 @@ def about(event: str, run: Lease | Poisoned, worker_id: str | None = None) -> di
     if isinstance(run, Lease):
         facts["attempt"] = run.attempt
     return facts | {"tenant": run.tenant_id} if get_settings().log_tenants else facts
+
+
+def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None) -> None:
+    """Report a poisoned run as a failure. Its attempts left no exception, so there are no frames to show."""
+    report_failure(
+        logger,
+        "Run %s is poisoned: %s",
+        run.run_id,
+        run.poison_reason,
+        error=RunPoisoned(
+            f"{run.task_path} was started too often without an outcome; it may kill its worker"
+        ),
+        extra=about("run_poisoned", run, worker_id),
+    )

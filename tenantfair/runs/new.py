@@ -6,7 +6,6 @@ import sys
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from enum import Enum
 from types import NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
@@ -17,20 +16,16 @@ from tenantfair.conf import Settings, get_settings
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import _arguments
-from tenantfair.tenants import validate_tenant
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
-
-
-class Tenantless(Enum):
-    """The type of `TENANTLESS`."""
-
-    TENANTLESS = "tenantless"
-
-
-# Asks for the tenantless scope by name, which "no tenant given" never does by accident.
-TENANTLESS: Final = Tenantless.TENANTLESS
+# The names of the running script, in its own process and in a child of multiprocessing.
+_SCRIPTS: Final = ("__main__", "__mp_main__")
+_WHERE_TASKS_GO: Final = (
+    "define the task at the top level of a module that workers can import, such as an app's tasks.py,"
+    " not in a script or the shell"
+)
 
 
 class RunDefaults(NamedTuple):
@@ -51,7 +46,7 @@ class NewRun:
     task: Any
     args: Sequence[Any] = ()
     kwargs: Mapping[str, Any] | None = None
-    tenant_id: str | Tenantless | None = None
+    tenant_id: TenantKey | Tenantless | None = None
     run_id: UUID | str | None = None
     run_after: datetime | timedelta | None = None
     queue_name: str | None = None
@@ -187,7 +182,9 @@ def _require_findable(task: AnyTask) -> None:
     module = sys.modules.get(task.func.__module__)
     found = getattr(module, task.func.__qualname__, None)
     if not isinstance(found, Task) or not task.module_path.isprintable():
-        raise InvalidRun(f"there is no Task object at {task.module_path!r:.200}")
+        raise InvalidRun(f"there is no Task object at {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
+    if task.func.__module__ in _SCRIPTS:
+        raise InvalidRun(f"no worker can import {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
 
 
 def _queue(task: AnyTask, name: object, queues: Container[str]) -> str:

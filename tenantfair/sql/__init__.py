@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from functools import cache
 from importlib.resources import files
+from itertools import dropwhile
 
 # Functions bind to the schema they are installed in by SET search_path FROM CURRENT. What they must store
 # is that schema and then pg_temp, whatever path the migration runs under (decision 0001).
@@ -28,6 +29,12 @@ def load(name: str) -> str:
         if (path := folder.joinpath(f"{name}.sql")).is_file():
             return path.read_text(encoding="utf-8")
     raise FileNotFoundError(f"tenantfair has no SQL file {name}.sql")
+
+
+@cache
+def statement(name: str) -> str:
+    """Return `load(name)` without its leading comment: tracing tools name a span after the first word."""
+    return "\n".join(dropwhile(lambda line: line.startswith("--") or not line, load(name).splitlines()))
 
 
 def install(name: str) -> str:

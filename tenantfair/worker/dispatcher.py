@@ -33,7 +33,7 @@ from tenantfair.exceptions import (
     TenantFairError,
 )
 from tenantfair.logs import log_safely
-from tenantfair.runs.log_facts import about
+from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.worker.backoff import backoff
 from tenantfair.worker.calls import Calls
 from tenantfair.worker.sessions import WorkerConnections
@@ -222,14 +222,7 @@ class Dispatcher:
     def _start(self, batch: ClaimBatch, asked_at: float) -> None:
         """Launch what was granted; `_LaunchFailed` when one of the leases could not be started."""
         for run in batch.poisoned:
-            log_safely(
-                logger,
-                logging.WARNING,
-                "Run %s is poisoned: %s",
-                run.run_id,
-                run.poison_reason,
-                extra=about("run_poisoned", run, self._worker_id),
-            )
+            report_poisoned(logger, run, self._worker_id)
             self._report("run_poisoned", run=run)
         started = self._launch(batch.leases, asked_at)
         if self._left is not None:

@@ -1,12 +1,12 @@
-"""Runs leases in threads, one each; a thread is started when none is idle, and stays.
+"""Runs leases in threads, one each; a thread is started when none is idle.
 
 One idle thread at a time is woken: it takes up a lease, wakes the next while there are others, and begins.
 So a thread is always on its way to the next lease, and short tasks are run by few threads, one after the
-other, without a switch between threads for each.
+other.
 
-A synchronous task runs in its thread, an asynchronous one on an event loop of that thread. The thread's
-Django connections are treated after each task as after a request; a transaction that a task left open is
-thrown away with its connection.
+A thread serves one tenant in its life, because Python cannot clear what libraries keep in thread-locals. When
+it takes up a lease of another tenant, it hands the lease, its database sessions and its cache backends to a
+new thread and ends. A tenantless run shares its thread with no other run.
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
 
-from django.db import Error, connections
-from django.db.backends.base.base import BaseDatabaseWrapper
-from psycopg.pq import TransactionStatus
-
+from tenantfair.bounded_errors import bounded
 from tenantfair.execution import execute
+from tenantfair.execution.caches import SharedCaches
+from tenantfair.execution.connections import TaskConnections
+from tenantfair.failures import report_failure
 from tenantfair.logs import log_safely
-from tenantfair.runs import Outcome, Retry
+from tenantfair.runs import Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.leases import Holding
 
@@ -38,6 +39,15 @@ _LOST: Final = {
 }
 
 OnOutcome = Callable[[Holding, Outcome, float], None]
+
+
+@dataclass(slots=True)
+class _Slot:
+    """What a thread hands to the thread that replaces it."""
+
+    number: int
+    connections: TaskConnections = field(default_factory=TaskConnections)
+    caches: SharedCaches = field(default_factory=SharedCaches)
 
 
 class Executor:
@@ -53,6 +63,7 @@ class Executor:
         self._calls: queue.SimpleQueue[bool] = queue.SimpleQueue()
         # A call is on its way to a thread, which clears this before it looks.
         self._called = False
+        # The present thread of each slot.
         self._threads: list[threading.Thread] = []
         # Idle threads less the holdings that wait for one.
         self._spare = 0
@@ -63,11 +74,7 @@ class Executor:
             if self._spare > 0:
                 self._spare -= 1
             else:
-                thread = threading.Thread(
-                    target=self._work, name=f"tenantfair-task-{len(self._threads) + 1}", daemon=True
-                )
-                thread.start()
-                self._threads.append(thread)
+                self._threads.append(self._start(len(self._threads)))
             self._unstarted.append(holding)
         self._call()
 
@@ -83,21 +90,57 @@ class Executor:
     def stop(self, seconds: float) -> bool:
         """End the threads, each after its task; False when some last longer than `seconds`."""
         with self._lock:
-            threads = list(self._threads)
-        for _ in threads:
+            numbers = range(len(self._threads))
+        for _ in numbers:
             self._calls.put(False)
         deadline = time.monotonic() + seconds
-        for thread in threads:
-            thread.join(max(0.0, deadline - time.monotonic()))
-        return not any(thread.is_alive() for thread in threads)
+        for number in numbers:
+            # A thread may be replaced while it is waited for.
+            while (thread := self._threads[number]).is_alive() or thread is not self._threads[number]:
+                if (left := deadline - time.monotonic()) <= 0:
+                    return False
+                thread.join(left)
+        return True
 
-    def _work(self) -> None:
+    def _start(
+        self, number: int, slot: _Slot | None = None, first: Holding | None = None
+    ) -> threading.Thread:
+        thread = threading.Thread(
+            target=self._work, args=[number, slot, first], name=f"tenantfair-task-{number + 1}", daemon=True
+        )
+        thread.start()
+        return thread
+
+    def _work(self, number: int, slot: _Slot | None, first: Holding | None) -> None:
+        slot = slot or _Slot(number)
+        holding = first or self._next()
+        while holding is not None:
+            tenant_id = holding.lease.tenant_id
+            self._run(holding, slot)
+            holding = self._next()
+            if holding is not None and (tenant_id is None or tenant_id != holding.lease.tenant_id):
+                if self._hand_over(slot, holding):
+                    return
+                break
+        slot.connections.close()
+
+    def _hand_over(self, slot: _Slot, holding: Holding) -> bool:
+        """Have a new thread go on with `holding`; give its run back when the system has no thread."""
         try:
-            while self._calls.get():
-                self._called = False
-                self._run_unstarted()
-        finally:
-            connections.close_all()
+            # Under the lock, or the new thread could be replaced in turn before it is listed.
+            with self._lock:
+                self._threads[slot.number] = self._start(slot.number, slot, holding)
+        except RuntimeError:
+            log_safely(
+                logger,
+                logging.ERROR,
+                "Run %s could not be started: the system has no thread for it",
+                holding.lease.run_id,
+                extra=about("launch_failed", holding.lease, self._worker_id),
+            )
+            self._on_outcome(holding, Released(holding.lease, started=False), 0.0)
+            return False
+        return True
 
     def _call(self) -> None:
         """Have an idle thread look for holdings; each that is added is followed by a call."""
@@ -105,66 +148,45 @@ class Executor:
             self._called = True
             self._calls.put(True)
 
-    def _run_unstarted(self) -> None:
+    def _next(self) -> Holding | None:
+        """Wait for a holding that no thread has taken up; None once the executor stops."""
         while True:
             try:
                 holding = self._unstarted.popleft()
             except IndexError:
-                return
-            if self._unstarted:
-                self._call()
-            self._run(holding)
+                if not self._calls.get():
+                    return None
+                self._called = False
+            else:
+                if self._unstarted:
+                    self._call()
+                return holding
 
-    def _run(self, holding: Holding) -> None:
+    def _run(self, holding: Holding, slot: _Slot) -> None:
         started = time.monotonic()
         outcome: Outcome = Retry(holding.lease, _LOST)
         try:
             try:
+                slot.connections.before_task()
                 outcome = execute(
-                    holding.lease, using=self._using, worker_id=self._worker_id, monitor=holding.monitor
+                    holding.lease,
+                    using=self._using,
+                    worker_id=self._worker_id,
+                    monitor=holding.monitor,
+                    caches=slot.caches,
                 )
             finally:
-                _tidy_connections()
-        except BaseException:  # the last resort: nothing may end this thread with its lease unsettled
-            log_safely(
+                slot.connections.after_task()
+        except BaseException as error:  # the last resort: the lease must get an outcome
+            report_failure(
                 logger,
-                logging.CRITICAL,
                 "Run %s: the worker failed around the task",
                 holding.lease.run_id,
-                exc_info=True,
+                error=bounded(error),
                 extra=about("executor_failed", holding.lease, self._worker_id),
+                level=logging.CRITICAL,
             )
         finally:
             with self._lock:
                 self._spare += 1
             self._on_outcome(holding, outcome, time.monotonic() - started)
-
-
-def _tidy_connections() -> None:
-    """Leave each connection of this thread as a request would, and none inside a transaction."""
-    for connection in connections.all(initialized_only=True):
-        connection.queries_log.clear()
-        try:
-            if not _is_in_transaction(connection):
-                connection.close_if_unusable_or_obsolete()
-                continue
-            log_safely(
-                logger,
-                logging.WARNING,
-                "A task has left a transaction open on %r; it is rolled back",
-                connection.alias,
-                extra={"event": "transaction_left_open"},
-            )
-            connection.close()
-        except Error:
-            log_safely(logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True)
-        del connections[connection.alias]
-
-
-def _is_in_transaction(connection: BaseDatabaseWrapper) -> bool:
-    """Whether a transaction is open, be it of `atomic()`, of autocommit turned off or of a plain BEGIN."""
-    session = connection.connection
-    if connection.in_atomic_block or session is None or connection.vendor != "postgresql":
-        return connection.in_atomic_block
-    # A closed session has the status UNKNOWN, and nothing open.
-    return session.info.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}

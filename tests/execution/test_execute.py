@@ -408,13 +408,13 @@ class TestSignals:
         assert heard(told) == [("started", "RUNNING"), ("finished", "FAILED")]
         assert told[1][1].errors[0].exception_class is InvalidPayload
 
-    def test_finished_is_sent_while_the_error_is_being_handled(
+    def test_the_last_failure_is_one_error_record_with_its_traceback(
         self, caplog: pytest.LogCaptureFixture
     ) -> None:
         execute(lease_on(tasks.fail, failures=3))
 
         (logged,) = [record for record in caplog.records if record.levelno == logging.ERROR]
-        assert logged.name in {"django.tasks", "django_tasks"}
+        assert (logged.name, logged.event) == ("tenantfair.execution", "run_failed")
         assert logged.exc_info is not None
         assert logged.exc_info[0] is ValueError
 

@@ -353,7 +353,7 @@ def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pyte
 
 def test_what_no_thread_has_taken_up_can_be_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
     runner = Executor(using="default", worker_id="drains", on_outcome=lambda *_: None)
-    monkeypatch.setattr(runner, "_run_unstarted", lambda: None)
+    monkeypatch.setattr(runner, "_next", lambda: None)
     launched = [holding() for _ in range(3)]
     for one in launched:
         runner.launch(one)

@@ -163,17 +163,15 @@ def test_the_worker_has_sessions_of_its_own_and_tasks_have_the_hosts() -> None:
     assert view.result[0] != "worker seven"
 
 
-def test_a_transaction_that_a_task_leaves_open_is_rolled_back_and_harms_nobody(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_transaction_that_a_task_leaves_open_is_rolled_back_and_harms_nobody() -> None:
     first = queue("leave_transaction_open")
     second = queue("session")
 
     run_until_idle(concurrency=1)
 
-    assert [runs.get(run.run_id).state for run in (first, second)] == ["completed", "completed"]
+    assert "TransactionLeftOpen" in runs.get(first.run_id).errors[0]["exception_class_path"]
+    assert runs.get(second.run_id).state == "completed"
     assert not Run.objects.filter(tenant_id="left open").exists()
-    assert "transaction_left_open" in [getattr(record, "event", None) for record in caplog.records]
 
 
 def test_no_session_outlives_the_worker(observer: Session) -> None:

@@ -14,6 +14,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
+from tenantfair.failures import FRAMEWORK_LOGGERS
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
 from tenantfair.management.reloading import Reloader, is_first_start
 from tenantfair.management.values import DAY, HOUR, duration, integer
@@ -189,6 +190,10 @@ def _require_settings() -> None:
 def _show_log(verbosity: int) -> None:
     """Show the worker's messages where the project configures no logging for them."""
     logger = logging.getLogger("tenantfair")
+    if verbosity == 0 and not django_settings.LOGGING:
+        # With DEBUG, Django's default logging prints the start and the end of each task.
+        for name in FRAMEWORK_LOGGERS:
+            logging.getLogger(name).setLevel(logging.WARNING)
     if verbosity == 0 or logger.hasHandlers():
         return
     handler = logging.StreamHandler()

@@ -1,0 +1,145 @@
+"""Exceptions that are safe to format.
+
+Formatting an exception runs its own code (`__str__`, `__repr__`, `__notes__`), which may hang, raise, or
+return 100 MB. `bounded()` tries that code under a deadline. If it misbehaves, callers get a stand-in with the
+same class name, frames and causes, and a message of limited length.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+import traceback
+from contextlib import suppress
+from contextvars import copy_context
+from types import FrameType, TracebackType
+from typing import Any, Final
+
+from django.db import connections
+
+MAX_FRAMES: Final = 64
+_MAX_EXCEPTIONS: Final = 32
+_MAX_NOTES: Final = 32
+_MESSAGE_CHARACTERS: Final = 8192
+_TRACEBACK_CHARACTERS: Final = 262_144
+_DEADLINE_SECONDS: Final = 2.0
+_UNREADABLE: Final = "<the message of this exception could not be read>"
+_CUT: Final = "\n[... cut ...]\n"
+
+
+def bounded(error: BaseException) -> BaseException:
+    """Return `error` if it formats promptly and to a moderate length, else a stand-in for it."""
+    inspection = _Inspection(error)
+    thread = threading.Thread(
+        target=copy_context().run, args=[inspection.run], name="tenantfair-describe", daemon=True
+    )
+    with suppress(RuntimeError):  # the system has no thread left; the stand-in then has no message
+        thread.start()
+        thread.join(_DEADLINE_SECONDS)
+    if inspection.is_safe:
+        return error
+    return _stand_in(error, dict(inspection.messages), {id(member) for member in inspection.members})
+
+
+class _Inspection:
+    """Runs the code of an exception, its causes and its members, in a thread that may never return."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.members = _members(error)
+        self.messages: dict[int, str] = {}
+        self.is_safe = False
+        self._deadline = time.monotonic() + _DEADLINE_SECONDS
+
+    def run(self) -> None:
+        try:
+            with suppress(BaseException):
+                whole = [self._read(member) for member in self.members]
+                self.is_safe = all(whole) and len(whole) < _MAX_EXCEPTIONS and self._formats()
+        finally:
+            sys.settrace(None)
+            connections.close_all()  # a message may be made from a lazy relation
+
+    def _read(self, error: BaseException) -> bool:
+        """Keep the message and the notes of `error`; return whether they were kept whole."""
+        sys.settrace(self._interrupt)
+        try:
+            text = str.__str__(str(error))
+            self.messages[id(error)] = _shortened(text)
+            notes = getattr(error, "__notes__", [])
+            text = "\n".join([_shortened(text), *(_shortened(str(note)) for note in notes[:_MAX_NOTES])])
+        except BaseException:
+            return False
+        self.messages[id(error)] = _shortened(text)
+        return len(text) <= _MESSAGE_CHARACTERS and len(notes) <= _MAX_NOTES
+
+    def _formats(self) -> bool:
+        for member in self.members:
+            repr(member)
+        # Deep tracebacks would be too slow under the trace function, and the exception's code has ended once.
+        sys.settrace(None)
+        return sum(map(len, traceback.format_exception(self.members[0]))) <= _TRACEBACK_CHARACTERS
+
+    def _interrupt(self, frame: FrameType, event: str, argument: object) -> Any:
+        """Trace function that ends an endless loop, which would otherwise take CPU time for ever."""
+        if time.monotonic() > self._deadline:
+            raise SystemExit
+        return self._interrupt
+
+
+def _members(error: BaseException) -> list[BaseException]:
+    """Return `error` and the exceptions that its traceback shows, nearest first, up to the limit."""
+    found = [error]
+    for member in found:
+        for other in (_slot(member, "__cause__"), _context(member), *_grouped(member)):
+            if other is not None and len(found) < _MAX_EXCEPTIONS and all(other is not one for one in found):
+                found.append(other)
+    return found
+
+
+def _stand_in(error: BaseException, messages: dict[int, str], unused: set[int]) -> Exception:
+    """Return a plain exception that is shown like `error`; each id in `unused` is copied at most once."""
+    unused.discard(id(error))
+    message = messages.get(id(error), _UNREADABLE)
+    members = [_stand_in(one, messages, unused) for one in _grouped(error) if id(one) in unused]
+    names = {
+        name: vars(type)[name].__get__(type(error)) for name in ("__name__", "__module__", "__qualname__")
+    }
+    kind = type(names.pop("__name__"), (ExceptionGroup if members else Exception,), names)
+    copy: Exception = kind(message, members) if members else kind(message)
+    for name, linked in (("__cause__", _slot(error, "__cause__")), ("__context__", _context(error))):
+        if id(linked) in unused:
+            setattr(copy, name, _stand_in(linked, messages, unused))
+    return copy.with_traceback(_without_variables(_slot(error, "__traceback__")))
+
+
+def _without_variables(first: TracebackType | None) -> TracebackType | None:
+    """Return the last frames of a traceback, cleared: error trackers call `repr()` on variables."""
+    cleared: list[TracebackType] = []
+    entry = first
+    while entry is not None:
+        with suppress(RuntimeError):  # the frame that handles the exception is still running
+            entry.tb_frame.clear()
+            cleared.append(entry)
+        entry = entry.tb_next
+    return cleared[-MAX_FRAMES:][0] if cleared else first
+
+
+def _slot(error: BaseException, name: str) -> Any:
+    """Read a built-in attribute without running code of the exception's class."""
+    return vars(BaseException)[name].__get__(error)
+
+
+def _context(error: BaseException) -> Any:
+    return None if _slot(error, "__suppress_context__") else _slot(error, "__context__")
+
+
+def _grouped(error: BaseException) -> tuple[BaseException, ...]:
+    if not issubclass(type(error), BaseExceptionGroup):
+        return ()
+    return tuple(vars(BaseExceptionGroup)["exceptions"].__get__(error)[:_MAX_EXCEPTIONS])
+
+
+def _shortened(text: str) -> str:
+    half = _MESSAGE_CHARACTERS // 2
+    return text if len(text) <= _MESSAGE_CHARACTERS else text[:half] + _CUT + text[-half:]

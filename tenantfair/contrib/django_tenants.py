@@ -1,0 +1,93 @@
+"""The backend for projects on django-tenants: a run's tenant is a schema.
+
+TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from asgiref.sync import async_to_sync, iscoroutinefunction
+from django.conf import settings
+from django.core import checks
+from django_tenants.routers import TenantSyncRouter
+from django_tenants.utils import get_tenant_model, get_tenant_types, has_multi_type_tenants
+
+from tenantfair.backend import TenantFairBackend
+from tenantfair.compat import AnyTask, InvalidTaskBackend
+from tenantfair.exceptions import InvalidTenant
+from tenantfair.tenant_schemas import public_schema, schema_restored, tenant_connection
+from tenantfair.tenants import TENANTLESS, Tenantless, chosen_tenant
+
+__all__ = ["DjangoTenantsBackend", "current"]
+
+
+def current() -> str | Tenantless:
+    """Return the connection's schema as a tenant id; the public schema is the tenantless scope."""
+    schema: str = _connection().schema_name
+    return TENANTLESS if schema == public_schema() else schema
+
+
+class DjangoTenantsBackend(TenantFairBackend):
+    """Enqueues runs for the connection's schema, and runs each task in the schema of its run."""
+
+    def default_tenant(self) -> str | Tenantless:
+        """Return the tenant chosen by `tenant()`, else the connection's schema."""
+        return chosen_tenant() or current()
+
+    @contextmanager
+    def attempt_context(self, tenant_id: str | None) -> Iterator[None]:
+        """Enter the run's schema; `InvalidTenant` if no tenant has it."""
+        connection = _connection()
+        with schema_restored():
+            connection.set_schema_to_public()
+            if tenant_id is not None and tenant_id != public_schema():
+                # PostgreSQL skips a missing schema on the search path, so the task would work in public.
+                tenants = get_tenant_model()._base_manager.using(connection.alias)
+                if (tenant := tenants.filter(schema_name=tenant_id).first()) is None:
+                    raise InvalidTenant("django-tenants has no tenant whose schema is the run's tenant id")
+                connection.set_tenant(tenant)
+            yield
+
+    def call_task(self, task: AnyTask, args: list[Any], kwargs: dict[str, Any]) -> Any:
+        """Call the task. An event loop has its own connection object, which cache keys and storages read."""
+        if not iscoroutinefunction(task.func):
+            return super().call_task(task, args, kwargs)
+        tenant = _connection().tenant
+
+        async def in_schema() -> Any:
+            _connection().set_tenant(tenant)
+            return await task.acall(*args, **kwargs)
+
+        return async_to_sync(in_schema)()
+
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        """Add E102: django-tenants is set up, and tenantfair is one of its shared apps only."""
+        found = [checks.Error(problem, obj=self.alias, id="tenantfair.E102") for problem in self._problems()]
+        return [*super().check(**kwargs), *found]
+
+    def _problems(self) -> Iterator[str]:
+        if tenant_connection() is None:
+            yield _NOT_SET_UP
+        if "tenant" in self.options:
+            yield "the schema is the tenant with this backend: remove OPTIONS['tenant']"
+        if TenantSyncRouter().app_in_list("tenantfair", _tenant_apps()):
+            yield "tenantfair belongs in SHARED_APPS only: no worker claims runs in a tenant's schema"
+
+
+_NOT_SET_UP = 'DjangoTenantsBackend needs TENANT_APPS and the ENGINE "django_tenants.postgresql_backend"'
+
+
+def _connection() -> Any:
+    if (connection := tenant_connection()) is None:
+        raise InvalidTaskBackend(_NOT_SET_UP)
+    return connection
+
+
+def _tenant_apps() -> list[str]:
+    if not has_multi_type_tenants():
+        return list(getattr(settings, "TENANT_APPS", ()))
+    kinds = get_tenant_types()
+    return [app for name, kind in kinds.items() if name != public_schema() for app in kind["APPS"]]

@@ -1,0 +1,184 @@
+"""Gives each task database connections in the state of new ones.
+
+Django's connection objects are discarded after each task, with whatever the task or a library has stored on
+them. A PostgreSQL session that lives on, under CONN_MAX_AGE or in Django's pool, is reset by DISCARD ALL. The
+next task's connection object takes it over through Django's own `connect()`, which sets the time zone and the
+role and sends `connection_created`.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+import psycopg
+from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from psycopg.rows import tuple_row
+
+from tenantfair.execution.transactions import in_transaction
+from tenantfair.logs import log_safely
+
+logger = logging.getLogger("tenantfair.worker")
+
+# What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
+_targets: Final[WeakKeyDictionary[BaseDatabaseWrapper, str]] = WeakKeyDictionary()
+
+
+@dataclass(frozen=True, slots=True)
+class _Idle:
+    """A session that has been reset, and what Django's connection object knew about it."""
+
+    session: psycopg.Connection[Any]
+    target: str
+    close_at: float | None
+    isolation_level: object
+
+
+class TaskConnections:
+    """The persistent sessions of tasks that run one after another, in whichever thread."""
+
+    def __init__(self) -> None:
+        self._idle: dict[str, _Idle] = {}
+        connection_created.connect(_on_connect)
+
+    def before_task(self) -> None:
+        """Offer the idle sessions to this thread's connections, which take them at their first query."""
+        for alias, idle in list(self._idle.items()):
+            if _is_obsolete(idle.close_at) or alias not in connections.settings:
+                self._idle.pop(alias).session.close()
+            else:
+                connection = connections[alias]
+                vars(connection)["get_new_connection"] = partial(self._resume, connection)
+
+    def after_task(self) -> None:
+        """Discard this thread's connections; keep, reset, the sessions that Django would keep."""
+        for connection in connections.all(initialized_only=True):
+            del connections[connection.alias]
+            vars(connection).pop("get_new_connection", None)
+            try:
+                self._release(connection)
+            except Error:
+                log_safely(
+                    logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True
+                )
+
+    def close(self) -> None:
+        """Close the idle sessions, so that the next task connects anew."""
+        while self._idle:
+            self._idle.popitem()[1].session.close()
+
+    def _resume(self, connection: Any, params: dict[str, Any]) -> Any:
+        """Return the idle session in place of a new one, if it is still good."""
+        del connection.get_new_connection
+        idle = self._idle.pop(connection.alias, None)
+        if idle is not None:
+            if (
+                idle.target == _target(connection)
+                and not _is_obsolete(idle.close_at)
+                and _answers(idle.session)
+            ):
+                connection.close_at, connection.isolation_level = idle.close_at, idle.isolation_level
+                return idle.session
+            idle.session.close()
+        return connection.get_new_connection(params)
+
+    def _release(self, connection: Any) -> None:
+        if in_transaction(connection):
+            log_safely(
+                logger,
+                logging.WARNING,
+                "A transaction was left open on %r after a task; it is rolled back",
+                connection.alias,
+                extra={"event": "transaction_left_open"},
+            )
+        elif _is_persistent(connection) and _reset(connection):
+            if (unused := self._idle.get(connection.alias)) is not None:
+                unused.session.close()
+            self._idle[connection.alias] = _Idle(
+                connection.connection, _targets[connection], connection.close_at, connection.isolation_level
+            )
+            connection.connection = None
+        connection.close()
+
+
+def _on_connect(connection: Any, **_: Any) -> None:
+    _targets[connection] = _target(connection)
+    if _is_pooled(connection):
+        # Here and not after the task, which may itself close its connection, or use one in another thread.
+        connection._close = partial(_return_to_pool, connection)
+
+
+def _return_to_pool(connection: Any) -> None:
+    """Close a pooled connection; its session goes back as the pool first made it, or is replaced."""
+    if (session := connection.connection) is not None:
+        try:
+            if _reset(connection):
+                connection._configure_connection(session)
+        except psycopg.Error:
+            session.close()
+    type(connection)._close(connection)
+
+
+def _reset(connection: Any) -> bool:
+    """Bring the session into the state of a new one; else close it and return False."""
+    session = connection.connection
+    try:
+        session.rollback()
+        session.autocommit = True
+        session.row_factory = tuple_row
+        session.read_only = session.deferrable = None
+        session.isolation_level = connection.settings_dict["OPTIONS"].get("isolation_level")
+        if connection._named_cursor_idx and _has_cursors(session):
+            # An abandoned iterator() closes its cursor when it is collected, in the middle of another task.
+            session.close()
+            return False
+        if session.prepare_threshold is not None:
+            with session.transaction(force_rollback=True):
+                pass  # a rollback makes psycopg forget the statements that it has prepared
+        session.execute("DISCARD ALL", prepare=False)
+        for _ in session.notifies(timeout=0):
+            pass
+    except psycopg.Error:
+        session.close()
+        return False
+    return True
+
+
+def _has_cursors(session: psycopg.Connection[Any]) -> bool:
+    return session.execute("SELECT 1 FROM pg_cursors WHERE name <> ''", prepare=False).rowcount > 0
+
+
+def _answers(session: psycopg.Connection[Any]) -> bool:
+    try:
+        session.execute("", prepare=False)
+    except psycopg.Error:
+        return False
+    return True
+
+
+def _is_persistent(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the session may serve another task. Only PostgreSQL's can be reset."""
+    return (
+        connection.connection is not None
+        and connection.vendor == "postgresql"
+        and connection in _targets
+        and not _is_obsolete(connection.close_at)
+    )
+
+
+def _is_pooled(connection: BaseDatabaseWrapper) -> bool:
+    return connection.vendor == "postgresql" and bool(connection.settings_dict["OPTIONS"].get("pool"))
+
+
+def _is_obsolete(close_at: float | None) -> bool:
+    return close_at is not None and time.monotonic() >= close_at
+
+
+def _target(connection: BaseDatabaseWrapper) -> str:
+    return repr([connection.settings_dict[key] for key in ("NAME", "USER", "HOST", "PORT", "OPTIONS")])

@@ -1,0 +1,20 @@
+"""Checks a call against the signature of a task's function."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from inspect import signature
+from typing import Any
+
+
+@lru_cache(maxsize=1000)
+def require_arguments_fit(function: Callable[..., Any], positional: int, names: tuple[str, ...]) -> None:
+    """Raise `TypeError` unless `function` takes that many positional arguments and these keywords.
+
+    A decorated function counts with its own signature, since the decorator may add arguments.
+    """
+    try:
+        signature(function, follow_wrapped=False).bind(*[None] * positional, **dict.fromkeys(names))
+    except TypeError as error:
+        raise TypeError(f"{function.__qualname__}(): {error}") from None

@@ -25,6 +25,7 @@ from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
+from django.apps import apps
 from django.conf import settings as django_settings
 from django.core import checks
 from django.utils.module_loading import import_string
@@ -217,6 +218,9 @@ class TenantFairBackend(BaseTaskBackend):
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return what is wrong with this backend's settings, without asking the database."""
+        if not apps.is_installed("tenantfair"):
+            hint = 'Add "tenantfair" to INSTALLED_APPS, then run `manage.py migrate`.'
+            return [checks.Error("the app is not installed", hint=hint, obj=self.alias, id="tenantfair.E103")]
         try:
             Options.of(self.options, self.alias)
         except InvalidTaskBackend as error:

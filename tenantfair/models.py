@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Final
 
+from django.apps import apps
+from django.core.exceptions import ImproperlyConfigured
 from django.db import models
 from django.db.models import ExpressionWrapper, F, Func, Q, Value
 from django.db.models.functions import Coalesce, Now
@@ -17,6 +19,10 @@ from django.utils.translation import gettext_lazy as _
 from tenantfair.run_ids import new_run_id
 
 __all__ = ["MAX_SCAN_BUDGET", "MIN_SCAN_BUDGET", "Partition", "Policy", "Run", "Schedule"]
+
+# Django's own error would ask for an app_label on our models.
+if not apps.is_installed("tenantfair"):
+    raise ImproperlyConfigured('Add "tenantfair" to INSTALLED_APPS, then run `manage.py migrate`.')
 
 MIN_SCAN_BUDGET: Final = 32
 MAX_SCAN_BUDGET: Final = 4096

@@ -26,7 +26,7 @@ def test_an_alias_that_does_not_exist_exits_2(command: list[str]) -> None:
     assert error.value.returncode == 2
 
 
-@pytest.mark.parametrize("limit", ["-1", "1.5", "", "x", "9" * 5000, "\N{ARABIC-INDIC DIGIT ONE}"])
+@pytest.mark.parametrize("limit", ["-1", "1.5", "", "x", "9" * 5000, "1,000"])
 @pytest.mark.parametrize("command", [["tenantfair_caps", "list"], ["tenantfair_inspect"]], ids=lambda c: c[0])
 def test_a_limit_is_an_integer_of_zero_or_more(command: list[str], limit: str) -> None:
     policy_in_force()

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import Any, Final
+from typing import Final
 
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
@@ -50,19 +51,24 @@ def code(text: object) -> SafeString:
     return format_html('<code class="tenantfair-code">{}</code>', text)
 
 
-def block(text: str) -> SafeString:
-    """Return text as it is, cut where it would make the page too long."""
-    if len(text) > LONGEST_TEXT:
+def block(text: str, length: int = 0) -> SafeString:
+    """Return text, cut to fit the page. If `text` is cut already, `length` is its full length."""
+    length = max(length, len(text))
+    if length > LONGEST_TEXT:
         text = gettext("%(start)s\n… (%(number)d more characters)") % {
             "start": text[:LONGEST_TEXT],
-            "number": len(text) - LONGEST_TEXT,
+            "number": length - LONGEST_TEXT,
         }
     return format_html('<pre class="tenantfair-block">{}</pre>', text)
 
 
-def json_block(value: Any) -> SafeString:
-    """Return a JSON value, indented."""
-    return block(json.dumps(value, indent=2, ensure_ascii=False))
+def json_block(start: str | None, length: int | None) -> SafeString:
+    """Return the start of a JSON text of `length` characters, indented if it is whole and can be parsed."""
+    text = "null" if start is None else start
+    if (length or 0) <= len(text):
+        with suppress(ValueError, RecursionError):
+            text = json.dumps(json.loads(text), indent=2, ensure_ascii=False)
+    return block(text, length or 0)
 
 
 def error_list(errors: list[dict[str, str]], *, with_traceback: bool) -> SafeString:

@@ -11,7 +11,7 @@ from django.utils.translation import gettext as _
 
 from tenantfair.admin.markup import duration
 from tenantfair.admin.object_ids import quoted_id, scope_label
-from tenantfair.admin.partition_list import attach_inspections, full_scopes, inspection_of
+from tenantfair.admin.partition_list import attach_inspections, full_scopes, inspection_of, queued_text
 from tenantfair.conf import get_settings
 from tenantfair.models import Partition, Policy
 
@@ -83,6 +83,7 @@ def _row(page: PartitionAdminMixin, partition: Partition) -> dict[str, object]:
         "label": scope_label(partition.scope_key),
         "url": page.url("change", quoted_id(partition.scope_key)),
         "inspection": found,
+        "queued": queued_text(found),
         "admitted": found.admitted_ready + found.admitted_claimed,
         "oldest_wait": duration(found.oldest_due_wait),
     }

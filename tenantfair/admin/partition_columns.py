@@ -14,7 +14,7 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.markup import duration
 from tenantfair.admin.object_ids import scope_label, to_object_id
-from tenantfair.admin.partition_list import inspection_of
+from tenantfair.admin.partition_list import inspection_of, queued_text
 from tenantfair.models import Partition
 
 COLUMNS: Final = (
@@ -53,8 +53,8 @@ class PartitionColumns:
         return format_html('<span class="tenantfair-cap">{} <small>{}</small></span>', value, source)
 
     @admin.display(description=gettext_lazy("queued"))
-    def queued(self, obj: Partition) -> int:
-        return inspection_of(obj).queued
+    def queued(self, obj: Partition) -> str:
+        return queued_text(inspection_of(obj))
 
     @admin.display(description=gettext_lazy("ready"))
     def admitted_ready(self, obj: Partition) -> int:

@@ -11,19 +11,22 @@ from django.contrib.admin.views.main import ChangeList
 from django.db import connections
 from django.db.models import QuerySet
 from django.http import HttpRequest
+from django.utils.formats import localize
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair import policy
 from tenantfair.admin.object_ids import quoted_id
+from tenantfair.admin.plans import index_scans_only
 from tenantfair.conf import get_settings
 from tenantfair.models import Partition
 from tenantfair.policy import Inspection
+from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.sql import load
 
 
 def attach_inspections(partitions: Iterable[Partition]) -> None:
     """Give every partition its caps and counts, all from one statement."""
-    found = policy.inspect_many(partition.scope_key for partition in partitions)
+    found = policy.inspect_many((one.scope_key for one in partitions), count_limit=COUNT_LIMIT)
     for partition in partitions:
         vars(partition)["inspection"] = found[partition.scope_key]
 
@@ -34,13 +37,18 @@ def inspection_of(partition: Partition) -> Inspection:
     return inspection
 
 
+def queued_text(found: Inspection) -> str:
+    """Return the number of queued runs, with a plus sign where it is a lower bound."""
+    return localize(found.queued) + ("" if found.queued_is_exact else "+")
+
+
 def full_scopes() -> dict[str, bool]:
     """Return the scopes at or over their cap, most over it first, each with whether it is in debt.
 
     All of them: callers leave out what a person may not see or did not ask for, so the first so many could be
     none of theirs. There are never more than admitted runs, which workers and caps bound.
     """
-    with connections[get_settings().database].cursor() as cursor:
+    with index_scans_only(), connections[get_settings().database].cursor() as cursor:
         cursor.execute(load("scopes_by_load"))
         return dict(cursor.fetchall())
 

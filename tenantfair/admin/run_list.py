@@ -32,6 +32,7 @@ SEARCH: Final = "q"
 OLDER: Final = "id__lt"
 
 NEWEST_FIRST: Final = ("-id",)
+_BY_ID: Final = ("scope_key", "id")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -47,7 +48,9 @@ class Slice:
         """Return the slice's rows of one scope, or of all, in index order."""
         if scope_key is None:
             return queryset.filter(self.rows).order_by(*self.order)
-        return queryset.filter(self.scope_rows, scope_key=scope_key).order_by(*self.scope_order)
+        ranged = self.scope_order[0].endswith("scope_key")
+        scope = Q(scope_key__range=(scope_key, scope_key)) if ranged else Q(scope_key=scope_key)
+        return queryset.filter(self.scope_rows, scope).order_by(*self.scope_order)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -58,11 +61,6 @@ class Listing:
     note: Any = ""
     scope_note: Any = ""
     sift: bool = False
-    sift_scope: bool = False
-
-    def sifts(self, scope: str | None) -> bool:
-        """Return whether the asked list is sifted: that of one scope, or of all."""
-        return self.sift_scope if scope else self.sift
 
 
 # Each condition spells out that of the index meant for it: tenantfair_run_due names the status and serves the
@@ -101,12 +99,21 @@ _CLAIMED: Final = Slice(
     scope_rows=_CLAIM,
     scope_order=("claimed_at", "id"),
 )
-_WAITING: Final = Slice(rows=_WAIT, order=("scope_key", "id"), scope_rows=_WAIT, scope_order=("id",))
-_POISONED: Final = Slice(rows=_POISON, order=("scope_key", "id"), scope_rows=_POISON, scope_order=("id",))
-_FINISHED: Final = Slice(rows=_END, order=("-finished_at", "-id"), scope_rows=_END, scope_order=("-id",))
-_FAILED: Final = Slice(rows=Q(status="failed"), order=NEWEST_FIRST, scope_rows=_END, scope_order=("-id",))
-_CANCELLED: Final = Slice(
-    rows=Q(status="cancelled"), order=NEWEST_FIRST, scope_rows=_END, scope_order=("-id",)
+# Ordered by id alone, a scope's runs could be planned as a walk over the whole primary key. So these name the
+# scope or the status as a range of one value and order by it too, which only their own index can serve.
+_WAITING: Final = Slice(rows=_WAIT, order=_BY_ID, scope_rows=_WAIT, scope_order=_BY_ID)
+_POISONED: Final = Slice(rows=_POISON, order=_BY_ID, scope_rows=_POISON, scope_order=_BY_ID)
+_FINISHED: Final = Slice(
+    rows=_END, order=("-finished_at", "-id"), scope_rows=_END, scope_order=("-scope_key", "-id")
+)
+_FAILED, _CANCELLED = (
+    Slice(
+        rows=Q(status=status),
+        order=NEWEST_FIRST,
+        scope_rows=Q(status__in=("failed", "cancelled"), status__range=(status, status)),
+        scope_order=("-status", "-id"),
+    )
+    for status in ("failed", "cancelled")
 )
 
 _NEXT_FIRST: Final = _("In the order they become due.")
@@ -120,11 +127,9 @@ LISTINGS: Final[dict[str, Listing]] = {
     "scheduled": Listing(slice=_SCHEDULED, note=_NEXT_FIRST, scope_note=_NEXT_FIRST),
     "waiting": Listing(slice=_WAITING, note=_BY_SCOPE, scope_note=_BY_SCOPE),
     "poisoned": Listing(slice=_POISONED, note=_BY_SCOPE, scope_note=_BY_SCOPE),
-    "completed": Listing(
-        slice=_FINISHED, note=_OF_FINISHED, scope_note=_OF_FINISHED, sift=True, sift_scope=True
-    ),
-    "failed": Listing(slice=_FAILED, scope_note=_OF_FINISHED, sift_scope=True),
-    "cancelled": Listing(slice=_CANCELLED, scope_note=_OF_FINISHED, sift_scope=True),
+    "completed": Listing(slice=_FINISHED, note=_OF_FINISHED, scope_note=_OF_FINISHED, sift=True),
+    "failed": Listing(slice=_FAILED),
+    "cancelled": Listing(slice=_CANCELLED),
 }
 _EVERY_SLICE: Final = (_QUEUED, _SCHEDULED, _READY, _CLAIMED, _WAITING, _POISONED, _FINISHED)
 _NEWEST_OF_SCOPE: Final = _("Only the %(most)d newest runs of the scope.")
@@ -152,7 +157,7 @@ def chosen_scope(request: HttpRequest) -> str | None:
 def ordering(request: HttpRequest) -> tuple[str, ...]:
     """Return the order of the asked list: that of the index that it is read from, else newest first."""
     listing = LISTINGS.get(request.GET.get(STATE, ""))
-    if listing is None or listing.sifts(request.GET.get(SCOPE)) or request.GET.get(SEARCH):
+    if listing is None or listing.sift or request.GET.get(SEARCH):
         return NEWEST_FIRST
     return listing.slice.scope_order if request.GET.get(SCOPE) else listing.slice.order
 
@@ -172,7 +177,7 @@ def in_state(queryset: QuerySet[Run], state: str, scope_key: str | None) -> Quer
     """Return the runs in one state, of one scope or of all."""
     listing = LISTINGS[state]
     rows = listing.slice.of(queryset, scope_key)
-    if not (listing.sift if scope_key is None else listing.sift_scope):
+    if not listing.sift:
         return rows
     looked_at = rows.values_list("pk", "status")[:WINDOW]
     return queryset.filter(pk__in=[pk for pk, status in looked_at if status == state][:MOST_SIFTED])
@@ -181,7 +186,7 @@ def in_state(queryset: QuerySet[Run], state: str, scope_key: str | None) -> Quer
 def of_scope(queryset: QuerySet[Run], scope_key: str) -> QuerySet[Run]:
     """Return the newest runs of one scope, whatever their state."""
     newest = [
-        rows if rows.query.order_by == NEWEST_FIRST else rows.reverse()
+        rows if rows.query.order_by[-1] == "-id" else rows.reverse()
         for rows in (one.of(queryset, scope_key) for one in _EVERY_SLICE)
     ]
     first, *others = (rows.values_list("pk", flat=True)[:MOST_SIFTED] for rows in newest)

@@ -8,7 +8,8 @@ from uuid import UUID
 from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.views.main import ChangeList
-from django.db.models import QuerySet
+from django.db.models import Func, QuerySet, TextField
+from django.db.models.functions import Cast, Left, Length
 from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
@@ -16,10 +17,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin import run_list
-from tenantfair.admin.markup import code, error_list, json_block, moment, state_badge
+from tenantfair.admin.markup import LONGEST_TEXT, code, error_list, json_block, moment, state_badge
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.paginator import DEPTH
+from tenantfair.admin.plans import index_scans_only
 from tenantfair.admin.run_actions import CANCEL, RETRY, act, derived
 from tenantfair.models import Run
 from tenantfair.runs import STATE_EXPRESSION
@@ -30,8 +32,17 @@ UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "claim_token")
 EMPTY: Final = "-"
 
 
+def _excerpt(run: Run, field: str) -> SafeString:
+    return json_block(vars(run)[f"{field}_start"], vars(run)[f"{field}_length"])
+
+
 class RunChangeList(ChangeList):
     """A page of runs, with a word about what the list leaves out."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        with index_scans_only():
+            super().__init__(*args, **kwargs)
+            len(self.result_list)  # Fetches the rows now, and not in the template.
 
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
@@ -39,7 +50,7 @@ class RunChangeList(ChangeList):
         self.depth = DEPTH if self.paginator.is_capped else None
         self.older = ""
         last_page = self.paginator.num_pages == self.page_num
-        if self.depth and last_page and run_list.ordering(request) == run_list.NEWEST_FIRST:
+        if self.depth and last_page and run_list.ordering(request)[-1] == "-id":
             # Rows that were counted may be gone by now.
             for oldest in list(self.result_list)[-1:]:
                 self.older = self.get_query_string({run_list.OLDER: oldest.pk})
@@ -99,10 +110,16 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Run:
         found = super().get_object(request, object_id, from_field)
-        try:
-            found.refresh_from_db(fields=[*self._payload(request), "errors", "worker_ids"])
-        except Run.DoesNotExist as error:
-            raise Http404 from error
+        # The database cuts the payloads, so that only what the page shows is sent.
+        excerpts: dict[str, Func] = {}
+        for field in self._payload(request):
+            text = Cast(field, TextField())
+            excerpts |= {f"{field}_start": Left(text, LONGEST_TEXT), f"{field}_length": Length(text)}
+        row = Run.objects.using(found._state.db).filter(pk=found.pk)
+        details = row.values("errors", "worker_ids", **excerpts).first()
+        if details is None:
+            raise Http404
+        vars(found).update(details)
         return found
 
     def _payload(self, request: HttpRequest) -> tuple[str, ...]:
@@ -227,23 +244,23 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     @admin.display(description=gettext_lazy("arguments"))
     def args_shown(self, obj: Run) -> SafeString:
-        return json_block(obj.args)
+        return _excerpt(obj, "args")
 
     @admin.display(description=gettext_lazy("keyword arguments"))
     def kwargs_shown(self, obj: Run) -> SafeString:
-        return json_block(obj.kwargs)
+        return _excerpt(obj, "kwargs")
 
     @admin.display(description=gettext_lazy("saved state"))
     def state_shown(self, obj: Run) -> SafeString:
-        return json_block(obj.state)
+        return _excerpt(obj, "state")
 
     @admin.display(description=gettext_lazy("result"))
     def result_shown(self, obj: Run) -> SafeString:
-        return json_block(obj.result)
+        return _excerpt(obj, "result")
 
     @admin.display(description=gettext_lazy("pending signals"))
     def pending_signals_shown(self, obj: Run) -> SafeString:
-        return json_block(obj.pending_signals)
+        return _excerpt(obj, "pending_signals")
 
     # Actions
 

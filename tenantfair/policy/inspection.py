@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from django.db import connections
 from django.db.models import Q
 
-from tenantfair.conf import get_settings
+from tenantfair.conf import MAX_CAP, get_settings
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.records import Inspection
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
+
+# The `count_limit` of the admin and of `tenantfair_inspect`.
+COUNT_LIMIT: Final = 500
 
 
 def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspection:
@@ -32,12 +35,21 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     return _decode(row)
 
 
-def inspect_many(scope_keys: Iterable[TenantKey], *, using: str | None = None) -> dict[str, Inspection]:
+def inspect_many(
+    scope_keys: Iterable[TenantKey], *, count_limit: int | None = None, using: str | None = None
+) -> dict[str, Inspection]:
     """Return the inspections of up to a few hundred scopes by scope key, from one statement.
 
     Never refuses: in a legacy domain `mode` says so, and before the first boot `cap` is None.
+
+    With `count_limit`, the cost does not grow with a scope's backlog. `queued` is then a lower bound for a
+    scope with that many queued runs and also that many scheduled, waiting or poisoned ones.
     """
-    rows = _rows(list(dict.fromkeys(map(tenant_text, scope_keys))), using or get_settings().database)
+    if count_limit is not None and (type(count_limit) is not int or not 1 <= count_limit <= MAX_CAP):
+        raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {count_limit!r}")
+    rows = _rows(
+        list(dict.fromkeys(map(tenant_text, scope_keys))), using or get_settings().database, count_limit
+    )
     for row in rows:
         del row["initialized"]
     return {row["scope_key"]: _decode(row) for row in rows}
@@ -51,12 +63,12 @@ def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
     return list(scopes.order_by("schedule__ring_position").values_list("scope_key", flat=True)[:limit])
 
 
-def _rows(scope_keys: list[str], alias: str) -> list[dict[str, Any]]:
+def _rows(scope_keys: list[str], alias: str, count_limit: int | None = None) -> list[dict[str, Any]]:
     connection = connections[alias]
     with connection.cursor() as cursor:
         if not connection.get_autocommit():
             cursor.execute("SELECT tenantfair_fold() WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
-        cursor.execute(load("inspect_scopes"), {"scope_keys": scope_keys})
+        cursor.execute(load("inspect_scopes"), {"scope_keys": scope_keys, "count_limit": count_limit})
         columns = [column.name for column in cursor.description or ()]
         return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
 

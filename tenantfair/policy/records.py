@@ -49,7 +49,7 @@ class Inspection:
     how many more runs are admitted than the cap allows; `unfinished` counts everything not finished, future,
     waiting and poisoned runs included; `oldest_due_wait` is how long the first unclaimed run has been due.
     `cap` is None until the domain is initialised, `ring_position` until the scope has a partition. Caps hold
-    in mode `tenant_fair` only.
+    in mode `tenant_fair` only. `queued_is_exact` is false where a `count_limit` made `queued` a lower bound.
     """
 
     scope_key: str
@@ -66,6 +66,7 @@ class Inspection:
     ring_position: int | None
     admission_epoch: int
     mode: Mode
+    queued_is_exact: bool = True
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

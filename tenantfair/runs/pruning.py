@@ -8,14 +8,26 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, cast
 
 from django.db import IntegrityError, connections, transaction
-from django.db.models import DateTimeField, Func, Model, ProtectedError, Q, QuerySet, RestrictedError
+from django.db.models import (
+    DateTimeField,
+    Func,
+    JSONField,
+    Model,
+    ProtectedError,
+    Q,
+    QuerySet,
+    RestrictedError,
+)
 from django.db.models.deletion import Collector
+from django.db.models.signals import post_delete
 
 from tenantfair.models import Run
 from tenantfair.runs import _arguments
 from tenantfair.sql import load
 
 _LARGEST_BATCH: Final = 10_000
+# How many runs are in memory with their payloads at one time.
+_WHOLE_RUNS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,13 +102,7 @@ class _Pruning:
             with transaction.atomic(using=self.alias):
                 free = Run.objects.using(self.alias).filter(pk__in=keys, finished_at__lt=self.before)
                 locked = list(free.select_for_update(skip_locked=True).values_list("pk", flat=True))
-                going = Run.objects.using(self.alias).filter(pk__in=locked)
-                if self.dry_run:
-                    trial = _Trial(using=self.alias)
-                    trial.collect(going)
-                    trial.delete_unheard()
-                else:
-                    going.delete()
+                self._remove(locked)
                 # Deferred foreign keys speak here, where it is known which rows they are about.
                 with connections[self.alias].cursor() as cursor:
                     cursor.execute(load("check_host_constraints"))
@@ -111,6 +117,21 @@ class _Pruning:
             self._delete(keys[half:])
         else:
             self.deleted += len(locked)
+
+    def _remove(self, keys: Sequence[int]) -> None:
+        """Delete runs without a batch of payloads in memory: Django loads rows for relations and signals."""
+        runs = Run.objects.using(self.alias)
+        documents = [field.name for field in Run._meta.fields if isinstance(field, JSONField)]
+        if self.dry_run:
+            trial = _Trial(using=self.alias)
+            trial.collect(runs.filter(pk__in=keys).defer(*documents))
+            trial.delete_unheard()
+        elif post_delete.has_listeners(Run):
+            # A receiver may read the payloads, and a deleted row can no longer supply deferred ones.
+            for start in range(0, len(keys), _WHOLE_RUNS):
+                runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]).delete()
+        else:
+            runs.filter(pk__in=keys).defer(*documents).delete()
 
 
 class _InUtc(Func):

@@ -117,10 +117,9 @@ class TestList:
         ]
         assert listed(reader, f"?q={wanted.run_id}&state=queued") == []
         assert listed(reader, f"?q={wanted.run_id}&scope=other") == []
-        # The domain's failed runs have an index of their own; those of a scope lie among all it finished.
         assert [run.pk for run in listed(reader, "?state=failed")] == [wanted.pk]
         assert newer.scope_key == wanted.scope_key
-        assert listed(reader, f"?state=failed&scope={wanted.scope_key}") == []
+        assert listed(reader, f"?state=failed&scope={wanted.scope_key}") == [wanted]
 
     @pytest.mark.parametrize("term", ["acme", "%", str(uuid.UUID(int=0)), "'", "-1", "9" * 40])
     def test_anything_else_finds_nothing(self, reader: Client, term: str) -> None:

@@ -28,7 +28,7 @@ from tests.support.admin_pages import (
 pytestmark = pytest.mark.django_db
 
 RUNS = 200_000
-MOST_QUERIES = 12
+MOST_QUERIES = 17
 
 # Every state is there in a share like that of a busy system; one tenant owns two fifths of the table.
 SEED = """

@@ -73,6 +73,7 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "default_version": 1,
         "override_version": 1,
         "queued": 1,
+        "queued_is_exact": True,
         "admitted_ready": 0,
         "admitted_claimed": 2,
         "debt": 1,

@@ -404,7 +404,10 @@ def test_inspect_reads_no_finished_run(initialised: None) -> None:
     with connection.cursor() as cursor:
         cursor.execute("ANALYZE tenantfair_run")
         statement = load("inspect_scopes")
-        cursor.execute(f"EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) {statement}", {"scope_keys": ["acme"]})
+        cursor.execute(
+            f"EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) {statement}",
+            {"scope_keys": ["acme"], "count_limit": None},
+        )
         plan = "\n".join(line for (line,) in cursor.fetchall())
 
     assert "Seq Scan on tenantfair_run" not in plan

@@ -22,6 +22,7 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.policy import DefaultPolicy, Inspection
+from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 HEADER = (
@@ -58,6 +59,7 @@ class Command(DomainCommand):
             metavar="N",
             help="at most this many scopes (default: 100)",
         )
+        parser.add_argument("--exact", action="store_true", help="count every queued run, however many")
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes():
@@ -70,7 +72,8 @@ class Command(DomainCommand):
             else:
                 scope_keys = policy.list_scopes(options["limit"], using=alias)
             default = policy.get_default(using=alias)
-            found = policy.inspect_many(scope_keys, using=alias)
+            count_limit = None if options["exact"] else COUNT_LIMIT
+            found = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
         inspections = [found[scope_key] for scope_key in scope_keys]
         if options["format"] == "json":
             self.stdout.write(as_json(_document(default, inspections)))
@@ -100,7 +103,7 @@ def _cells(one: Inspection) -> list[object]:
         scope_label(one.scope_key),
         one.cap,
         one.source,
-        one.queued,
+        one.queued if one.queued_is_exact else f"{one.queued}+",
         one.admitted_ready,
         one.admitted_claimed,
         one.debt,

@@ -2,13 +2,20 @@
 --
 -- Every count walks one partial index of tenantfair_run from the scope's first entry: finished runs are in
 -- none of them. A run with a wake time is healthy, and so is a run with a token (CHECKs of the table).
+--
+-- Unless count_limit is null, no more than that many queued runs are read. A longer queue is the scope's
+-- unfinished count minus its runs in all other states, which are read up to the limit too.
 SELECT
     wanted.scope_key,
     coalesce(partition.max_active, policy.max_active) AS cap,
     partition.max_active IS NOT NULL AS overridden,
     coalesce(policy.policy_version, 0) AS default_version,
     coalesce(partition.partition_version, 0) AS override_version,
-    queued.due AS queued,
+    greatest(
+        queued.due,
+        schedule.unfinished_count - ready.due - ready.early - claimed.total - inactive.total
+    ) AS queued,
+    queued.due IS DISTINCT FROM %(count_limit)s::bigint OR inactive.total IS NOT NULL AS queued_is_exact,
     ready.due AS admitted_ready,
     claimed.admitted AS admitted_claimed,
     -- Without a cap there is no debt: greatest() passes over the null.
@@ -33,12 +40,56 @@ CROSS JOIN LATERAL (
     SELECT
         count(*) AS due,
         min(wake_at) AS oldest
-    FROM tenantfair_run
-    WHERE scope_key = wanted.scope_key
-        AND wake_at IS NOT NULL
-        AND tenant_admitted_at IS NULL
-        AND wake_at <= statement_timestamp()
+    FROM (
+        SELECT wake_at
+        FROM tenantfair_run
+        WHERE scope_key = wanted.scope_key
+            AND wake_at IS NOT NULL
+            AND tenant_admitted_at IS NULL
+            AND wake_at <= statement_timestamp()
+        ORDER BY wake_at
+        LIMIT %(count_limit)s::bigint
+    ) AS head
 ) AS queued
+-- Scheduled, waiting and poisoned runs. Null where they are not needed, or too many to count. The scope is
+-- given as a range, so that only its partial index has the order, whatever the statistics say.
+CROSS JOIN LATERAL (
+    SELECT
+        CASE
+            WHEN queued.due = %(count_limit)s::bigint AND count(*) < %(count_limit)s::bigint THEN count(*)
+        END AS total
+    FROM (
+        (
+            SELECT 1
+            FROM tenantfair_run
+            WHERE scope_key = wanted.scope_key
+                AND wake_at IS NOT NULL
+                AND tenant_admitted_at IS NULL
+                AND wake_at > statement_timestamp()
+            ORDER BY wake_at
+            LIMIT %(count_limit)s::bigint
+        )
+        UNION ALL
+        (
+            SELECT 1
+            FROM tenantfair_run
+            WHERE scope_key BETWEEN wanted.scope_key AND wanted.scope_key
+                AND status = 'waiting'
+            ORDER BY scope_key, id
+            LIMIT %(count_limit)s::bigint
+        )
+        UNION ALL
+        (
+            SELECT 1
+            FROM tenantfair_run
+            WHERE scope_key BETWEEN wanted.scope_key AND wanted.scope_key
+                AND poisoned_at IS NOT NULL
+            ORDER BY scope_key, id
+            LIMIT %(count_limit)s::bigint
+        )
+    ) AS runs
+    WHERE queued.due = %(count_limit)s::bigint
+) AS inactive
 CROSS JOIN LATERAL (
     SELECT
         count(*) FILTER (WHERE wake_at <= statement_timestamp()) AS due,
@@ -51,9 +102,10 @@ CROSS JOIN LATERAL (
         AND tenant_admitted_at IS NOT NULL
 ) AS ready
 CROSS JOIN LATERAL (
-    SELECT count(*) AS admitted
+    SELECT
+        count(*) AS total,
+        count(tenant_admitted_at) AS admitted
     FROM tenantfair_run
     WHERE scope_key = wanted.scope_key
         AND claim_token IS NOT NULL
-        AND tenant_admitted_at IS NOT NULL
 ) AS claimed

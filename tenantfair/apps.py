@@ -8,6 +8,11 @@ from django.apps import AppConfig
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.translation import gettext_lazy as _
 
+from tenantfair.management.exiting import obey_sigterm_as_init
+
+# Here, because Django imports this module before any models, and long before it loads the command.
+obey_sigterm_as_init()
+
 
 class TenantFairConfig(AppConfig):
     """`tenantfair` in INSTALLED_APPS."""

@@ -129,6 +129,8 @@ FAMILIES: Final = (
                 "heartbeat_error",
                 "outcome_error",
                 "launch_error",
+                "stall",
+                "outage",
             )
         },
     ),

@@ -10,6 +10,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
+from psycopg.errors import AdminShutdown
 
 import tenantfair
 from tenantfair import payloads, runs
@@ -18,6 +19,7 @@ from tenantfair.execution import execute
 from tenantfair.models import Run
 from tenantfair.runs import finishing
 from tenantfair.worker import executor
+from tenantfair.worker.availability import Availability
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLeases
@@ -37,6 +39,12 @@ def refuse(*_: Any, **__: Any) -> Any:
 
 def attempt_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.fail", args=[]))
+
+
+def attempt_excused(monkeypatch: pytest.MonkeyPatch) -> None:
+    Availability(WorkerConnections("default", WORKER)).excuses(
+        claimed_lease(tenant_id=TENANT), 1.0, AdminShutdown()
+    )
 
 
 def run_failed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -113,6 +121,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     occasion.__name__: occasion
     for occasion in (
         attempt_failed,
+        attempt_excused,
         run_failed,
         run_abandoned,
         run_unaccounted,

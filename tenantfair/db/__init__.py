@@ -1,1 +1,1 @@
-"""Everything that uses internals of the database driver."""
+"""Everything that uses internals of the database driver or of Django's connections."""

@@ -10,14 +10,17 @@ from __future__ import annotations
 import re
 import select
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from uuid import uuid4
 
-from psycopg import Connection, OperationalError, Pipeline, pq
-from psycopg.adapt import PyFormat, Transformer
-from psycopg.errors import error_from_result
+from psycopg import Connection, Error, OperationalError, Pipeline, pq
+from psycopg.adapt import PyFormat
 from psycopg.pq import ExecStatus, Format, PipelineStatus
-from psycopg.pq.abc import PGresult
+
+from tenantfair.db import internals
+
+if TYPE_CHECKING:
+    from psycopg.pq.abc import PGresult
 
 __all__ = ["Reader", "Statement", "is_possible"]
 
@@ -35,7 +38,24 @@ def is_sound(libpq: int) -> bool:
     return libpq >= _SOUND_SINCE.get(libpq // 1_00_00, 14_00_00)
 
 
-_IS_SUPPORTED: Final = Pipeline.is_supported() and is_sound(pq.version()) and hasattr(select, "poll")
+def is_supported() -> bool:
+    """Return whether the driver, libpq and the system have all that `Statement` uses."""
+    return (
+        Pipeline.is_supported()
+        and is_sound(pq.version())
+        and hasattr(select, "poll")
+        and internals.error_from_result is not None
+        and all(
+            hasattr(internals.Transformer, name) for name in ("dump_sequence", "set_pgresult", "load_rows")
+        )
+        and internals.libpq_has(
+            *("prepare", "send_query_prepared", "flush", "is_busy", "consume_input", "get_result"),
+            *("enter_pipeline_mode", "exit_pipeline_mode", "pipeline_sync", "send_flush_request"),
+        )
+    )
+
+
+_IS_SUPPORTED: Final = is_supported()
 
 
 def is_possible(session: Connection[Any]) -> bool:
@@ -49,7 +69,7 @@ class Statement:
     def __init__(self, session: Connection[Any], sql: str) -> None:
         self.session = session
         self._pgconn = session.pgconn
-        self._transformer = Transformer(session)
+        self._transformer = internals.Transformer(session)
         self._columns: list[str] = []
         places: dict[str, str] = {}
         text = _PARAMETER.sub(lambda name: places.setdefault(name[1], f"${len(places) + 1}"), sql)
@@ -135,6 +155,6 @@ class Statement:
             raise failure
 
     def _error(self, result: PGresult) -> Exception:
-        error = error_from_result(result, encoding=self.session.info.encoding)
+        error: Error = internals.error_from_result(result, encoding=self.session.info.encoding)
         # What the server did not say is about the connection.
         return error if error.diag.sqlstate else OperationalError(str(error))

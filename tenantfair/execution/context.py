@@ -8,6 +8,7 @@ does: call them outside.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
@@ -34,9 +35,10 @@ class LeaseMonitor:
     """What the worker knows about a lease while its task runs.
 
     `lost` is set once the run belongs to somebody else or to nobody, `draining` once the worker has been
-    asked to stop.
+    asked to stop. `excuses(error)` tells whether the task raised `error` because of a database outage.
     """
 
+    excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
     lost: Event = field(default_factory=Event)
     draining: Event = field(default_factory=Event)
 

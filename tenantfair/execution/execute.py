@@ -56,6 +56,7 @@ def execute(
     - A task that this host cannot find: `Abandoned`.
     - Stored arguments that are no list and mapping, or do not fit the task: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
+    - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, for a second attempt would end the same.
     - The run is known to be somebody else's before it begins: `Released`, without a call.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
@@ -182,6 +183,8 @@ class _Execution:
 
     def _retry(self, error: BaseException) -> Outcome:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
+        if self.attempt.monitor.excuses(error):
+            return Released(self.attempt.lease, started=False)
         shown = bounded(error)
         lease, record = self.attempt.lease, payloads.error_record(shown)
         if lease.failures + 1 > lease.retry_limit:

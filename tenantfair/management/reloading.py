@@ -6,7 +6,6 @@ kills at SIGTERM and a quarter of a second after Ctrl-C, and a worker has to dra
 
 from __future__ import annotations
 
-import atexit
 import os
 import sys
 import threading
@@ -16,6 +15,7 @@ from typing import Final, NoReturn, Self
 
 from django.utils import autoreload
 
+from tenantfair.management import exiting
 from tenantfair.worker.stopping import StopRequests
 
 _LOOK_SECONDS: Final = 1.0
@@ -78,15 +78,18 @@ class Reloader:
         while self._requests == 0:
             self._signals.wait(_LOOK_SECONDS)
 
-    def restart(self, *, is_drained: bool) -> NoReturn:
+    def restart(self, *, is_drained: bool, deadline: float) -> NoReturn:
         """Replace this process, and any thread that still runs, by the same command line.
 
-        Exit hooks end the process pools of tasks. They run only if `is_drained`: they could wait for a task.
+        Exit hooks run only if `is_drained`, since they could wait for a task, and only until `deadline`.
         """
         if is_drained:
-            # There are no public names for these; `multiprocessing` ends its children by the same.
-            threading._shutdown()  # type: ignore[attr-defined]
-            atexit._run_exitfuncs()
+            exiting.call_later(exiting.seconds_left(deadline), self._replace_process)
+            exiting.run_exit_hooks()
+        self._replace_process()
+
+    def _replace_process(self) -> NoReturn:
+        exiting.kill_children()
         sys.stdout.flush()
         sys.stderr.flush()
         os.chdir(self._folder)

@@ -8,23 +8,15 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, TypeVar
 
-from django.db import Error, OperationalError, connections, transaction
+from django.db import OperationalError, connections, transaction
 
 from tenantfair.db import prepared
+from tenantfair.db.sqlstates import DEADLOCK_DETECTED, SERIALIZATION_FAILURE, sqlstate
 
 T = TypeVar("T")
 
-SERIALIZATION_FAILURE: Final = "40001"
-DEADLOCK_DETECTED: Final = "40P01"
-LOCK_NOT_AVAILABLE: Final = "55P03"
-
 _TRIES: Final = 8
 _LONGEST_PAUSE: Final = 0.2
-
-
-def sqlstate(error: Error) -> str | None:
-    """Return the SQLSTATE behind a Django database error, or None when the server sent none."""
-    return getattr(error.__cause__, "sqlstate", None)
 
 
 def in_transaction(alias: str) -> bool:

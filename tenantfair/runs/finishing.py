@@ -13,7 +13,7 @@ from django.db import DatabaseError, DataError, Error
 
 from tenantfair import wakeups
 from tenantfair.claim.base import Lease
-from tenantfair.db import prepared
+from tenantfair.db import prepared, sqlstates
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.failures import report_failure
 from tenantfair.logs import log_safely
@@ -28,13 +28,6 @@ logger = logging.getLogger("tenantfair.runs")
 # How long `finish` comes back to rows that somebody else has locked, and how often.
 _BUSY_SECONDS: Final = 2.0
 _BUSY_PAUSE: Final = 0.05
-
-# Classes of SQLSTATE that say nothing about a run: the connection, the state of the transaction, conflicts,
-# resources, operators, the system; then what the statement is made of is missing, as it would be for others.
-_ABOUT_NO_RUN: Final = (
-    *("08", "25", "28", "3D", "40", "53", "57", "58", "72", "F0", "XX"),
-    *("0A", "26", "3F", "42"),
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,13 +205,13 @@ def _together(parts: Iterable[Settlement]) -> Settlement:
 
 
 def _is_lock(error: DatabaseError | UnicodeError) -> bool:
-    return isinstance(error, DatabaseError) and _statements.sqlstate(error) == _statements.LOCK_NOT_AVAILABLE
+    return isinstance(error, DatabaseError) and sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE
 
 
 def _is_about_a_run(error: DatabaseError | UnicodeError) -> bool:
     """Return whether the outcome of a run was refused: for its values, or by a trigger of the host's."""
     if isinstance(error, UnicodeError):
         return True
-    state = _statements.sqlstate(error)
+    state = sqlstates.sqlstate(error)
     # Without a state, psycopg itself refused a value before the server saw it.
-    return isinstance(error, DataError) if state is None else not state.startswith(_ABOUT_NO_RUN)
+    return isinstance(error, DataError) if state is None else not state.startswith(sqlstates.NOT_ABOUT_A_ROW)

@@ -16,6 +16,7 @@ from django.db.models.functions import Cast, Now
 
 from tenantfair import payloads, wakeups
 from tenantfair.conf import get_settings
+from tenantfair.db import sqlstates
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
 from tenantfair.runs import _arguments, _statements
@@ -129,7 +130,7 @@ def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     try:
         return _statements.retried(alias, lambda: _change_once(wanted, alias, decide))
     except OperationalError as error:
-        if _statements.sqlstate(error) == _statements.LOCK_NOT_AVAILABLE:
+        if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
             raise RunBusy(wanted) from error
         raise
 

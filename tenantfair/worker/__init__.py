@@ -7,12 +7,13 @@
     completer     stores outcomes, each on its own fence
     listener      wakes the dispatcher; polling finds the work without it
 
-All but the tasks use connections of the worker's own.
+All but the tasks use connections of the worker's own, with a deadline on every exchange.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import os
 import secrets
 import socket
@@ -23,13 +24,15 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final
 
-from django.db import InterfaceError, OperationalError, connections
+from django.db import Error, InterfaceError, OperationalError, connections
 
 from tenantfair import policy, schema
 from tenantfair.conf import get_settings
+from tenantfair.db import sqlstates
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
-from tenantfair.worker.backoff import backoff
+from tenantfair.worker import preflight
+from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.sessions import WorkerConnections
@@ -47,9 +50,11 @@ EXIT_UNFIT: Final = 78
 _SUPERVISE_SECONDS: Final = 1.0
 _DRAIN_STEP_SECONDS: Final = 0.05
 _LONGEST_BACKOFF: Final = 10.0
-# So that who waits for a lock here says so, again and again, and can be told to stop.
+# A start that waits for a lock says so again and again. The deadline leaves room for that wait.
 _BOOT_OPTIONS: Final = "-c lock_timeout=5s"
-_LOCK_NOT_AVAILABLE: Final = "55P03"
+_BOOT_DEADLINE_FACTOR: Final = 4
+# What the threads of a drained worker get to end, even when the drain timeout is over.
+_SHORTEST_CLOSING: Final = 1.0
 
 
 def default_worker_id() -> str:
@@ -98,6 +103,9 @@ class Worker:
         )
         # Set once `run()` has ended.
         self.finished = threading.Event()
+        # For the command: when a drain has to end by `time.monotonic()`, and what to call as it begins.
+        self.drain_deadline: float | None = None
+        self.on_drain: Callable[[], None] = lambda: None
         self._on_event = on_event
         self._requests = StopRequests()
         self._boot_abandoned = threading.Event()
@@ -120,6 +128,7 @@ class Worker:
             self._refuse_open_transaction()
             # Before anything is connected: another driver cannot read what our sessions ask for.
             schema.require_postgresql(self.config.using)
+            preflight.check_pools(self.config)
             with self._requests:
                 return self._work() if self._boot() else EXIT_DRAINED
         finally:
@@ -137,11 +146,16 @@ class Worker:
                 " see what that has enqueued. Use tenantfair.testing.drain() there"
             )
 
-    def _prepare(self) -> None:
+    def _prepare(self, *, is_start: bool = False) -> None:
         """Verify and synchronise on a connection of its own, which waits for no lock without a bound."""
-        with self._connections.own(server_options=_BOOT_OPTIONS):
+        with (
+            self._connections.own(server_options=_BOOT_OPTIONS),
+            self._connections.deadline("schema check", factor=_BOOT_DEADLINE_FACTOR),
+        ):
             schema.verify(self.config.using)
             policy.synchronize(self.config.using)
+            if is_start:
+                preflight.check_server(self.config)
 
     def _boot(self) -> bool:
         """Prepare in a thread, so that signals are obeyed whatever that waits for; False when asked to stop.
@@ -175,17 +189,28 @@ class Worker:
         while not self._boot_abandoned.is_set():
             try:
                 self._connections.probe()
-                self._prepare()
+                self._prepare(is_start=True)
                 return True
-            except (OperationalError, InterfaceError) as error:
+            except Error as error:
+                if not isinstance(error, (OperationalError, InterfaceError)) and not sqlstates.is_unavailable(
+                    error
+                ):
+                    raise
                 failures += 1
-                said = str(error).strip()
-                if getattr(error.__cause__, "sqlstate", None) == _LOCK_NOT_AVAILABLE:
-                    self._log(logging.WARNING, "boot_locked", "The start waits for somebody's lock: %s", said)
-                else:
-                    self._log(logging.WARNING, "database_away", "The database cannot be reached: %s", said)
-                self._boot_abandoned.wait(backoff(failures, longest=_LONGEST_BACKOFF))
+                if is_logged(failures):
+                    self._log_boot_failure(error)
+                longest = min(self.config.interval, _LONGEST_BACKOFF)
+                self._boot_abandoned.wait(backoff(failures, longest=longest))
         return False
+
+    def _log_boot_failure(self, error: Error) -> None:
+        said, state = str(error).strip(), sqlstates.sqlstate(error)
+        if state == sqlstates.LOCK_NOT_AVAILABLE:
+            self._log(logging.WARNING, "boot_locked", "The start waits for another session's lock: %s", said)
+        elif state in (sqlstates.READ_ONLY, sqlstates.DISK_FULL):
+            self._log(logging.ERROR, "database_unwritable", "The database cannot take writes: %s", said)
+        else:
+            self._log(logging.WARNING, "database_away", "The database cannot be reached: %s", said)
 
     def _work(self) -> int:
         runtime = Runtime(
@@ -234,7 +259,8 @@ class Worker:
         deadline: float | None = None
         while True:
             if deadline is None and (self._requests.count > 0 or runtime.dispatcher.fatal is not None):
-                deadline = time.monotonic() + self.config.drain_timeout
+                deadline = self.drain_deadline = time.monotonic() + self.config.drain_timeout
+                self.on_drain()
                 runtime.drain()
                 self._log(logging.INFO, "worker_draining", "Worker %s drains", self.config.worker_id)
             if runtime.wait_until_drained(_DRAIN_STEP_SECONDS) and not runtime.failed:
@@ -244,7 +270,8 @@ class Worker:
                 return self._abandon(runtime, EXIT_FORCED)
             if deadline is not None and time.monotonic() > deadline:
                 return self._abandon(runtime, EXIT_UNDRAINED)
-        ended = runtime.close()
+        left = math.inf if deadline is None else deadline - time.monotonic()
+        ended = runtime.close(max(left, _SHORTEST_CLOSING))
         self._log(logging.INFO, "worker_stopped", "Worker %s stopped", self.config.worker_id)
         return EXIT_DRAINED if ended else EXIT_UNDRAINED
 

@@ -24,10 +24,12 @@ from uuid import UUID
 from django.db import Error, connections
 
 from tenantfair import metrics, runs
+from tenantfair.db import sqlstates
 from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about
-from tenantfair.worker.backoff import backoff
+from tenantfair.worker.availability import Availability
+from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 
@@ -46,7 +48,8 @@ _RELEASES: Final = {
     "waiting": "waiting",
     "abandoned": "abandoned",
 }
-_READ_ONLY: Final = "25006"
+# A batch may be too large for its deadline, so each failure in a row extends that.
+_LONGEST_DEADLINE_FACTOR: Final = 8
 # A session that fails again and again is replaced, whatever the driver thinks of it.
 _FAILURES_PER_SESSION: Final = 3
 
@@ -80,12 +83,16 @@ class Completer:
         leases: HeldLeases,
         worker_id: str,
         counts_releases: bool = True,
+        poll_interval: float = _LONGEST_PAUSE,
+        availability: Availability | None = None,
         report: Report = lambda event, **_: None,
     ) -> None:
         self._connections = connections_of
         self._leases = leases
         self._worker_id = worker_id
         self._counts_releases = counts_releases
+        self._longest_pause = min(poll_interval, _LONGEST_PAUSE)
+        self._availability = availability or Availability(connections_of, worker_id)
         self._report = report
         self._changed = threading.Condition()
         self._queue: deque[_Pending] = deque()
@@ -202,12 +209,15 @@ class Completer:
 
     def _settle(self, batch: Sequence[_Pending]) -> None:
         alias = self._connections.alias
+        factor = min(1 + self._failures, _LONGEST_DEADLINE_FACTOR)
         try:
-            settlement = runs.settle([pending.outcome for pending in batch], using=alias)
+            with self._connections.deadline("completer", factor=factor):
+                settlement = runs.settle([pending.outcome for pending in batch], using=alias)
         except Exception as error:  # a host's backend may raise what it likes while it connects
             self._fail(batch, error)
             return
         self._failures = 0
+        self._availability.succeeded("completer")
         accepted = [pending for pending in batch if pending.held.lease.run_id in settlement.accepted]
         if accepted:
             self._accept(accepted)
@@ -217,7 +227,7 @@ class Completer:
                 continue
             if run_id in settlement.busy:
                 self._leases.vacate(pending.held)
-                self._later(pending, backoff(pending.tries, longest=_LONGEST_PAUSE))
+                self._later(pending, backoff(pending.tries, longest=self._longest_pause))
             else:
                 self._refuse(pending)
         self._spread(batch, settlement.blocked)
@@ -238,6 +248,7 @@ class Completer:
         if isinstance(error, Error) and self._connections.unprepare(error):
             self._settle(batch)
             return
+        self._availability.failed("completer", error)
         usable = self._is_usable(error)
         if usable and len(batch) > 1:
             for pending in batch:
@@ -248,6 +259,8 @@ class Completer:
             connections[self._connections.alias].close()
         metrics.increment("tenantfair_worker_events_total", event="outcome_error")
         self._keep(batch)
+        if not is_logged(self._failures):
+            return
         log_safely(
             logger,
             logging.WARNING,
@@ -261,16 +274,17 @@ class Completer:
         """Return whether the session can store other outcomes, as far as `error` tells."""
         connection = connections[self._connections.alias]
         # After a failover the same name may lead to the new primary.
-        if getattr(error.__cause__, "sqlstate", None) == _READ_ONLY:
+        if sqlstates.sqlstate(error) == sqlstates.READ_ONLY or connection.connection is None:
             return False
-        return connection.connection is not None and connection.is_usable()
+        with self._connections.deadline("completer"):
+            return connection.is_usable()
 
     def _keep(self, batch: Sequence[_Pending]) -> None:
         """Have what is still to be settled of `batch` tried again after a while, its threads free."""
         renewed = set(self._leases.to_renew())
         with self._changed:
             queued = set(self._queue)
-        pause = backoff(self._failures, longest=_LONGEST_PAUSE)
+        pause = backoff(self._failures, longest=self._longest_pause)
         for pending in batch:
             if pending.held not in renewed:
                 self._leases.drop(pending.held)

@@ -7,9 +7,9 @@ is a sign that there is more: for a quarter of a second after it, threads that b
 without asking, and those whose outcome is just being stored are waited for, at most 2 ms, so that one call
 serves them together.
 
-Then it waits: for a random part of the poll interval, and after a lap that granted nothing at least twenty
-times as long as the lap took. A request, which a freed thread or a notification makes, ends the wait early.
-Any number of them during a poll are one more poll.
+Then it waits for a random part of the poll interval. A request, which a freed thread or a notification makes,
+ends the wait early; any number of them during a poll are one more poll. After a failure it backs off, and
+never for longer than the poll interval either.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from django.db import Error, connections
 
 from tenantfair import metrics
 from tenantfair.claim.base import ClaimBatch, Lease
+from tenantfair.db import sqlstates
 from tenantfair.exceptions import (
     ClaimUnavailable,
     ConfigurationError,
@@ -34,20 +35,18 @@ from tenantfair.exceptions import (
 )
 from tenantfair.logs import log_safely
 from tenantfair.runs.log_facts import report_poisoned
-from tenantfair.worker.backoff import backoff
+from tenantfair.worker.availability import DISPATCHER, Availability, read_only_error
+from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.calls import Calls
 from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
 
 _LARGEST_DEMAND: Final = 256
-_LAP_FACTOR: Final = 20
 _GATHER_SECONDS: Final = 0.002
 _LONGEST_BACKOFF: Final = 10.0
 _BEAT_SECONDS: Final = 5.0
 _ALARM_SECONDS: Final = 5.0
-# The function or a table is not what it was: replaced, altered or gone.
-_SHAPE_SQLSTATES: Final = frozenset({"0A000", "2D000", "42809", "42883", "42P01", "42703", "42804", "3F000"})
 # Refusals that settings and the policy row explain.
 _POLICY_REASONS: Final = frozenset({"not_initialized", "inactive_engine", "malformed_policy"})
 
@@ -79,10 +78,12 @@ class Dispatcher:
         until_idle: bool = False,
         limit: int | None = None,
         soon: Callable[[], int] = lambda: 0,
+        availability: Availability | None = None,
         worker_id: str = "",
         report: Callable[..., None] = lambda event, **_: None,
     ) -> None:
         self._connections = connections_of
+        self._availability = availability or Availability(connections_of, worker_id)
         self._free = free
         self._soon = soon
         self._busy = busy
@@ -96,12 +97,14 @@ class Dispatcher:
         self._changed = threading.Condition()
         self._requested = False
         self._stopping = False
-        self._calls = Calls(connections_of.alias)
+        self._calls = Calls(connections_of.alias, lambda: connections_of.deadline(DISPATCHER))
         # When the next poll may begin if one is requested, and when it begins anyway.
         self._earliest = self._latest = 0.0
         self._failures = 0
         self._refused_since: float | None = None
         self._alarmed = False
+        # Whether the last poll ended in an error, or claims have been refused for long.
+        self.failing = False
         self.fatal: TenantFairError | None = None
         self.beat = time.monotonic()
 
@@ -147,8 +150,10 @@ class Dispatcher:
         try:
             self._poll_or_back_off()
         except Exception:  # the top of the thread's loop: a worker that no longer claims must not look alive
+            self.failing = True
             self._back_off()
-            self._log(logging.CRITICAL, "dispatcher_failed", "The dispatcher failed", exc_info=True)
+            if is_logged(self._failures):
+                self._log(logging.CRITICAL, "dispatcher_failed", "The dispatcher failed", exc_info=True)
 
     def _poll_or_back_off(self) -> None:
         try:
@@ -165,10 +170,11 @@ class Dispatcher:
             if answered:
                 self._failures = 0
                 self._refused_since = None
-                self._alarmed = False
+                self._alarmed = self.failing = False
+                self._availability.succeeded(DISPATCHER)
 
     def _demand(self) -> int:
-        if self._stopping:
+        if self._stopping or not self._availability.allows_claims:
             return 0
         demand = min(self._free(), _LARGEST_DEMAND)
         return demand if self._left is None else min(demand, self._left)
@@ -183,14 +189,17 @@ class Dispatcher:
 
     def _poll(self) -> bool:
         """Claim what there is for the free threads; return whether the database was asked."""
-        self._regular_pause(0.0)
+        self._regular_pause()
+        if verifies := self._availability.in_doubt:
+            self._availability.verify()
+            self.beat = time.monotonic()
         busy = self._busy()
         if self._demand() == 0:
-            return False
+            return verifies
         metrics.increment("tenantfair_worker_events_total", event="poll")
-        self._calls.seconds = 0.0
         if not self._claim_a_lap():
-            self._idle(busy, self._calls.seconds)
+            self._availability.require_writable()
+            self._idle(busy)
         return True
 
     def _claim_a_lap(self) -> bool:
@@ -232,22 +241,22 @@ class Dispatcher:
         if started < len(batch.leases):
             raise _LaunchFailed
 
-    def _idle(self, busy: bool, lap_seconds: float) -> None:
+    def _idle(self, busy: bool) -> None:
         metrics.increment("tenantfair_worker_events_total", event="idle")
-        self._regular_pause(lap_seconds)
-        if self._until_idle and not busy and not self._requested:
+        self._regular_pause()
+        if self._until_idle and not busy and not self._requested and self._availability.allows_claims:
             self.stop()
 
-    def _regular_pause(self, lap_seconds: float) -> None:
-        """Wait a random part of the interval, and at least twenty times what an empty lap took."""
+    def _regular_pause(self) -> None:
+        """Wait a random part of the interval."""
         pause = self._interval * (1.0 - random.random())  # noqa: S311 - jitter, in (0, interval]
         self._earliest = 0.0
-        self._latest = time.monotonic() + max(pause, _LAP_FACTOR * lap_seconds)
+        self._latest = time.monotonic() + pause
 
-    def _back_off(self, *, longest: float = _LONGEST_BACKOFF) -> None:
-        """Wait longer with each failure in a row; requests do not shorten it."""
+    def _back_off(self) -> None:
+        """Wait longer with each failure in a row, up to the interval; requests do not shorten it."""
         self._failures += 1
-        pause = backoff(self._failures, longest=longest)
+        pause = backoff(self._failures, longest=min(self._interval, _LONGEST_BACKOFF))
         self._earliest = self._latest = time.monotonic() + pause
 
     def _refused(self, refusal: ClaimUnavailable) -> None:
@@ -267,10 +276,9 @@ class Dispatcher:
             self._log(logging.WARNING, "claim_refused", "Claims are refused: %s", refusal.reason)
             self._check_again()
         elif refusal.reason == "read_only_transaction":
-            # After a failover the same name may lead to the new primary.
-            connections[self._connections.alias].close()
+            self._availability.failed(DISPATCHER, read_only_error())
         if now - self._refused_since > _ALARM_SECONDS and not self._alarmed:
-            self._alarmed = True
+            self._alarmed = self.failing = True
             self._log(
                 logging.ERROR,
                 "claims_refused",
@@ -278,14 +286,17 @@ class Dispatcher:
                 _ALARM_SECONDS,
                 refusal.reason,
             )
-        self._back_off(longest=self._interval if refusal.reason == "lock_contention" else _LONGEST_BACKOFF)
+        self._back_off()
 
     def _failed(self, error: Error) -> None:
         metrics.increment("tenantfair_worker_events_total", event="claim_error")
-        self._log(logging.WARNING, "claim_failed", "A claim failed: %s", str(error).strip())
+        self.failing = True
+        self._availability.failed(DISPATCHER, error)
+        if is_logged(self._failures + 1):
+            self._log(logging.WARNING, "claim_failed", "A claim failed: %s", str(error).strip())
         self._connections.unprepare(error)
         connections[self._connections.alias].close()
-        if getattr(error.__cause__, "sqlstate", None) in _SHAPE_SQLSTATES:
+        if sqlstates.sqlstate(error) in sqlstates.SCHEMA_CHANGED:
             self._check_again()
         self._back_off()
 

@@ -28,7 +28,7 @@ from tenantfair.failures import report_failure
 from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
-from tenantfair.worker.leases import Holding
+from tenantfair.worker.leases import HeldLease
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -38,7 +38,7 @@ _LOST: Final = {
     "traceback": "the attempt ended without an outcome",
 }
 
-OnOutcome = Callable[[Holding, Outcome, float], None]
+OnOutcome = Callable[[HeldLease, Outcome, float], None]
 
 
 @dataclass(slots=True)
@@ -46,41 +46,49 @@ class _Slot:
     """What a thread hands to the thread that replaces it."""
 
     number: int
+    # How many recoveries of the database its sessions are newer than.
+    recoveries: int = 0
     connections: TaskConnections = field(default_factory=TaskConnections)
     caches: SharedCaches = field(default_factory=SharedCaches)
 
 
 class Executor:
-    """Starts holdings in the order of their launch and hands each outcome to `on_outcome`."""
+    """Starts leases in the order of their launch and hands each outcome to `on_outcome`.
 
-    def __init__(self, *, using: str, worker_id: str, on_outcome: OnOutcome) -> None:
+    Idle sessions are closed whenever `recoveries()` has changed: they date from before an outage.
+    """
+
+    def __init__(
+        self, *, using: str, worker_id: str, on_outcome: OnOutcome, recoveries: Callable[[], int] = lambda: 0
+    ) -> None:
+        self._recoveries = recoveries
         self._using = using
         self._worker_id = worker_id
         self._on_outcome = on_outcome
         self._lock = threading.Lock()
-        self._unstarted: deque[Holding] = deque()
-        # What an idle thread waits for: True to look for holdings, False to end.
+        self._unstarted: deque[HeldLease] = deque()
+        # What an idle thread waits for: True to look for leases, False to end.
         self._calls: queue.SimpleQueue[bool] = queue.SimpleQueue()
         # A call is on its way to a thread, which clears this before it looks.
         self._called = False
         # The present thread of each slot.
         self._threads: list[threading.Thread] = []
-        # Idle threads less the holdings that wait for one.
+        # Idle threads less the leases that wait for one.
         self._spare = 0
 
-    def launch(self, holding: Holding) -> None:
-        """Have `holding` run. `RuntimeError` when the system has no thread for it; then nothing has begun."""
+    def launch(self, held: HeldLease) -> None:
+        """Have `held` run. `RuntimeError` when the system has no thread for it; then nothing has begun."""
         with self._lock:
             if self._spare > 0:
                 self._spare -= 1
             else:
                 self._threads.append(self._start(len(self._threads)))
-            self._unstarted.append(holding)
+            self._unstarted.append(held)
         self._call()
 
-    def take_unstarted(self) -> list[Holding]:
-        """Return, and forget, the holdings that no thread has taken up yet."""
-        taken: list[Holding] = []
+    def take_unstarted(self) -> list[HeldLease]:
+        """Return, and forget, the leases that no thread has taken up yet."""
+        taken: list[HeldLease] = []
         while True:
             try:
                 taken.append(self._unstarted.popleft())
@@ -103,7 +111,7 @@ class Executor:
         return True
 
     def _start(
-        self, number: int, slot: _Slot | None = None, first: Holding | None = None
+        self, number: int, slot: _Slot | None = None, first: HeldLease | None = None
     ) -> threading.Thread:
         thread = threading.Thread(
             target=self._work, args=[number, slot, first], name=f"tenantfair-task-{number + 1}", daemon=True
@@ -111,48 +119,48 @@ class Executor:
         thread.start()
         return thread
 
-    def _work(self, number: int, slot: _Slot | None, first: Holding | None) -> None:
+    def _work(self, number: int, slot: _Slot | None, first: HeldLease | None) -> None:
         slot = slot or _Slot(number)
-        holding = first or self._next()
-        while holding is not None:
-            tenant_id = holding.lease.tenant_id
-            self._run(holding, slot)
-            holding = self._next()
-            if holding is not None and (tenant_id is None or tenant_id != holding.lease.tenant_id):
-                if self._hand_over(slot, holding):
+        held = first or self._next()
+        while held is not None:
+            tenant_id = held.lease.tenant_id
+            self._run(held, slot)
+            held = self._next()
+            if held is not None and (tenant_id is None or tenant_id != held.lease.tenant_id):
+                if self._hand_over(slot, held):
                     return
                 break
         slot.connections.close()
 
-    def _hand_over(self, slot: _Slot, holding: Holding) -> bool:
-        """Have a new thread go on with `holding`; give its run back when the system has no thread."""
+    def _hand_over(self, slot: _Slot, held: HeldLease) -> bool:
+        """Have a new thread go on with `held`; give its run back when the system has no thread."""
         try:
             # Under the lock, or the new thread could be replaced in turn before it is listed.
             with self._lock:
-                self._threads[slot.number] = self._start(slot.number, slot, holding)
+                self._threads[slot.number] = self._start(slot.number, slot, held)
         except RuntimeError:
             log_safely(
                 logger,
                 logging.ERROR,
                 "Run %s could not be started: the system has no thread for it",
-                holding.lease.run_id,
-                extra=about("launch_failed", holding.lease, self._worker_id),
+                held.lease.run_id,
+                extra=about("launch_failed", held.lease, self._worker_id),
             )
-            self._on_outcome(holding, Released(holding.lease, started=False), 0.0)
+            self._on_outcome(held, Released(held.lease, started=False), 0.0)
             return False
         return True
 
     def _call(self) -> None:
-        """Have an idle thread look for holdings; each that is added is followed by a call."""
+        """Have an idle thread look for leases; each that is added is followed by a call."""
         if not self._called:
             self._called = True
             self._calls.put(True)
 
-    def _next(self) -> Holding | None:
-        """Wait for a holding that no thread has taken up; None once the executor stops."""
+    def _next(self) -> HeldLease | None:
+        """Wait for a lease that no thread has taken up; None once the executor stops."""
         while True:
             try:
-                holding = self._unstarted.popleft()
+                held = self._unstarted.popleft()
             except IndexError:
                 if not self._calls.get():
                     return None
@@ -160,19 +168,22 @@ class Executor:
             else:
                 if self._unstarted:
                     self._call()
-                return holding
+                return held
 
-    def _run(self, holding: Holding, slot: _Slot) -> None:
+    def _run(self, held: HeldLease, slot: _Slot) -> None:
         started = time.monotonic()
-        outcome: Outcome = Retry(holding.lease, _LOST)
+        outcome: Outcome = Retry(held.lease, _LOST)
         try:
             try:
+                if slot.recoveries != (recoveries := self._recoveries()):
+                    slot.recoveries = recoveries
+                    slot.connections.close()
                 slot.connections.before_task()
                 outcome = execute(
-                    holding.lease,
+                    held.lease,
                     using=self._using,
                     worker_id=self._worker_id,
-                    monitor=holding.monitor,
+                    monitor=held.monitor,
                     caches=slot.caches,
                 )
             finally:
@@ -181,12 +192,12 @@ class Executor:
             report_failure(
                 logger,
                 "Run %s: the worker failed around the task",
-                holding.lease.run_id,
+                held.lease.run_id,
                 error=bounded(error),
-                extra=about("executor_failed", holding.lease, self._worker_id),
+                extra=about("executor_failed", held.lease, self._worker_id),
                 level=logging.CRITICAL,
             )
         finally:
             with self._lock:
                 self._spare += 1
-            self._on_outcome(holding, outcome, time.monotonic() - started)
+            self._on_outcome(held, outcome, time.monotonic() - started)

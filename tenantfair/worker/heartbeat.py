@@ -8,6 +8,7 @@ that a lease which has grown old in a long transaction is renewed soon after thi
 from __future__ import annotations
 
 import logging
+import math
 import random
 import threading
 import time
@@ -21,7 +22,8 @@ from tenantfair import metrics, policy
 from tenantfair.logs import log_safely
 from tenantfair.runs.holder import extend
 from tenantfair.runs.log_facts import about
-from tenantfair.worker.backoff import backoff
+from tenantfair.worker.availability import HEARTBEAT, Availability
+from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
 
@@ -49,6 +51,8 @@ class Heartbeat:
         interval: float,
         lease_seconds: float,
         worker_id: str,
+        poll_interval: float = math.inf,
+        availability: Availability | None = None,
         on_renewed: Callable[[float], None] = lambda began: None,
     ) -> None:
         self._connections = connections_of
@@ -57,6 +61,8 @@ class Heartbeat:
         # The domain's, as last seen.
         self.lease_seconds = lease_seconds
         self._worker_id = worker_id
+        self._poll_interval = poll_interval
+        self._availability = availability or Availability(connections_of, worker_id)
         self._on_renewed = on_renewed
         self._stopping = threading.Event()
         self._failures = 0
@@ -84,7 +90,7 @@ class Heartbeat:
 
     def _pause(self) -> float:
         if self._failures:
-            return backoff(self._failures, longest=self._interval)
+            return backoff(self._failures, longest=min(self._interval, self._poll_interval))
         return random.uniform(0.8, 1.0) * self._interval  # noqa: S311 - jitter
 
     def renew(self) -> None:
@@ -102,14 +108,18 @@ class Heartbeat:
 
     def _safely(self, renew: Callable[[], None]) -> None:
         try:
-            renew()
+            # Half the usual time, so that a deaf connection is replaced before the next beat is due.
+            with self._connections.deadline(HEARTBEAT, factor=0.5):
+                renew()
         except Error as error:
+            self._availability.failed(HEARTBEAT, error)
             connections[self._connections.alias].close()
             self._failed(logging.WARNING, "Leases were not renewed: %s", str(error).strip())
         except Exception as error:  # the top of the thread's loop: when it ends, the leases of all tasks do
             self._failed(logging.ERROR, "Leases were not renewed: %s", type(error).__name__, exc_info=error)
         else:
             self._failures = 0
+            self._availability.succeeded(HEARTBEAT)
             # Stamped by answers alone: what is only tried says nothing about the database.
             self.beat = time.monotonic()
 
@@ -120,7 +130,8 @@ class Heartbeat:
         self._skipped = []
         metrics.increment("tenantfair_worker_events_total", event="heartbeat_error")
         extra = {"event": "heartbeat_failed", "worker_id": self._worker_id}
-        log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)
+        if is_logged(self._failures):
+            log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)
 
     def _extend(self, entries: Sequence[HeldLease]) -> None:
         skipped: list[HeldLease] = []

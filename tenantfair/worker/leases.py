@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from uuid import UUID
 
 from tenantfair.claim.base import Lease
@@ -30,9 +31,6 @@ class HeldLease:
     ended: bool = False
 
 
-Holding = HeldLease
-
-
 class HeldLeases:
     """The leases that a worker holds; safe to use from any thread.
 
@@ -46,12 +44,14 @@ class HeldLeases:
         *,
         threads: int,
         write_row: Callable[[int, Lease | None], None] | None = None,
+        excuses: Callable[[Lease, float, BaseException], bool] = lambda lease, began, error: False,
         on_freed: Callable[[], None] = lambda: None,
         on_settled_late: Callable[[], None] = lambda: None,
     ) -> None:
         self.draining = threading.Event()
         self._threads = threads
         self._write_row = write_row
+        self._excuses = excuses
         self._on_freed = on_freed
         self._on_settled_late = on_settled_late
         self._changed = threading.Condition()
@@ -66,7 +66,7 @@ class HeldLeases:
 
     def take_all(self, leases: Iterable[Lease]) -> list[HeldLease]:
         """Hold each of `leases` and occupy a thread with it."""
-        taken = [HeldLease(lease=lease, monitor=LeaseMonitor(draining=self.draining)) for lease in leases]
+        taken = [HeldLease(lease=lease, monitor=self._monitor(lease)) for lease in leases]
         with self._changed:
             for held in taken:
                 self._held[held.lease.claim_token] = held
@@ -76,6 +76,9 @@ class HeldLeases:
             self._occupied += len(taken)
             self._running += len(taken)
         return taken
+
+    def _monitor(self, lease: Lease) -> LeaseMonitor:
+        return LeaseMonitor(draining=self.draining, excuses=partial(self._excuses, lease, time.monotonic()))
 
     def end(self, held: HeldLease) -> int:
         """Note that the task of `held` has ended, and return how many others have not."""

@@ -5,6 +5,8 @@ is tried first: behind a pooler LISTEN succeeds and nothing ever arrives, which 
 alone carries the worker. The trial has a channel of its own, since what has been asked of a pooler's session
 stays with whoever gets it next; for the same reason there are few more. They are for a server that was only
 slow, as while many workers start together.
+
+Silence is normal on this connection, so LISTEN is repeated twice per heartbeat to see that it still answers.
 """
 
 from __future__ import annotations
@@ -16,17 +18,21 @@ import selectors
 import socket
 import threading
 import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from typing import Any, Final
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
+from typing import Any, Final, LiteralString
 
 import psycopg
+from django.db import Error
+from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
 
 from tenantfair import metrics
+from tenantfair.db import dedicated
+from tenantfair.db.notify import CHANNEL_SQL
 from tenantfair.logs import log_safely
-from tenantfair.wakeups import CHANNEL_SQL
-from tenantfair.worker.backoff import backoff
+from tenantfair.worker.backoff import backoff, is_logged
+from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -40,13 +46,21 @@ _LONGEST_BACKOFF: Final = 30.0
 class Listener:
     """Calls `on_wakeup` for each notification of the domain whose payload is empty.
 
-    `params` returns what `psycopg.connect` needs for a session that is not pooled.
+    It listens on `alias`, by default the worker's own.
     """
 
     def __init__(
-        self, *, params: Callable[[], Mapping[str, Any]], on_wakeup: Callable[[], None], worker_id: str
+        self,
+        *,
+        connections_of: WorkerConnections,
+        on_wakeup: Callable[[], None],
+        worker_id: str,
+        alias: str | None = None,
+        poll_interval: float = _LONGEST_BACKOFF,
     ) -> None:
-        self._params = params
+        self._connections = connections_of
+        self.alias = alias or connections_of.alias
+        self._longest_pause = min(poll_interval, _LONGEST_BACKOFF)
         self._on_wakeup = on_wakeup
         self._worker_id = worker_id
         self._stopping = threading.Event()
@@ -79,31 +93,41 @@ class Listener:
             # The top of the thread's loop: whatever it is may have passed next time.
             except Exception as error:
                 self._lost(error)
-                self._stopping.wait(backoff(self._failures, longest=_LONGEST_BACKOFF))
+                self._stopping.wait(backoff(self._failures, longest=self._longest_pause))
             finally:
                 self.hears.clear()
 
     def _listen(self, ears: socket.socket) -> bool:
         """Listen on one connection until `stop()`; False when nothing arrives on it."""
-        with psycopg.connect(**{**self._params(), "autocommit": True}) as connection:
-            row = connection.execute(CHANNEL_SQL).fetchone()
-            if row is None or row[0] is None:
+        with self._connections.own(self.alias) as connection:
+            with self._deadline(connection):
+                session = dedicated.open_session(connection)
+                (channel,) = session.execute(CHANNEL_SQL).fetchone()
+            if channel is None:
                 raise psycopg.OperationalError("the search path leads to no run table")
             if not self._hears(connection):
                 return False
-            connection.execute(sql.SQL("LISTEN {}").format(sql.Identifier(row[0])))
+            self._execute(connection, "LISTEN", channel)
             self._failures = self._deaf_trials = 0
             self.hears.set()
-            # Whatever was sent while nobody listened.
+            # For whatever was sent while this worker did not listen.
             self._on_wakeup()
             with selectors.DefaultSelector() as selector:
-                selector.register(connection, selectors.EVENT_READ)
+                selector.register(session, selectors.EVENT_READ)
                 selector.register(ears, selectors.EVENT_READ)
-                # What had come before the first wait is one with the wake-up above.
                 while not self._stopping.is_set():
-                    selector.select()
-                    self._hear(connection)
+                    if not selector.select(self._connections.deadline_seconds / 2):
+                        self._execute(connection, "LISTEN", channel)
+                    self._hear(session)
         return True
+
+    def _execute(self, connection: BaseDatabaseWrapper, command: LiteralString, channel: str) -> None:
+        session: Any = connection.connection
+        with self._deadline(connection):
+            session.execute(sql.SQL(command + " {}").format(sql.Identifier(channel)), prepare=False)
+
+    def _deadline(self, connection: BaseDatabaseWrapper) -> AbstractContextManager[None]:
+        return self._connections.deadline("listener", factor=0.5, connection=connection)
 
     def _try_later(self) -> bool:
         """Wait for the next trial; False when there is none."""
@@ -114,34 +138,38 @@ class Listener:
         self._stopping.wait(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
         return True
 
-    def _hear(self, connection: psycopg.Connection[Any]) -> None:
+    def _hear(self, session: psycopg.Connection[Any]) -> None:
         """Take what has arrived, without waiting: any number of notifications are one wake-up."""
-        # From libpq itself: the driver's way to them takes half as long again.
-        connection.pgconn.consume_input()
-        if b"" in [notification.extra for notification in iter(connection.pgconn.notifies, None)]:
+        if "" in [notification.payload for notification in session.notifies(timeout=0)]:
             metrics.increment("tenantfair_worker_events_total", event="wakeup")
             self._on_wakeup()
 
-    def _hears(self, connection: psycopg.Connection[Any]) -> bool:
+    def _hears(self, connection: BaseDatabaseWrapper) -> bool:
         """Return whether a notification reaches this connection while it is idle, as real ones have to."""
+        session: Any = connection.connection
         channel = f"tenantfair_trial_{secrets.token_hex(8)}"
-        connection.execute(sql.SQL("LISTEN {}").format(sql.Identifier(channel)))
-        # Sent from elsewhere: one's own would come with the statement's answer, through any pooler.
-        with psycopg.connect(**{**self._params(), "autocommit": True}) as elsewhere:
-            elsewhere.execute("SELECT pg_notify(%s::text, '')", [channel])
+        self._execute(connection, "LISTEN", channel)
+        # Sent from another session, since one's own would come with the answer through any pooler; and on the
+        # worker's alias, so that a LISTEN_DATABASE that leads to another database fails the trial.
+        with self._connections.own() as sender, self._deadline(sender), sender.cursor() as cursor:
+            cursor.execute("SELECT pg_notify(%s::text, '')", [channel])
         deadline = time.monotonic() + _TRIAL_SECONDS
-        while not self._stopping.is_set() and time.monotonic() < deadline:
+        heard = False
+        while not heard and not self._stopping.is_set() and time.monotonic() < deadline:
             # The generator has the connection to itself until it is used up.
-            heard = list(connection.notifies(timeout=_TRIAL_STEP_SECONDS, stop_after=1))
-            if channel in {notification.channel for notification in heard}:
-                connection.execute(sql.SQL("UNLISTEN {}").format(sql.Identifier(channel)))
-                return True
+            arrived = list(session.notifies(timeout=_TRIAL_STEP_SECONDS, stop_after=1))
+            heard = channel in {notification.channel for notification in arrived}
+        # Raises if the connection is dead, which must not be taken for a pooler.
+        self._execute(connection, "UNLISTEN", channel)
+        if heard:
+            return True
         if not self._stopping.is_set() and self._deaf_trials == 0:
             log_safely(
                 logger,
                 logging.WARNING,
                 "Notifications do not arrive, as behind a pooler in transaction mode; polling goes on."
-                " TENANTFAIR['LISTEN_DATABASE'] can name an alias with a direct connection",
+                " TENANTFAIR['LISTEN_DATABASE'] can name an alias with a direct connection to the same"
+                " database",
                 extra={"event": "listener_deaf", "worker_id": self._worker_id},
             )
         return False
@@ -149,7 +177,9 @@ class Listener:
     def _lost(self, error: Exception) -> None:
         self._failures += 1
         metrics.increment("tenantfair_worker_events_total", event="listener_lost")
-        expected = isinstance(error, psycopg.Error)
+        if not is_logged(self._failures):
+            return
+        expected = isinstance(error, (Error, psycopg.Error))
         log_safely(
             logger,
             logging.WARNING if expected else logging.ERROR,

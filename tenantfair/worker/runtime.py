@@ -14,6 +14,7 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.runs import Released
 from tenantfair.runs.log_facts import about
+from tenantfair.worker.availability import Availability
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.dispatcher import Dispatcher
@@ -53,10 +54,13 @@ class Runtime:
         self.failed = False
         self._threads: dict[str, threading.Thread] = {}
         self._beat_seconds = config.settings.heartbeat_seconds
+        self._connections = connections_of
+        self.availability = Availability(connections_of, config.worker_id, on_renewed=self._poll)
         self.watchdog = self._make_watchdog(connections_of) if Watchdog.supported else None
         self.leases = HeldLeases(
             threads=config.concurrency,
             write_row=self.watchdog.write_row if self.watchdog else None,
+            excuses=self.availability.excuses,
             on_freed=self._poll,
             on_settled_late=self._poll,
         )
@@ -66,6 +70,8 @@ class Runtime:
             interval=self._beat_seconds,
             lease_seconds=config.settings.lease_seconds,
             worker_id=config.worker_id,
+            poll_interval=config.interval,
+            availability=self.availability,
             on_renewed=self.watchdog.renewed if self.watchdog else lambda began: None,
         )
         self.completer = Completer(
@@ -73,10 +79,15 @@ class Runtime:
             leases=self.leases,
             worker_id=config.worker_id,
             counts_releases=config.settings.engine == "tenant_fair",
+            poll_interval=config.interval,
+            availability=self.availability,
             report=report,
         )
         self.executor = Executor(
-            using=config.using, worker_id=config.worker_id, on_outcome=self.completer.put
+            using=config.using,
+            worker_id=config.worker_id,
+            on_outcome=self.completer.put,
+            recoveries=lambda: self.availability.recoveries,
         )
         self.dispatcher = Dispatcher(
             connections_of=connections_of,
@@ -88,6 +99,7 @@ class Runtime:
             interval=config.interval,
             until_idle=config.until_idle,
             limit=config.max_tasks,
+            availability=self.availability,
             worker_id=config.worker_id,
             report=report,
         )
@@ -95,9 +107,12 @@ class Runtime:
         if config.listen:
             # It leads to the settings' domain, in which another one's wake-ups are not heard.
             other = config.settings.listen_database if config.using == config.settings.database else None
-            alias = other or config.using
             self._listener = Listener(
-                params=lambda: connections_of.params(alias), on_wakeup=self._poll, worker_id=config.worker_id
+                connections_of=connections_of,
+                alias=other,
+                poll_interval=config.interval,
+                on_wakeup=self._poll,
+                worker_id=config.worker_id,
             )
         self._metrics_server = _metrics_server(config.metrics_address)
 
@@ -168,8 +183,8 @@ class Runtime:
             max(0.0, deadline - time.monotonic())
         )
 
-    def close(self) -> bool:
-        """End all threads of a drained worker; False when one that a task may still occupy does not end.
+    def close(self, seconds: float = _CLOSING_SECONDS) -> bool:
+        """End all threads of a drained worker; False when one that a task may occupy lasts over `seconds`.
 
         Neither the listener nor the heartbeat, which may wait for a connection, has anything left to lose.
         """
@@ -179,8 +194,9 @@ class Runtime:
             self._listener.stop()
         if self._metrics_server:
             self._metrics_server.stop()
-        ended = self.executor.stop(_CLOSING_SECONDS)
-        deadline = time.monotonic() + _CLOSING_SECONDS
+        seconds = min(seconds, _CLOSING_SECONDS)
+        deadline = time.monotonic() + seconds
+        ended = self.executor.stop(seconds)
         for name in ("dispatcher", "completer", "heartbeat", "listener"):
             if (thread := self._threads.get(name)) is None:
                 continue
@@ -202,10 +218,14 @@ class Runtime:
 
     @property
     def healthy(self) -> bool:
-        """Whether the threads that talk to the database run and have had its answers of late."""
+        """Whether the worker's threads run, and the database answers them and takes writes."""
         oldest = min(self.dispatcher.beat, self.heartbeat.beat + self._beat_seconds)
-        return time.monotonic() - oldest < _STALE_SECONDS and all(
-            thread.is_alive() for name, thread in self._threads.items() if name != "listener"
+        return (
+            self.availability.is_available
+            and not self.dispatcher.failing
+            and not self._connections.is_stalled
+            and time.monotonic() - oldest < _STALE_SECONDS
+            and all(thread.is_alive() for name, thread in self._threads.items() if name != "listener")
         )
 
     def _poll(self) -> None:
@@ -233,7 +253,8 @@ class Runtime:
             rows=2 * self.config.concurrency,
             interval=self._beat_seconds,
             params=lambda: connections_of.params(self.config.using),
-            role=connections_of.role(),
+            session_settings=connections_of.session_settings,
+            deadline_seconds=connections_of.deadline_seconds / 2,
             worker_id=self.config.worker_id,
         )
 

@@ -12,24 +12,29 @@ from __future__ import annotations
 
 import logging
 import os
-from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
 from django.db import Error, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.utils import load_backend
 from psycopg import IsolationLevel
 
-from tenantfair.db import prepared
+from tenantfair import metrics
+from tenantfair.conf import get_settings
+from tenantfair.db import dedicated, prepared, sqlstates
+from tenantfair.db.deadlines import STALL_SECONDS, Deadline
 from tenantfair.logs import log_safely
+from tenantfair.sql import load
 
 logger = logging.getLogger("tenantfair.worker")
 
+# An exchange may take one heartbeat, within these bounds.
+_SHORTEST_DEADLINE: Final = 3.0
+_LONGEST_DEADLINE: Final = 60.0
+_CONNECT_SECONDS: Final = 10
 # A dead peer or a lost network is noticed within about a minute. Hosts that set these keep their own.
 _LIVENESS: Final = {
-    "connect_timeout": 10,
     "keepalives": 1,
     "keepalives_idle": 20,
     "keepalives_interval": 10,
@@ -39,7 +44,6 @@ _LIVENESS: Final = {
 # Claims refuse any other isolation level, and a role may have another by default.
 _SERVER_OPTIONS: Final = (
     r"-c default_transaction_isolation=read\ committed"
-    " -c default_transaction_read_only=off"
     " -c idle_in_transaction_session_timeout=30s"
     # What is prepared is planned once, whatever the statistics say then.
     " -c plan_cache_mode=force_generic_plan"
@@ -48,8 +52,12 @@ _SERVER_OPTIONS: Final = (
 )
 # As psycopg has it: for what is not asked to be prepared at its first use.
 _PREPARE_THRESHOLD: Final = 5
-# A prepared statement is not there, or is there already: the session is not ours alone.
-_LOST_STATEMENTS: Final = frozenset({"26000", "42P05"})
+
+
+def _host_options(alias: str) -> Mapping[str, Any]:
+    """Return the OPTIONS of `alias` from the settings, also where a connection of the worker is installed."""
+    options: Mapping[str, Any] = connections.settings[alias]["OPTIONS"]
+    return options
 
 
 class WorkerConnections:
@@ -60,6 +68,13 @@ class WorkerConnections:
         self._worker_id = worker_id
         self._with_server_options = True
         self._prepares = False
+        # What libpq takes for `options` from a service file; None until a connection has shown it.
+        self._service_options: str | None = None
+        self._deadlines: set[Deadline] = set()
+        heartbeat = get_settings().heartbeat_seconds
+        self.deadline_seconds = min(max(heartbeat, _SHORTEST_DEADLINE), _LONGEST_DEADLINE)
+        # The search path and role of a session that Django has set up, for sessions made without it.
+        self.session_settings: dict[str, str] = {}
 
     def probe(self) -> None:
         """Find out whether the server takes our options at the start of a session, as poolers may not.
@@ -67,9 +82,14 @@ class WorkerConnections:
         Also whether it is the server itself that answers. Raises `OperationalError` when there is no
         connection either way.
         """
+        if self._given_options(_host_options(self.alias)) is None:
+            with self.own() as connection, self.deadline("start"):
+                self._service_options = dedicated.open_session(connection).info.options
         try:
             self._try()
         except OperationalError as error:
+            if sqlstates.is_disconnect(error):
+                raise
             self._with_server_options = False
             try:
                 self._try()
@@ -84,29 +104,63 @@ class WorkerConnections:
             )
 
     def _try(self) -> None:
-        connection = self._wrapper(self.alias)
-        try:
-            with connection.cursor() as cursor:
-                cursor.execute("SELECT pg_backend_pid()")
-                (pid,) = cursor.fetchone()
+        with self.own() as connection, self.deadline("start"), connection.cursor() as cursor:
+            cursor.execute(load("session_facts"))
+            pid, search_path, role = cursor.fetchone()
             # A pooler tells its clients a number of its own.
             self._prepares = pid == connection.connection.info.backend_pid
-        finally:
-            connection.close()
+        self.session_settings = {"search_path": search_path} | ({"role": role} if role else {})
 
     @contextmanager
-    def own(self, *, server_options: str = "") -> Iterator[BaseDatabaseWrapper]:
+    def own(self, alias: str | None = None, *, server_options: str = "") -> Iterator[BaseDatabaseWrapper]:
         """Let `connections[alias]` be the worker's own in this thread; closed at the end.
 
         `server_options` are asked for besides, where the server takes ours.
         """
-        previous = connections[self.alias]
-        mine = connections[self.alias] = self._wrapper(self.alias, server_options)
+        mine = self._wrapper(alias or self.alias, server_options)
+        with dedicated.installed(mine):
+            try:
+                yield mine
+            finally:
+                mine.close()
+
+    @contextmanager
+    def deadline(
+        self, name: str, *, factor: float = 1.0, connection: BaseDatabaseWrapper | None = None
+    ) -> Iterator[None]:
+        """Break the connection if the block takes longer than `factor` times `deadline_seconds`.
+
+        The connection is this thread's unless given. `name` says in the log whose it is.
+        """
+        watched = connection or connections[self.alias]
+        seconds = factor * self.deadline_seconds
+
+        def on_stall() -> None:
+            metrics.increment("tenantfair_worker_events_total", event="stall")
+            message = "The database has not answered the %s for %g s"
+            self._warn("database_stalled", message, name, STALL_SECONDS)
+
+        def on_expiry() -> None:
+            message = "The connection of the %s has not answered for %g s; it is replaced"
+            self._warn("connection_deaf", message, name, seconds)
+
+        deadline = Deadline(lambda: watched.connection, seconds, on_stall=on_stall, on_expiry=on_expiry)
+        # The worker is complete without its listener.
+        if name != "listener":
+            self._deadlines.add(deadline)
         try:
-            yield mine
+            with deadline:
+                yield
         finally:
-            mine.close()
-            connections[self.alias] = previous
+            self._deadlines.discard(deadline)
+            if deadline.expired:
+                # The answer may have come at the last moment, but the socket is shut down all the same.
+                watched.close()
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether a thread has been waiting for the database for more than a second."""
+        return any(deadline.stalled for deadline in self._deadlines.copy())
 
     def unprepare(self, error: Error) -> bool:
         """Return whether `error` shows that sessions do not keep what was prepared; then prepare no more.
@@ -115,7 +169,7 @@ class WorkerConnections:
         """
         mine = connections[self.alias]
         options = mine.settings_dict["OPTIONS"]
-        if getattr(error.__cause__, "sqlstate", None) not in _LOST_STATEMENTS:
+        if sqlstates.sqlstate(error) not in sqlstates.STATEMENT_LOST:
             return False
         if options.get("prepare_threshold") is None:
             return False
@@ -128,31 +182,34 @@ class WorkerConnections:
         """Return what `psycopg.connect` needs for a session of the worker's on `alias`."""
         return dict(self._wrapper(alias).get_connection_params())
 
-    def role(self) -> str | None:
-        """Return the role that sessions of the alias assume, if they do."""
-        role: str | None = connections[self.alias].settings_dict["OPTIONS"].get("assume_role")
-        return role
-
     def _wrapper(self, alias: str, server_options: str = "") -> BaseDatabaseWrapper:
-        settings = dict(connections[alias].settings_dict)
-        settings["OPTIONS"] = self._options(settings["OPTIONS"], server_options)
-        settings |= {"AUTOCOMMIT": True, "CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": False}
-        backend = load_backend(settings["ENGINE"])
-        wrapper: BaseDatabaseWrapper = backend.DatabaseWrapper(settings, alias)
-        # With DEBUG Django keeps what was executed until a request ends, and no request ends here.
-        wrapper.queries_log = deque(maxlen=0)
+        host = _host_options(alias)
+        wrapper = dedicated.create(alias, self._options(host, server_options, is_own=alias == self.alias))
         prepared.read_early(wrapper)
         return wrapper
 
-    def _options(self, host: Mapping[str, Any], server_options: str) -> dict[str, Any]:
-        options = _LIVENESS | dict(host)
-        options.pop("pool", None)
+    def _options(self, host: Mapping[str, Any], server_options: str, *, is_own: bool) -> dict[str, Any]:
+        connect_timeout = min(_CONNECT_SECONDS, int(self.deadline_seconds))
+        options = {"connect_timeout": connect_timeout, **_LIVENESS, **host}
         options["isolation_level"] = IsolationLevel.READ_COMMITTED
         options["application_name"] = self._worker_id
-        # What a service file says about options cannot be seen here, and ours would replace it.
-        if self._with_server_options and "service" not in options:
-            given = options.get("options", os.environ.get("PGOPTIONS", ""))
-            options["options"] = f"{given} {_SERVER_OPTIONS} {server_options}".strip()
+        given = self._given_options(host)
+        # Another alias is only listened on, and may have a service of its own.
+        if is_own and self._with_server_options and given is not None:
+            # The server gives up on a lock before the client does, or abandoned statements would queue up.
+            lock_timeout = f"-c lock_timeout={round(1000 * self.deadline_seconds / 3)}"
+            options["options"] = f"{lock_timeout} {given} {_SERVER_OPTIONS} {server_options}".strip()
             if self._prepares:
                 options.setdefault("prepare_threshold", _PREPARE_THRESHOLD)
         return options
+
+    def _given_options(self, host: Mapping[str, Any]) -> str | None:
+        """Return the `options` that libpq would use, which ours would replace; None while unknown."""
+        if "options" not in host and ("service" in host or os.environ.get("PGSERVICE")):
+            return self._service_options
+        given: str = host.get("options", os.environ.get("PGOPTIONS", ""))
+        return given
+
+    def _warn(self, event: str, message: str, *arguments: object) -> None:
+        extra = {"event": event, "worker_id": self._worker_id}
+        log_safely(logger, logging.WARNING, message, *arguments, extra=extra)

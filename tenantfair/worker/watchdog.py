@@ -45,13 +45,15 @@ class Watchdog:
         rows: int,
         interval: float,
         params: Callable[[], Mapping[str, Any]],
-        role: str | None = None,
+        session_settings: Mapping[str, str] | None = None,
+        deadline_seconds: float = 10.0,
         worker_id: str,
     ) -> None:
         self._rows = rows
         self._interval = interval
         self._params = params
-        self._role = role
+        self._session_settings = dict(session_settings or {})
+        self._deadline_seconds = deadline_seconds
         self._worker_id = worker_id
         self._process: subprocess.Popen[bytes] | None = None
         # The parameters that the process has, and until when they are not compared again.
@@ -192,7 +194,8 @@ class Watchdog:
             "rows": self._rows,
             "interval": self._interval,
             "params": self._told,
-            "role": self._role,
+            "settings": self._session_settings,
+            "deadline": self._deadline_seconds,
             "sql": load("heartbeat_leases"),
         }
 

@@ -61,7 +61,8 @@ class _Renewer:
         self._worker: int = configuration["worker"]
         self._interval: float = configuration["interval"]
         self._params: dict[str, Any] = configuration["params"]
-        self._role: str | None = configuration["role"]
+        self._settings: dict[str, str] = configuration["settings"]
+        self._deadline: float = configuration["deadline"]
         self._sql: str = configuration["sql"]
         size = HEADER_BYTES + configuration["rows"] * ROW_BYTES
         self._table = mmap.mmap(configuration["table"], size, access=mmap.ACCESS_READ)
@@ -92,16 +93,21 @@ class _Renewer:
         if not leases:
             return
         import psycopg  # noqa: PLC0415 - most watchdogs never connect
-        from psycopg import sql  # noqa: PLC0415
+
+        from tenantfair.db.deadlines import Deadline  # noqa: PLC0415
 
         try:
             if self._connection is None:
                 self._connection = psycopg.connect(**self._params, autocommit=True, prepare_threshold=None)
-                if self._role is not None:
-                    statement = sql.SQL("SET ROLE {}").format(sql.Identifier(self._role))
-                    self._connection.execute(statement)
+            cursor = psycopg.ClientCursor(self._connection)
+            # One message, so one transaction: nothing stays set in a session that a pooler shares.
+            setup = [
+                cursor.mogrify("SELECT set_config(%s, %s, true);", pair) for pair in self._settings.items()
+            ]
             run_ids, tokens = zip(*leases, strict=True)
-            self._connection.execute(self._sql, {"run_id": list(run_ids), "claim_token": list(tokens)})
+            renewal = cursor.mogrify(self._sql, {"run_id": list(run_ids), "claim_token": list(tokens)})
+            with Deadline(lambda: self._connection, self._deadline):
+                cursor.execute("\n".join([*setup, renewal]))
             self._failing = False
         except psycopg.Error as error:
             if not self._failing:

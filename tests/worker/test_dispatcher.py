@@ -298,14 +298,27 @@ def test_nothing_that_could_be_granted_is_no_claim() -> None:
     assert bench.demands == []
 
 
-def test_a_fruitless_lap_is_followed_by_twenty_times_its_length() -> None:
-    dispatcher = Bench(threads=1, interval=0.01).dispatcher
-    before = time.monotonic()
+@pytest.mark.parametrize(
+    "error",
+    [None, OperationalError("away"), RuntimeError("a bug"), ClaimUnavailable("read_only_transaction")],
+    ids=repr,
+)
+def test_no_pause_is_longer_than_the_interval(
+    clock: Clock, monkeypatch: pytest.MonkeyPatch, error: Exception | None
+) -> None:
+    """However long the poll took, and however often it has failed."""
+    dispatcher = Bench(threads=1, interval=0.5).dispatcher
 
-    dispatcher._regular_pause(3.0)
+    def slow(**_: Any) -> bool:
+        clock.now += 3
+        if error is not None:
+            raise error
+        return False
 
-    assert dispatcher._latest >= before + 60
-    assert dispatcher._earliest == 0.0
+    monkeypatch.setattr(claim, "due_work_exists", slow)
+    for _ in range(8):
+        dispatcher._poll_safely()
+        assert 0 < dispatcher._latest - clock.now <= 0.5
 
 
 def test_pauses_are_spread_over_the_whole_interval() -> None:
@@ -313,7 +326,7 @@ def test_pauses_are_spread_over_the_whole_interval() -> None:
     pauses = set()
     for _ in range(200):
         before = time.monotonic()
-        dispatcher._regular_pause(0.0)
+        dispatcher._regular_pause()
         pauses.add(dispatcher._latest - before)
 
     assert len(pauses) > 100

@@ -310,7 +310,7 @@ def test_a_silent_worker_that_computes_has_its_leases_kept() -> None:
     lease = claimed_lease()
     connections_of = WorkerConnections("default", "kept")
     watchdog = Watchdog(
-        rows=2, interval=0.1, params=lambda: connections_of.params("default"), worker_id="kept", role=None
+        rows=2, interval=0.1, params=lambda: connections_of.params("default"), worker_id="kept"
     )
     watchdog.write_row(1, lease)
     watchdog.ensure_running()
@@ -327,7 +327,7 @@ def test_a_watchdog_connects_with_the_parameters_that_hold_by_then() -> None:
     fresh = connections_of.params("default")
     given = [{**fresh, "dbname": "no_such_database"}]
     lease = claimed_lease()
-    watchdog = Watchdog(rows=2, interval=0.1, params=lambda: given[-1], worker_id="rotates", role=None)
+    watchdog = Watchdog(rows=2, interval=0.1, params=lambda: given[-1], worker_id="rotates")
     watchdog.ensure_running()
     first = watchdog.pid
     try:
@@ -346,7 +346,7 @@ def test_a_watchdog_connects_with_the_parameters_that_hold_by_then() -> None:
 
 def test_a_watchdog_that_does_not_read_is_replaced_and_holds_up_nobody() -> None:
     given = [{"password": "0"}]
-    watchdog = Watchdog(rows=1, interval=0.0, params=lambda: given[-1], worker_id="stuck", role=None)
+    watchdog = Watchdog(rows=1, interval=0.0, params=lambda: given[-1], worker_id="stuck")
     watchdog.ensure_running()
     first = watchdog.pid
     assert first is not None
@@ -369,7 +369,7 @@ def test_parameters_that_cannot_be_made_leave_the_watchdog_and_the_worker_alone(
     def fail() -> Any:
         raise RuntimeError("no token")
 
-    watchdog = Watchdog(rows=1, interval=60, params=fail, worker_id="fails", role=None)
+    watchdog = Watchdog(rows=1, interval=60, params=fail, worker_id="fails")
     watchdog.ensure_running()
     watchdog.stop()
 
@@ -377,7 +377,7 @@ def test_parameters_that_cannot_be_made_leave_the_watchdog_and_the_worker_alone(
 
 
 def test_a_watchdog_that_dies_is_started_again_and_ends_when_told() -> None:
-    watchdog = Watchdog(rows=1, interval=60, params=dict, worker_id="dies", role=None)
+    watchdog = Watchdog(rows=1, interval=60, params=dict, worker_id="dies")
     try:
         watchdog.ensure_running()
         first = watchdog.pid
@@ -395,9 +395,7 @@ def test_a_watchdog_that_dies_is_started_again_and_ends_when_told() -> None:
 
 
 def test_no_password_is_in_the_list_of_processes() -> None:
-    watchdog = Watchdog(
-        rows=1, interval=60, params=lambda: {"password": "canary"}, worker_id="secret", role=None
-    )
+    watchdog = Watchdog(rows=1, interval=60, params=lambda: {"password": "canary"}, worker_id="secret")
     try:
         watchdog.ensure_running()
         with (

@@ -23,6 +23,7 @@ from psycopg.pq import TransactionStatus
 from tenantfair import runs, wakeups
 from tenantfair.backend import for_tenant
 from tenantfair.claim.base import Lease
+from tenantfair.db import notify
 from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tenantfair.worker import Worker
@@ -50,7 +51,7 @@ class Ear:
 
     def heard(self) -> list[str]:
         """Return what the sender has sent once it has done what was asked of it."""
-        assert wakeups._sender.flush(LONGEST_WAIT_SECONDS)
+        assert notify.sender.flush(LONGEST_WAIT_SECONDS)
         return self.heard_by_now()
 
     def heard_by_now(self) -> list[str]:
@@ -75,7 +76,7 @@ def ear() -> Iterator[Ear]:
 def quiet_sender() -> Iterator[None]:
     policy_in_force()
     yield
-    wakeups._sender.flush(LONGEST_WAIT_SECONDS)
+    notify.sender.flush(LONGEST_WAIT_SECONDS)
 
 
 def enqueue(**options: Any) -> None:
@@ -117,8 +118,8 @@ class Pauses:
 def test_after_each_wake_up_the_sender_pauses_50_ms_and_sends_what_came_meanwhile_as_one(
     ear: Ear, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    until(lambda: wakeups._sender._thread is None, "the sender has been idle for a while")
-    monkeypatch.setattr(wakeups, "time", pauses := Pauses())
+    until(lambda: notify.sender._thread is None, "the sender has been idle for a while")
+    monkeypatch.setattr(notify, "time", pauses := Pauses())
 
     enqueue()
     pauses.await_one()
@@ -284,13 +285,13 @@ def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(monkeypatch: pytest.Monk
     def refuse(*_: Any, **__: Any) -> None:
         raise psycopg.OperationalError("no")
 
-    monkeypatch.setattr(wakeups.psycopg, "connect", refuse)
+    monkeypatch.setattr(psycopg, "connect", refuse)
     # A connection that the sender still has open from before must not be used.
-    until(lambda: wakeups._sender._thread is None, "the sender has been idle for a while")
+    until(lambda: notify.sender._thread is None, "the sender has been idle for a while")
 
     enqueue()
 
-    assert wakeups._sender.flush(LONGEST_WAIT_SECONDS)
+    assert notify.sender.flush(LONGEST_WAIT_SECONDS)
     assert Run.objects.get().wake_at is not None
 
 
@@ -298,17 +299,17 @@ def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(monkeypatch: pytest.Monk
 def idle_line(monkeypatch: pytest.MonkeyPatch) -> Iterator[Session]:
     """The sender's connection, while its thread waits for something to do."""
     with monkeypatch.context() as patch:
-        patch.setattr(wakeups, "_LINGER_SECONDS", NEVER)
+        patch.setattr(notify, "_LINGER_SECONDS", NEVER)
         wakeups.request()
-        assert wakeups._sender.flush(LONGEST_WAIT_SECONDS)
-        until(lambda: "default" in wakeups._sender._lent, "the sender is idle")
-        yield wakeups._sender._lent["default"].session
+        assert notify.sender.flush(LONGEST_WAIT_SECONDS)
+        until(lambda: "default" in notify.sender._lent, "the sender is idle")
+        yield notify.sender._lent["default"].session
     # Ends the long wait.
     wakeups.request()
 
 
 def test_a_wake_up_arrives_while_the_senders_thread_cannot_run(idle_line: Session, ear: Ear) -> None:
-    with wakeups._sender._changed:
+    with notify.sender._changed:
         enqueue()
         assert list(ear.session.notifies(timeout=LONGEST_WAIT_SECONDS, stop_after=1))
 
@@ -316,7 +317,7 @@ def test_a_wake_up_arrives_while_the_senders_thread_cannot_run(idle_line: Sessio
 
 
 def test_what_commits_behind_a_wake_up_that_is_under_way_gets_one_more(idle_line: Session, ear: Ear) -> None:
-    with wakeups._sender._changed:
+    with notify.sender._changed:
         for _ in range(4):
             enqueue()
 
@@ -325,7 +326,7 @@ def test_what_commits_behind_a_wake_up_that_is_under_way_gets_one_more(idle_line
 
 def test_a_wake_up_of_another_database_begins_the_pause_for_both(idle_line: Session, ear: Ear) -> None:
     with scratch_domain("neighbour") as neighbour, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(wakeups, "time", pauses := Pauses())
+        patch.setattr(notify, "time", pauses := Pauses())
         wakeups.request(neighbour)
         pauses.await_one()
         enqueue()
@@ -339,7 +340,7 @@ def test_a_wake_up_of_another_database_begins_the_pause_for_both(idle_line: Sess
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_a_forked_child_leaves_the_senders_connection_to_its_parent(idle_line: Session, ear: Ear) -> None:
     if (child := os.fork()) == 0:
-        os._exit(len(wakeups._sender._lent))
+        os._exit(len(notify.sender._lent))
 
     assert os.waitpid(child, 0) == (child, 0)
     enqueue()
@@ -367,9 +368,7 @@ def listening(alias: str = "default") -> Iterator[tuple[Listener, threading.Sema
     """Run a listener, and hand out a semaphore that counts wake-ups, the first of which is taken."""
     woken = threading.Semaphore(0)
     connections_of = WorkerConnections(alias, "listening test")
-    listener = Listener(
-        params=lambda: connections_of.params(alias), on_wakeup=woken.release, worker_id="listening test"
-    )
+    listener = Listener(connections_of=connections_of, on_wakeup=woken.release, worker_id="listening test")
     ended = in_background(listener.run)
     try:
         assert listener.hears.wait(LONGEST_WAIT_SECONDS)
@@ -386,7 +385,7 @@ def test_only_the_domains_own_wake_ups_are_heard() -> None:
         with listening() as (_, woken):
             runs.enqueue(tasks.add, tenant_id="acme", using=neighbour)
             wakeups.request(neighbour)
-            assert wakeups._sender.flush(LONGEST_WAIT_SECONDS)
+            assert notify.sender.flush(LONGEST_WAIT_SECONDS)
             session.execute("SELECT pg_notify(%s::text, 'another schema')", [ear.channel])
             session.execute("SELECT pg_notify(%s::text, '')", [ear.channel])
             assert woken.acquire(timeout=LONGEST_WAIT_SECONDS)
@@ -396,7 +395,11 @@ def test_only_the_domains_own_wake_ups_are_heard() -> None:
 @pytest.mark.parametrize(("payload", "wakes"), [("of somebody else's", False), ("", True)])
 def test_notification_with_a_payload_is_not_ours(payload: str, wakes: bool) -> None:
     woken = threading.Semaphore(0)
-    listener = Listener(params=dict, on_wakeup=woken.release, worker_id="listening test")
+    listener = Listener(
+        connections_of=WorkerConnections("default", "test"),
+        on_wakeup=woken.release,
+        worker_id="listening test",
+    )
     with sessions() as another:
         session, hearing = another(), another()
         hearing.execute("LISTEN tests_payload")
@@ -448,12 +451,12 @@ class Deafness:
         self.tried = 0
         self._hears = Listener._hears
 
-    def hears(self, listener: Listener, session: psycopg.Connection[Any]) -> bool:
+    def hears(self, listener: Listener, session: Any) -> bool:
         self.tried += 1
         if self.tried > self.trials:
             return self._hears(listener, session)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(session, "notifies", lambda **_: iter(()))
+            patch.setattr(session.connection, "notifies", lambda **_: iter(()))
             patch.setattr("tenantfair.worker.listener._TRIAL_SECONDS", 0.1)
             return self._hears(listener, session)
 
@@ -462,7 +465,7 @@ class Deafness:
 def deaf(monkeypatch: pytest.MonkeyPatch) -> Deafness:
     deafness = Deafness(trials=math.inf)
 
-    def hears(listener: Listener, session: psycopg.Connection[Any]) -> bool:
+    def hears(listener: Listener, session: Any) -> bool:
         return deafness.hears(listener, session)
 
     monkeypatch.setattr(Listener, "_hears", hears)
@@ -474,9 +477,7 @@ def test_a_deaf_listener_says_so_once_tries_again_seldom_and_gives_up(
     deaf: Deafness, caplog: pytest.LogCaptureFixture
 ) -> None:
     connections_of = WorkerConnections("default", "deaf")
-    listener = Listener(
-        params=lambda: connections_of.params("default"), on_wakeup=lambda: None, worker_id="deaf"
-    )
+    listener = Listener(connections_of=connections_of, on_wakeup=lambda: None, worker_id="deaf")
 
     listener.run()
 
@@ -498,12 +499,15 @@ def test_a_listener_goes_on_after_any_error_and_whatever_logging_does() -> None:
     connections_of = WorkerConnections("default", "goes on")
     errors = iter([RuntimeError("no token"), psycopg.OperationalError("no session")])
 
-    def params() -> Any:
+    own = connections_of.own
+
+    def fail_first(*arguments: Any) -> Any:
         if (error := next(errors, None)) is not None:
             raise error
-        return connections_of.params("default")
+        return own(*arguments)
 
-    listener = Listener(params=params, on_wakeup=woken.release, worker_id="goes on")
+    connections_of.own = fail_first
+    listener = Listener(connections_of=connections_of, on_wakeup=woken.release, worker_id="goes on")
     with logging_that_raises("tenantfair.worker"):
         ended = in_background(listener.run)
         until(lambda: listener.hears.is_set() or ended.done(), "it listens")

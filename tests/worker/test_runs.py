@@ -567,15 +567,12 @@ def test_the_alias_to_listen_on_leads_to_the_domain_of_the_settings_alone(
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LISTEN_DATABASE": "direct"}
     for alias in ("direct", "gpu"):
         monkeypatch.setitem(connections.settings, alias, connections.settings["default"])
-    asked: list[str] = []
-    monkeypatch.setattr(WorkerConnections, "params", lambda self, alias: asked.append(alias))
 
     runtime = runtime_of(Worker(using=using))
     assert runtime._listener is not None
-    runtime._listener._params()
     runtime.close_watchdog()
 
-    assert asked == [listens_on]
+    assert runtime._listener.alias == listens_on
 
 
 def test_one_log_record_names_the_run_and_never_the_tenant(caplog: pytest.LogCaptureFixture) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-import os
 import sys
+import time
 from argparse import ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +15,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.failures import FRAMEWORK_LOGGERS
+from tenantfair.management import exiting
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
 from tenantfair.management.reloading import Reloader, is_first_start
 from tenantfair.management.values import DAY, HOUR, duration, integer
@@ -45,6 +46,21 @@ class Command(BaseCommand):
     help = HELP
     # The worker verifies what it needs itself, and has an exit code of its own for it.
     requires_system_checks = ()
+    _last_worker: Worker | None = None
+    _owns_process = False
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        self._owns_process = True
+        code = EXIT_FORCED
+        try:
+            super().run_from_argv(argv)
+            code = EXIT_DRAINED
+        except SystemExit as end:
+            code = end.code if isinstance(end.code, int) else code
+            raise
+        finally:
+            if self._last_worker is not None:
+                exiting.limit_exit(code, self._exit_deadline())
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         kwargs.setdefault("formatter_class", _HelpFormatter)
@@ -89,7 +105,7 @@ class Command(BaseCommand):
             "--health-file",
             type=Path,
             metavar="PATH",
-            help="file touched once a second, unless the database has not answered for 30 s",
+            help="file touched once a second, while the database answers and takes writes",
         )
         parser.add_argument(
             "--metrics-port",
@@ -121,6 +137,15 @@ class Command(BaseCommand):
             self._work_until_reloaded(options)
         else:
             self._leave(self._run(self._worker(options)))
+        # Under `call_command()` the exit is the caller's business, unless a signal has asked for it.
+        if not self._owns_process and self._last_worker and self._last_worker.drain_deadline is not None:
+            exiting.limit_exit(EXIT_DRAINED, self._exit_deadline())
+
+    def _exit_deadline(self) -> float:
+        """Return when the process must be gone: at the end of the drain, else a drain timeout from now."""
+        if (worker := self._last_worker) is None:
+            return time.monotonic()
+        return worker.drain_deadline or time.monotonic() + worker.config.drain_timeout
 
     def _worker(self, options: dict[str, Any]) -> Worker:
         with exit_codes():
@@ -140,6 +165,8 @@ class Command(BaseCommand):
     def _run(self, worker: Worker) -> int:
         # With many computing tasks, a thread that only looks in waits this long for each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
+        self._last_worker = worker
+        worker.on_drain = lambda: exiting.abort_if_frozen(worker.config.drain_timeout)
         try:
             with exit_codes():
                 return worker.run()
@@ -148,6 +175,9 @@ class Command(BaseCommand):
             if isinstance(error.__cause__, InactiveEngine):
                 raise CommandError(str(error), returncode=EXIT_CONFIG) from error.__cause__
             raise
+        finally:
+            if worker.drain_deadline is not None:
+                exiting.cancel_abort()
 
     def _work_until_reloaded(self, options: dict[str, Any]) -> None:
         code = EXIT_DRAINED
@@ -161,23 +191,17 @@ class Command(BaseCommand):
                 self._leave(code)
             reloader.wait()
         if reloader.should_restart:
-            reloader.restart(is_drained=code == EXIT_DRAINED)
+            reloader.restart(is_drained=code == EXIT_DRAINED, deadline=self._exit_deadline())
 
     def _leave(self, code: int) -> None:
         if code == EXIT_DRAINED:
             return
         # Tasks still run in threads that nothing can end; an ordinary exit would wait or crash under them.
         if code == EXIT_FORCED:
-            self.stderr.write("Forced to stop; running tasks were cut off.")
+            message = "Forced to stop; running tasks were cut off."
         else:
-            self.stderr.write(
-                "Not drained in time; the remaining runs go on elsewhere when their leases end."
-            )
-        logging.shutdown()
-        self.stdout.flush()
-        self.stderr.flush()
-        sys.stdout.flush()
-        os._exit(code)
+            message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
+        exiting.exit_now(code, lambda: self.stderr.write(message))
 
 
 def _require_settings() -> None:

@@ -1,0 +1,128 @@
+"""Client-side deadlines for exchanges with the server.
+
+A proxy that stops forwarding still acknowledges TCP packets, so neither keepalives nor the server's timeouts
+end the wait. One thread watches all exchanges of the process and shuts down the socket of an overdue one.
+The waiting thread then gets the driver's usual error for a lost connection.
+
+The statement is not cancelled: a commit whose wait for a synchronous standby is cancelled reports success.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final, Self
+
+import psycopg
+
+STALL_SECONDS: Final = 1.0
+_TICK_SECONDS: Final = 0.25
+_IDLE_TICKS: Final = 8
+
+
+class Deadline:
+    """A context manager that breaks the connection `session()` when its block takes longer than `seconds`.
+
+    `session()` may return None or a new connection while the block connects; each connection gets the whole
+    time. `on_stall` is called once the block has lasted `STALL_SECONDS`, `on_expiry` before the connection is
+    broken, both from the watching thread.
+    """
+
+    def __init__(
+        self,
+        session: Callable[[], Any],
+        seconds: float,
+        *,
+        on_stall: Callable[[], None] = lambda: None,
+        on_expiry: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._session = session
+        self._seconds = seconds
+        self._on_stall = on_stall
+        self._on_expiry = on_expiry
+        self._current = session()
+        # The first tick comes at any moment after the start, so it does not count.
+        self._waited = self._waited_on_current = -_TICK_SECONDS
+        self.stalled = False
+        self.expired = False
+
+    def __enter__(self) -> Self:
+        _watcher.add(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _watcher.discard(self)
+
+    def _tick(self) -> None:
+        self._waited += _TICK_SECONDS
+        self._waited_on_current += _TICK_SECONDS
+        if (session := self._session()) is not self._current:
+            self._current, self._waited_on_current = session, 0.0
+        if not self.stalled and self._waited >= STALL_SECONDS:
+            self.stalled = True
+            self._on_stall()
+        if session is not None and self._waited_on_current >= self._seconds:
+            self._waited_on_current = 0.0
+            self.expired = True
+            self._on_expiry()
+            _shut_down(session)
+
+
+def _shut_down(session: psycopg.Connection[Any]) -> None:
+    with suppress(OSError, psycopg.Error), socket.socket(fileno=os.dup(session.fileno())) as duplicate:
+        # Raises if the connection was closed meanwhile, when the number may have become another file's.
+        session.fileno()
+        duplicate.shutdown(socket.SHUT_RDWR)
+
+
+class _Watcher:
+    """The thread that advances all deadlines. It ends when there have been none for a while.
+
+    It counts ticks instead of reading the clock: while the process is stopped or a task holds the GIL, an
+    answer cannot be read, and that time must not count against the server.
+    """
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self._lock = threading.Lock()
+        self._deadlines: set[Deadline] = set()
+        self._running = False
+        self._idle_ticks = 0
+
+    def add(self, deadline: Deadline) -> None:
+        with self._lock:
+            self._deadlines.add(deadline)
+            self._idle_ticks = 0
+            if not self._running:
+                with suppress(RuntimeError):  # the system has no thread now; the next deadline tries again
+                    threading.Thread(target=self._run, name="tenantfair-deadlines", daemon=True).start()
+                    self._running = True
+
+    def discard(self, deadline: Deadline) -> None:
+        with self._lock:
+            self._deadlines.discard(deadline)
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(_TICK_SECONDS)
+            with self._lock:
+                deadlines = list(self._deadlines)
+                self._idle_ticks = 0 if deadlines else self._idle_ticks + 1
+                if self._idle_ticks >= _IDLE_TICKS:
+                    self._running = False
+                    return
+            for deadline in deadlines:
+                if deadline in self._deadlines:
+                    deadline._tick()
+
+
+_watcher: Final = _Watcher()
+if hasattr(os, "register_at_fork"):
+    # A child has none of its parent's threads, and must not break its parent's connections.
+    os.register_at_fork(after_in_child=_watcher.reset)

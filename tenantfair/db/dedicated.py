@@ -1,0 +1,47 @@
+"""Connections for the package's own threads: configured as the host's, but never pooled or shared.
+
+They are Django connections, so the host's backend, `assume_role` and receivers of `connection_created` apply.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.utils import load_backend
+
+
+def create(alias: str, options: Mapping[str, Any]) -> BaseDatabaseWrapper:
+    """Return an unopened connection to `alias` in autocommit, with `options` as its OPTIONS."""
+    settings = connections[alias].settings_dict | {
+        "OPTIONS": {name: value for name, value in options.items() if name != "pool"},
+        "AUTOCOMMIT": True,
+        "CONN_MAX_AGE": None,
+        "CONN_HEALTH_CHECKS": False,
+    }
+    connection: BaseDatabaseWrapper = load_backend(settings["ENGINE"]).DatabaseWrapper(settings, alias)
+    # With DEBUG, Django logs queries until a request ends, and no request ends here.
+    connection.queries_log = deque(maxlen=0)
+    return connection
+
+
+@contextmanager
+def installed(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Make `connection` this thread's connection for its alias during the block."""
+    previous = connections[connection.alias]
+    connections[connection.alias] = connection
+    try:
+        yield
+    finally:
+        connections[connection.alias] = previous
+
+
+def open_session(connection: BaseDatabaseWrapper) -> Any:
+    """Connect, and return the driver's connection as the host's backend and receivers have set it up."""
+    # Some backends set the search path only when they make a cursor.
+    with installed(connection), connection.cursor():
+        return connection.connection

@@ -1,0 +1,45 @@
+"""The undocumented parts of psycopg and Django that the package uses, each with a fallback.
+
+They only save time, so a release that removes one makes the package slower and no less correct.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import psycopg.adapt
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+# None where the driver lacks them.
+Transformer: Any = getattr(psycopg.adapt, "Transformer", None)
+error_from_result: Any = getattr(psycopg.errors, "error_from_result", None)
+
+
+def libpq_has(*names: str) -> bool:
+    """Return whether the driver exposes libpq's connection with all of these members."""
+    connection_class = getattr(psycopg.pq, "PGconn", None)
+    return all(hasattr(connection_class, name) for name in names)
+
+
+def last_commit_hook(connection: BaseDatabaseWrapper) -> tuple[Any, bool]:
+    """Return the latest `on_commit()` callback, and whether it belongs to the current savepoint.
+
+    The callback is None when there is none, when a rollback could drop it and keep the current savepoint's
+    work, or when Django does not tell.
+    """
+    try:
+        savepoints, hook = connection.run_on_commit[-1][:2]
+        current = set(connection.savepoint_ids)
+        return (hook, savepoints == current) if savepoints <= current else (None, False)
+    except (AttributeError, LookupError, TypeError, ValueError):
+        return None, False
+
+
+def discard_pool(connection: Any) -> None:
+    """Close the connection pool of `connection`'s alias, if it has one. Django opens another when needed."""
+    pools = getattr(connection, "_connection_pools", None)
+    if not isinstance(pools, dict):
+        connection.close_pool()
+    # Removed first: `close_pool()` lets other threads find the closed pool until its workers have ended.
+    elif (pool := pools.pop(connection.alias, None)) is not None:
+        pool.close(timeout=0)

@@ -1,0 +1,192 @@
+"""Sends wake-ups to workers: `NOTIFY` with an empty payload, at most one every 50 ms for each database.
+
+A thread, started when first needed, sends them on a connection of its own, never in the host's transaction.
+A wake-up that cannot be sent is forgotten. While the thread is idle, the caller writes to the connection
+itself and leaves the answer to the thread (decision 0022).
+
+The channel belongs to the domain: `tenantfair_` and the object id of its run table.
+"""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import os
+import selectors
+import threading
+import time
+from contextlib import suppress
+from typing import Final
+
+import psycopg
+from django.db import connections
+from psycopg.pq import ExecStatus, TransactionStatus
+
+from tenantfair.db import dedicated, internals
+from tenantfair.db.deadlines import Deadline
+from tenantfair.logs import log_safely
+
+logger = logging.getLogger("tenantfair.wakeups")
+
+# NULL where the search path leads to no run table.
+CHANNEL_SQL: Final = "SELECT 'tenantfair_' || to_regclass('tenantfair_run')::oid::text"
+
+# Nothing is stored, so nobody waits for the disk.
+_NOTIFY_SQL: Final = (
+    "SELECT set_config('synchronous_commit', 'off', true),"
+    " pg_notify('tenantfair_' || to_regclass('tenantfair_run')::oid::text, '')"
+    " WHERE to_regclass('tenantfair_run') IS NOT NULL"
+)
+_SPACING_SECONDS: Final = 0.05
+_AFTER_FAILURE_SECONDS: Final = 1.0
+# Short, so that an idle process holds no connection; a test database can then be dropped at once.
+_LINGER_SECONDS: Final = 1.0
+_EXIT_SECONDS: Final = 1.0
+_DEADLINE_SECONDS: Final = 5
+_LIBPQ_CALLS: Final = ("send_query", "flush", "is_busy", "consume_input", "get_result")
+
+
+class _Line:
+    """A connection that sends wake-ups, for one thread at a time."""
+
+    def __init__(self, alias: str) -> None:
+        options = {"connect_timeout": _DEADLINE_SECONDS, **connections[alias].settings_dict["OPTIONS"]}
+        self._connection = dedicated.create(alias, options)
+        self._uses_libpq = internals.libpq_has(*_LIBPQ_CALLS)
+        try:
+            with self._deadline():
+                self.session = dedicated.open_session(self._connection)
+        except BaseException:
+            self.close()
+            raise
+
+    def begin(self) -> None:
+        """Hand a wake-up to the socket, which never waits. Without libpq's calls, leave it to `send()`."""
+        if self._uses_libpq:
+            self.session.pgconn.send_query(_NOTIFY_SQL.encode())
+
+    def send(self) -> None:
+        """Wait for the answer to a wake-up: the one that was begun, else a new one."""
+        with self._deadline():
+            if self._uses_libpq:
+                self._finish()
+            else:
+                self.session.execute(_NOTIFY_SQL)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
+
+    def _finish(self) -> None:
+        pgconn = self.session.pgconn
+        if self.session.info.transaction_status != TransactionStatus.ACTIVE:
+            self.begin()
+        if pgconn.flush():
+            raise psycopg.OperationalError("an idle connection has no room for a wake-up")
+        with selectors.DefaultSelector() as selector:
+            selector.register(self.session.fileno(), selectors.EVENT_READ)
+            while True:
+                if pgconn.is_busy():
+                    selector.select()
+                    pgconn.consume_input()
+                elif (answer := pgconn.get_result()) is None:
+                    return
+                elif answer.status != ExecStatus.TUPLES_OK:
+                    raise psycopg.OperationalError(answer.error_message.decode(errors="replace"))
+
+    def _deadline(self) -> Deadline:
+        return Deadline(lambda: self._connection.connection, _DEADLINE_SECONDS, on_expiry=_log_expiry)
+
+
+def _log_expiry() -> None:
+    message = "The connection that sends wake-ups has not answered for %g s; it is replaced"
+    log_safely(logger, logging.WARNING, message, _DEADLINE_SECONDS, extra={"event": "connection_deaf"})
+
+
+class _Sender:
+    """The thread that sends. While one wake-up is on its way, any number of further ones become one."""
+
+    def __init__(self) -> None:
+        self._start_afresh()
+
+    def _start_afresh(self) -> None:
+        self._changed = threading.Condition()
+        self._wanted: set[str] = set()
+        self._sending: set[str] = set()
+        # The thread's lines while it has nothing to do.
+        self._lent: dict[str, _Line] = {}
+        self._thread: threading.Thread | None = None
+
+    def wake(self, alias: str) -> None:
+        """Ask for a wake-up and return at once."""
+        with self._changed:
+            if (line := self._lent.pop(alias, None)) is None:
+                self._wanted.add(alias)
+            else:
+                # The thread would first have to get the interpreter from a caller that goes on working.
+                self._sending.add(alias)
+                with suppress(psycopg.Error):  # the thread meets it again
+                    line.begin()
+            if self._thread is None:
+                thread = threading.Thread(target=self._run, name="tenantfair-wakeups", daemon=True)
+                try:
+                    thread.start()
+                except RuntimeError:  # the system has no thread, or the interpreter is ending
+                    self._wanted.clear()
+                    return
+                self._thread = thread
+            self._changed.notify_all()
+
+    def flush(self, seconds: float = _EXIT_SECONDS) -> bool:
+        """Wait for what has been asked for; False when it took longer."""
+        with self._changed:
+            return self._changed.wait_for(lambda: not self._wanted and not self._sending, timeout=seconds)
+
+    def _run(self) -> None:
+        lines: dict[str, _Line] = {}
+        try:
+            while aliases := self._next(lines):
+                pause = _SPACING_SECONDS
+                for alias in aliases:
+                    if not _send(alias, lines):
+                        pause = _AFTER_FAILURE_SECONDS
+                with self._changed:
+                    self._sending = set()
+                    self._changed.notify_all()
+                time.sleep(pause)
+        finally:
+            for line in lines.values():
+                line.close()
+
+    def _next(self, lines: dict[str, _Line]) -> set[str]:
+        """Return the databases to wake; none, to end the thread, once nothing was asked for in a while."""
+        with self._changed:
+            self._lent = dict(lines)
+            if not self._changed.wait_for(lambda: self._wanted or self._sending, timeout=_LINGER_SECONDS):
+                self._thread = None
+            self._lent = {}
+            # A wake-up that was begun does not serve what was committed after it.
+            self._sending, self._wanted = self._sending | self._wanted, self._sending & self._wanted
+            return set(self._sending)
+
+
+def _send(alias: str, lines: dict[str, _Line]) -> bool:
+    try:
+        if alias not in lines:
+            lines[alias] = _Line(alias)
+        lines[alias].send()
+    except Exception:  # polling finds the work; no failure here may matter
+        log_safely(
+            logger, logging.DEBUG, "a wake-up was not sent", exc_info=True, extra={"event": "wakeup_failed"}
+        )
+        if (broken := lines.pop(alias, None)) is not None:
+            broken.close()
+        return False
+    return True
+
+
+sender: Final = _Sender()
+atexit.register(sender.flush)
+if hasattr(os, "register_at_fork"):
+    # A child has none of its parent's threads.
+    os.register_at_fork(after_in_child=sender._start_afresh)

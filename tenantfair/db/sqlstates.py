@@ -1,0 +1,74 @@
+"""The SQLSTATE codes that the package acts on, and what an error says about the database."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import django.db
+import psycopg
+
+READ_ONLY: Final = "25006"
+SERIALIZATION_FAILURE: Final = "40001"
+DEADLOCK_DETECTED: Final = "40P01"
+UNDEFINED_COLUMN: Final = "42703"
+DISK_FULL: Final = "53100"
+LOCK_NOT_AVAILABLE: Final = "55P03"
+
+# A function or a table was replaced, altered or dropped.
+SCHEMA_CHANGED: Final = frozenset(
+    {"0A000", "2D000", "3F000", "42703", "42804", "42809", "42883", "42P01"},
+)
+# A prepared statement is missing or exists already: a pooler shares the session.
+STATEMENT_LOST: Final = frozenset({"26000", "42P05"})
+# Classes that say nothing about the rows written: the connection, the transaction's state, conflicts,
+# resources, operators and the system; then missing objects, which every row would meet alike.
+NOT_ABOUT_A_ROW: Final = (
+    *("08", "25", "28", "3D", "40", "53", "57", "58", "72", "F0", "XX"),
+    *("0A", "26", "3F", "42"),
+)
+
+# Connection exceptions, shutdown and crash.
+_DISCONNECTED: Final = ("08", "57P01", "57P02")
+# Read-only, insufficient resources, starting up, I/O errors.
+_CANNOT_WRITE: Final = (READ_ONLY, "53", "57P03", "58")
+
+
+def sqlstate(error: BaseException) -> str | None:
+    """Return the SQLSTATE of an error of Django's or of the driver's; None when the server sent none."""
+    return getattr(_unwrapped(error), "sqlstate", None)
+
+
+def is_disconnect(error: BaseException) -> bool:
+    """Return whether `error` reports the loss of a connection that had been open."""
+    if (state := sqlstate(error)) is not None:
+        return state.startswith(_DISCONNECTED)
+    # A failure to connect carries its `pgconn`, or is of a subclass.
+    cause = _unwrapped(error)
+    return type(cause) is psycopg.OperationalError and getattr(cause, "pgconn", None) is None
+
+
+def is_unavailable(error: BaseException) -> bool:
+    """Return whether `error` is one that a database gives when it is unreachable or cannot take writes."""
+    if (state := sqlstate(error)) is not None:
+        return state.startswith(_DISCONNECTED + _CANNOT_WRITE)
+    return isinstance(_unwrapped(error), psycopg.OperationalError)
+
+
+def driver_errors(error: BaseException) -> Iterator[psycopg.Error]:
+    """Yield the driver's errors among `error`, its causes and contexts, and the members of its groups."""
+    pending, seen = [error], set()
+    while pending:
+        found = pending.pop()
+        if id(found) in seen:
+            continue
+        seen.add(id(found))
+        if isinstance(found, psycopg.Error):
+            yield found
+        if isinstance(found, BaseExceptionGroup):
+            pending += found.exceptions
+        pending += [link for link in (found.__context__, found.__cause__) if link is not None]
+
+
+def _unwrapped(error: BaseException) -> BaseException | None:
+    return error.__cause__ if isinstance(error, django.db.Error) else error

@@ -1,0 +1,68 @@
+"""Checks of settings that depend on a worker's own options, which `manage.py check` does not know."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Final
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.logs import log_safely
+from tenantfair.sql import load
+from tenantfair.worker.config import WorkerConfig
+
+logger = logging.getLogger("tenantfair.worker")
+
+# Dispatcher, completer, heartbeat, listener and watchdog.
+_OWN_CONNECTIONS: Final = 5
+
+
+def check_pools(config: WorkerConfig) -> None:
+    """Raise `ConfigurationError` when tasks would wait for a connection of Django's pool; connects nothing.
+
+    Only a warning for an alias that is neither the default nor the runs': tasks may never use it.
+    """
+    for alias, database in connections.settings.items():
+        if not database["OPTIONS"].get("pool") or (problem := _pool_problem(alias, config)) is None:
+            continue
+        if alias in (config.using, DEFAULT_DB_ALIAS):
+            raise ConfigurationError(problem)
+        _warn(config, problem)
+
+
+def _pool_problem(alias: str, config: WorkerConfig) -> str | None:
+    connection: Any = connections[alias]
+    try:
+        pool = getattr(connection, "pool", None)
+    except (ImproperlyConfigured, TypeError, ValueError) as error:
+        return f"the connection pool of database {alias!r} cannot be created: {error}"
+    if pool is None or pool.max_size >= config.concurrency:
+        return None
+    return (
+        f"the connection pool of database {alias!r} holds at most {pool.max_size} connections, but"
+        f" {config.concurrency} tasks run at once and would time out waiting for one. Set"
+        f" DATABASES[{alias!r}]['OPTIONS']['pool'] = {{'max_size': {config.concurrency}}},"
+        f" or start the worker with --concurrency {pool.max_size}"
+    )
+
+
+def check_server(config: WorkerConfig) -> None:
+    """Warn when the server allows fewer connections than this worker can use, or hides runs from it."""
+    with connections[config.using].cursor() as cursor:
+        cursor.execute(load("server_limits"))
+        limit, has_row_security = cursor.fetchone()
+    if limit < (needed := config.concurrency + _OWN_CONNECTIONS):
+        _warn(
+            config,
+            f"this worker and its tasks can use {needed} connections, but max_connections or a CONNECTION"
+            f" LIMIT allows {limit}. Raise the limit, lower --concurrency or use a pooler",
+        )
+    if has_row_security:
+        _warn(config, "row-level security on tenantfair_run applies to this role; hidden runs never start")
+
+
+def _warn(config: WorkerConfig, problem: str) -> None:
+    extra = {"event": "settings_doubtful", "worker_id": config.worker_id}
+    log_safely(logger, logging.WARNING, "Check the settings: %s", problem, extra=extra)

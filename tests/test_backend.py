@@ -395,7 +395,7 @@ class TestResults:
         assert result.status == TaskResultStatus.READY
         assert result.errors[0].exception_class is ValueError
 
-    @pytest.mark.parametrize("missing", ["123", "", "no uuid", str(uuid.uuid4())])
+    @pytest.mark.parametrize("missing", ["123", "", "no uuid", "a4ccf3c0-a732-466a-bf9b-abc04877b508"])
     def test_an_id_of_no_run_does_not_exist(self, missing: str) -> None:
         with pytest.raises(TaskResultDoesNotExist):
             tasks.add.get_result(missing)

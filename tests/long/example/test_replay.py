@@ -105,7 +105,7 @@ def test_a_log_is_read_plain_or_packed_whatever_its_name(tmp_path: Path) -> None
     [
         (b"; Version: 2.2\n", "holds no jobs"),
         (b"nonsense\n", "holds no jobs; line 1: 1 fields instead of 18"),
-        (gzip.compress(GOOD.encode())[:-12], "cannot be read"),
+        (gzip.compress(GOOD.encode(), mtime=0)[:-12], "cannot be read"),
         (None, "cannot be read"),
     ],
 )

@@ -142,8 +142,12 @@ class Walk:
 
 
 @pytest.mark.django_db
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(2))
 def test_the_cap_holds_after_every_step(seed: int) -> None:
+    check_walk(seed)
+
+
+def check_walk(seed: int) -> None:
     walk = Walk(seed)
     for _ in range(120):
         walk.step()

@@ -124,7 +124,7 @@ FAULTS: dict[str, Fault] = {
     "F33": Fault(
         "values that cannot be stored, odd tenants, odd times",
         (
-            "tests/test_odd_tenants.py",
+            "tests/long/test_odd_tenants.py",
             "tests/execution/test_unreadable_rows.py",
             "tests/test_time_zones.py",
             "tests/test_payloads.py::test_what_cannot_be_stored_is_refused_by_one_error",

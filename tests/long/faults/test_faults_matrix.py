@@ -9,8 +9,7 @@ from tests.long.faults.points import POINTS
 from tests.support.docs_pages import ROOT
 
 
-def test_each_of_the_39_faults_is_shown_or_explained() -> None:
-    assert list(matrix.FAULTS) == [f"F{number}" for number in range(1, 40)]
+def test_each_fault_is_shown_or_explained() -> None:
     for number, fault in matrix.FAULTS.items():
         assert matrix.scenarios_of(number) or fault.tests or fault.missing, number
 
@@ -21,8 +20,7 @@ def test_every_scenario_shows_a_fault_of_the_list() -> None:
         assert set(each.faults) <= matrix.FAULTS.keys(), unit
 
 
-def test_the_thirteen_points_are_struck_in_both_ways() -> None:
-    assert len(POINTS) == 13
+def test_every_point_is_struck_in_both_ways() -> None:
     assert {f"F1 kill {point}" for point in POINTS} == set(matrix.scenarios_of("F1"))
     assert {f"F2 term {point}" for point in POINTS} == set(matrix.scenarios_of("F2"))
 

@@ -14,7 +14,7 @@ FILES = (
     "tests/db/test_session_state.py",
     "tests/execution/test_unreadable_rows.py",
     "tests/sql/test_dump_and_load.py",
-    "tests/test_odd_tenants.py",
+    "tests/long/test_odd_tenants.py",
     "tests/test_other_database.py",
     "tests/test_time_zones.py",
     "tests/worker/test_misbehaving_tasks.py",

@@ -7,7 +7,7 @@ import threading
 from typing import Any
 
 from asgiref.sync import sync_to_async
-from django.db import connection, transaction
+from django.db import Error, connection, connections, transaction
 
 from tenantfair.compat import task
 from tenantfair.models import Run
@@ -59,3 +59,22 @@ def leave_transaction_open() -> int:
 def kill_own_session() -> None:
     with connection.cursor() as cursor:
         cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+
+@task
+def execute_sql(statements: list[str], gate: str | None = None, using: str = "default") -> None:
+    """Run `statements`; with a gate, connect first and wait at it. Each start is counted in `STARTS`."""
+    STARTS.append(statements)
+    if gate is not None:
+        connections[using].ensure_connection()
+        GATES[f"{gate} started"].set()
+        GATES.wait(gate)
+    try:
+        with connections[using].cursor() as cursor:
+            for statement in statements:
+                cursor.execute(statement)
+    except Error as error:
+        raise ExceptionGroup("as a library would wrap it", [error]) from None
+
+
+STARTS: list[list[str]] = []

@@ -96,3 +96,21 @@ def read_in_order(cursor: Any) -> int:
     cursor.execute("SELECT pg_stat_force_next_flush()")
     cursor.execute("SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'tenantfair_run'")
     return int(cursor.fetchone()[0])
+
+
+@pytest.mark.parametrize("named_by", ["PGSERVICE", "OPTIONS"])
+def test_the_options_of_a_service_file_are_kept_beside_ours(named_by, monkeypatch, tmp_path) -> None:
+    (tmp_path / "services").write_text("[queue]\noptions=-c search_path=queue\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
+    options = connections.settings["default"]["OPTIONS"]
+    monkeypatch.delitem(options, "options", raising=False)
+    if named_by == "PGSERVICE":
+        monkeypatch.setenv("PGSERVICE", "queue")
+    else:
+        monkeypatch.setitem(options, "service", "queue")
+    connections_of = WorkerConnections("default", "service")
+    connections_of.probe()
+
+    with connections_of.own() as own, own.cursor() as cursor:
+        cursor.execute("SELECT current_setting('search_path'), current_setting('enable_seqscan')")
+        assert cursor.fetchone() == ("queue", "off")

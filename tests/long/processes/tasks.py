@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import atexit
+import ctypes
+import multiprocessing
 import os
 import signal
+import threading
 import time
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
 from typing import Any
+
+from django.db import connection
 
 from tenantfair.compat import task
 from tests.long.processes import ledger
@@ -87,3 +93,47 @@ def _pool() -> ProcessPoolExecutor:
 def use_pool() -> int:
     """Return the id of a process that stays when the task has ended."""
     return _pool().submit(os.getpid).result()
+
+
+@task(takes_context=True)
+def write(context: Any, gate: str) -> None:
+    """Connect, wait at the gate, then write."""
+    with connection.cursor() as cursor, ledger.execution(context):
+        pass_gate(gate)
+        cursor.execute("UPDATE tenantfair_run SET queue_name = queue_name WHERE false")
+
+
+# Longer than any test waits, and still an end for what a failed test leaves.
+_LEFT_SECONDS = 120
+
+
+@task
+def leave_behind(kind: str) -> int | None:
+    """Leave something that an ordinary exit waits for; return its process id, if it has one."""
+    if kind == "thread":
+        threading.Thread(target=time.sleep, args=[_LEFT_SECONDS], daemon=False).start()
+    elif kind == "exit hook":
+        atexit.register(time.sleep, _LEFT_SECONDS)
+    elif kind == "thread pool":
+        ThreadPoolExecutor(1).submit(time.sleep, _LEFT_SECONDS)
+    else:
+        child = multiprocessing.get_context("fork").Process(
+            target=time.sleep, args=[_LEFT_SECONDS], daemon=False
+        )
+        child.start()
+        return child.pid
+    return None
+
+
+@task
+def leave_exit_hook(path: str) -> None:
+    atexit.register(Path(path).touch)
+
+
+@task(takes_context=True)
+def freeze_when_draining(context: Any) -> None:
+    with ledger.execution(context):
+        while not context.should_yield():
+            time.sleep(0.01)
+        # A C call that keeps the GIL.
+        ctypes.PyDLL(None).sleep(_LEFT_SECONDS)

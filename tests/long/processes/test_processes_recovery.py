@@ -1,0 +1,102 @@
+"""A worker process notices what its database does, says so, and goes on as soon as it can."""
+
+import asyncio
+import signal
+
+from example_project.devserver.postgres import PrivateServer
+from tests.long.faults import proxy as proxies
+from tests.long.processes.stage import Stage, until
+
+
+def results(stage):
+    rows = stage.query(
+        "SELECT status, failures, jsonb_array_length(worker_ids) AS starts FROM tenantfair_run"
+    )
+    return {tuple(row.values()) for row in rows}
+
+
+def test_a_locked_table_is_logged_and_stops_the_health_file(stage, tmp_path):
+    health = tmp_path / "health"
+    worker = stage.start_worker("--health-file", str(health))
+    until(health.exists, "the worker is healthy")
+    with stage.connect() as holder, holder.transaction():
+        holder.execute("LOCK TABLE tenantfair_run")
+        until(lambda: worker.said().count("lock timeout") >= 2, "the worker says why it waits")
+        health.unlink()
+        until(lambda: worker.said().count("lock timeout") >= 4, "the worker goes on trying")
+        assert not health.exists()
+    stage.enqueue("quick")
+
+    stage.until_all("completed")
+    until(health.exists, "the worker is healthy again")
+
+
+def test_a_read_only_server_and_a_restart_cost_no_attempt(tmp_path):
+    health = tmp_path / "health"
+    with PrivateServer() as server:
+        stage = Stage(server, "postgres", tmp_path, DEFAULT_MAX_ACTIVE_RUNS=4, LEASE_SECONDS=60)
+        assert stage.manage("migrate", "--verbosity=0").returncode == 0
+
+        def read_only(value):
+            stage.query(f"ALTER SYSTEM SET default_transaction_read_only = {value}")
+            stage.query("SELECT pg_reload_conf()")
+
+        try:
+            gate = stage.gate()
+            running = stage.enqueue("write", str(gate), count=10)[0]
+            stage.query("UPDATE tenantfair_run SET retry_limit = 0")
+            worker = stage.start_worker("--health-file", str(health), "--concurrency=5")
+            stage.until_started(running)
+            read_only("on")
+            worker.until_said("cannot take writes")
+            gate.open()
+            worker.until_said("the attempt does not count")
+            health.unlink(missing_ok=True)
+            tries = worker.said().count("A claim failed")
+            until(lambda: worker.said().count("A claim failed") > tries + 3, "the worker goes on trying")
+            assert not health.exists()
+            read_only("off")
+            stage.until_all("completed")
+            until(health.exists, "the worker is healthy again")
+
+            gate = stage.gate()
+            stage.until_started(stage.enqueue("write", str(gate))[0])
+            server.restart()
+            gate.open()
+            stage.until_all("completed")
+            assert results(stage) == {("completed", 0, 1)}
+        finally:
+            stage.close()
+
+
+def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monkeypatch):
+    pairs, deaf, pass_on = set(), set(), proxies._Pair._pass_on
+
+    async def pass_on_unless_deaf(pair, chunk):
+        pairs.add(pair)
+        if pair in deaf:
+            await asyncio.Event().wait()
+        await pass_on(pair, chunk)
+
+    monkeypatch.setattr(proxies._Pair, "_pass_on", pass_on_unless_deaf)
+    with proxies.Proxy(next(stage.server.socket_dir.glob(".s.PGSQL.*[0-9]"))) as proxy:
+        environment = stage.environment() | {"DATABASE_URL": proxy.url(stage.database)}
+        monkeypatch.setattr(stage, "environment", lambda: environment)
+        worker = stage.start_worker("--worker-id=deaf")
+        stage.enqueue("quick")
+        stage.until_all("completed")
+        own = (
+            "SELECT query FROM pg_stat_activity WHERE application_name = 'deaf' AND query NOT LIKE '%trial%'"
+        )
+        until(lambda: len(stage.query(own)) == 4, "all four threads have connected")
+
+        deaf |= pairs
+        for name in ("listener", "heartbeat", "dispatcher"):
+            worker.until_said(f"The connection of the {name} has not answered")
+        stage.enqueue("quick")
+        worker.until_said("The connection of the completer has not answered")
+
+        stage.until_all("completed")
+        assert results(stage) == {("completed", 0, 1)}
+        worker.signal(signal.SIGTERM)
+        assert worker.exit_code() == 0

@@ -1,0 +1,66 @@
+"""Rules about settings that only a starting worker can check."""
+
+import pytest
+from django.db import connections, transaction
+
+from tenantfair.db import internals
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.worker import Worker, preflight
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture
+def pooled(monkeypatch):
+    """Return a function that gives an alias a pool."""
+    monkeypatch.setitem(connections.settings, "other", connections.settings["default"].copy())
+
+    def configure(alias, pool, **settings):
+        for name, value in {"OPTIONS": {"pool": pool}, **settings}.items():
+            monkeypatch.setitem(connections.settings[alias], name, value)
+
+    yield configure
+    for alias in ("default", "other"):
+        internals.discard_pool(connections[alias])
+    del connections["other"]
+
+
+@pytest.mark.parametrize("pool", [True, {"min_size": 4}, {"min_size": 1, "max_size": 4}], ids=str)
+def test_a_pool_smaller_than_the_concurrency_is_refused(pooled, pool):
+    pooled("default", pool)
+
+    with pytest.raises(ConfigurationError, match=r"at most 4 connections, but 10 tasks .* --concurrency 4"):
+        Worker(concurrency=10, until_idle=True).run()
+    preflight.check_pools(Worker(concurrency=4).config)
+
+
+def test_a_pool_that_django_refuses_is_refused_at_the_start(pooled):
+    pooled("default", True, CONN_MAX_AGE=60)
+
+    with pytest.raises(ConfigurationError, match="persistent connections"):
+        Worker(concurrency=1, until_idle=True).run()
+
+
+def test_a_small_pool_of_another_alias_is_a_warning(pooled, caplog):
+    pooled("other", True)
+
+    preflight.check_pools(Worker(concurrency=10).config)
+
+    assert [record.event for record in caplog.records] == ["settings_doubtful"]
+
+
+@pytest.mark.parametrize(("concurrency", "warns"), [(1, False), (100_000, True)])
+def test_more_threads_than_the_server_has_connections_is_a_warning(concurrency, warns, caplog):
+    preflight.check_server(Worker(concurrency=concurrency).config)
+
+    assert ("max_connections" in caplog.text) is warns
+
+
+def test_row_level_security_on_the_runs_is_a_warning(caplog):
+    with transaction.atomic(), connections["default"].cursor() as cursor:
+        cursor.execute("ALTER TABLE tenantfair_run ENABLE ROW LEVEL SECURITY")
+        cursor.execute("SET LOCAL ROLE pg_read_all_data")
+        preflight.check_server(Worker(concurrency=1).config)
+        transaction.set_rollback(True)
+
+    assert "row-level security" in caplog.text

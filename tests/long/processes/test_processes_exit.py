@@ -97,3 +97,15 @@ def test_as_pid_1_it_obeys_a_signal_while_django_loads_the_apps(stage, as_init, 
     as_init(worker)
 
     assert worker.exit_code() == 0
+
+
+def test_a_thread_left_behind_does_not_hold_up_a_reload(stage, tmp_path):
+    code = tmp_path / "code.py"
+    code.touch()
+    stage.enqueue("leave_behind", "thread")
+    worker = stage.start_worker("--reload", "--drain-timeout=1")
+    stage.until_all("completed")
+
+    until(lambda: code.touch() or "drains" in worker.said(), "the change is noticed")
+
+    until(lambda: worker.said().count(" started on ") > 1, "the worker starts again")

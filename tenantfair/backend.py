@@ -58,6 +58,8 @@ from tenantfair.tenants import (
     validate_tenant,
 )
 
+__all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant"]
+
 if TYPE_CHECKING:
     from tenantfair.runs import RunView
     from tenantfair.runs.new import RunDefaults

@@ -41,10 +41,12 @@ __all__ = [
     "RunExists",
     "RunNotActive",
     "RunNotFound",
+    "RunPoisoned",
     "SchemaMismatch",
     "StaleClaim",
     "StaleVersion",
     "TenantFairError",
+    "TransactionLeftOpen",
 ]
 
 

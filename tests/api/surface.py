@@ -39,7 +39,7 @@ MODULES = [
 ]
 # Apart from these, only records and exceptions have public instance attributes.
 _INSTANCE_ATTRIBUTES = {"Worker": {"finished"}}
-_LOG_EVENT = re.compile(r'(?:"event": |_extra\(|\babout\(|logging\.[A-Z]+,\s+)"(\w+)"')
+_LOG_EVENT = re.compile(r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+)"(\w+)"')
 
 
 class Fact(NamedTuple):
@@ -222,8 +222,13 @@ def _identifiers() -> Iterator[tuple]:
 
     yield "system checks", "ids", [check.id for check in checks.CHECKS.values()]
     yield "doctor findings", "ids", [kind.id for kind in doctor.KINDS.values()]
+    yield "log events", "ids", sorted(log_events())
+
+
+def log_events() -> set[str]:
+    """Return the events that the package's source logs."""
     source = "".join(path.read_text() for path in Path(tenantfair.__file__).parent.rglob("*.py"))
-    yield "log events", "ids", sorted(set(_LOG_EVENT.findall(source)))
+    return set(_LOG_EVENT.findall(source))
 
 
 def _admin() -> Iterator[tuple]:

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tenantfair import exceptions
 from tests.api import surface
 from tests.api.compatibility import accepts_same_calls, is_compatible
 from tests.api.surface import Fact
@@ -79,6 +80,15 @@ def test_a_signature_that_breaks_a_call_is_incompatible(pinned: str, current: st
 )
 def test_only_some_lists_may_grow(aspect: str, current: str, expected: bool) -> None:
     assert is_compatible(Fact("x", aspect, ("a", "b")), Fact("x", aspect, tuple(current))) is expected
+
+
+def test_every_exception_is_exported() -> None:
+    defined = {
+        name
+        for name, found in vars(exceptions).items()
+        if isinstance(found, type) and issubclass(found, exceptions.TenantFairError)
+    }
+    assert defined <= set(exceptions.__all__)
 
 
 def test_importing_the_package_imports_no_models() -> None:

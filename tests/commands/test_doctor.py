@@ -157,7 +157,7 @@ def test_when_work_counts_as_stalled_can_be_chosen(alias: str) -> None:
 
 @pytest.mark.parametrize("seconds", ["-1", "nan", "soon", "1e9"])
 def test_no_number_of_seconds_is_wrong_usage(seconds: str) -> None:
-    with pytest.raises(CommandError, match="is not (a duration|between)"):
+    with pytest.raises(CommandError, match=r"is not (a duration|between)"):
         call_command("tenantfair_doctor", f"--stalled-after={seconds}")
 
 

@@ -37,6 +37,7 @@ from tenantfair.management import base
 from tenantfair.models import Run
 from tenantfair.policy import Inspection
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
+from tests.api.surface import log_events
 from tests.support.docs_pages import DOCS, ROOT, anchors, blocks, cells, code, links, pages, section, table
 
 REFERENCE = DOCS / "reference"
@@ -258,8 +259,7 @@ def test_every_signal_and_metric_is_shown() -> None:
 
 def test_every_log_event_is_shown() -> None:
     shown = {event for row in table(REFERENCE / "signals.md", "Log events") for event in code(row[1])}
-    source = "".join(path.read_text() for path in (ROOT / "tenantfair").rglob("*.py"))
-    assert shown == set(re.findall(r'(?:"event": |_extra\(|\babout\(|logging\.[A-Z]+,\s+)"(\w+)"', source))
+    assert shown == log_events()
 
 
 def test_the_backends_options_states_and_context_are_shown() -> None:

@@ -1,10 +1,12 @@
-"""The app's entry in Django's registry: connects checks and receivers, nothing else."""
+"""The app's entry in Django's registry: connects checks, receivers and the hooks into other libraries."""
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig
+from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.translation import gettext_lazy as _
 
@@ -21,15 +23,33 @@ class TenantFairConfig(AppConfig):
     verbose_name = _("Tenantfair")
     default_auto_field = "django.db.models.BigAutoField"
 
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        # Before any app's models or admin modules are imported, since some of them import psycopg.
+        _require_psycopg()
+        super().__init__(*args, **kwargs)
+
     def ready(self) -> None:
         from tenantfair import checks, compat, metrics, policy, schema
+        from tenantfair.db import query_caches, routing
 
+        routing.restrict_to_postgresql()
+        query_caches.exempt_from_cachalot()
         compat.register_checks()
         checks.register_checks()
         metrics.connect()
         pre_migrate.connect(schema.prepare_unmigrated, sender=self, dispatch_uid="tenantfair.schema")
         post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
         pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")
+
+
+def _require_psycopg() -> None:
+    try:
+        import_module("psycopg")
+    except ImportError as error:
+        raise ImproperlyConfigured(
+            "tenantfair.E005: psycopg cannot be imported. Install psycopg 3.2 or newer with its libpq, for"
+            ' example "psycopg[binary]"; psycopg2 is not enough.'
+        ) from error
 
 
 def _rewind_cursor(instance: Any, raw: bool, **_: Any) -> None:

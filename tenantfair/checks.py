@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from django.apps import AppConfig
+import django
+from asgiref.sync import iscoroutinefunction
+from django.apps import AppConfig, apps
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Error, Tags, Warning, register
 from django.db import connections, router
@@ -20,6 +22,7 @@ from tenantfair import schema
 from tenantfair.backend import Options, TenantFairBackend
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.db.query_caches import cached_by_cacheops
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 from tenantfair.tenant_schemas import in_public_schema
@@ -58,8 +61,9 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.E004",
-            "TENANT_FROM_REQUEST leads to no callable, so no request would be answered.",
-            "Give the dotted path of a callable that takes a request and returns a tenant id or None.",
+            "TenantMiddleware has no usable TENANT_FROM_REQUEST, so no request would be answered.",
+            "Give the dotted path of a synchronous callable that takes a request and returns a tenant id"
+            " or None.",
         ),
         Check(
             "tenantfair.E005",
@@ -89,6 +93,11 @@ CHECKS: Final = {
             "Run `manage.py tenantfair_doctor --reinstall --fix`; it names what is left.",
         ),
         Check(
+            "tenantfair.E010",
+            "A query cache serves tenantfair's tables, so finished runs and changed caps would not be seen.",
+            'Add "tenantfair.*": None to CACHEOPS, and remove any entry for a single model of tenantfair.',
+        ),
+        Check(
             "tenantfair.W001",
             "No entry of TASKS uses tenantfair, so task.enqueue() does not reach it.",
             'Add to settings: TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}.',
@@ -106,6 +115,16 @@ CHECKS: Final = {
             'Retry such commits, or remove "isolation_level" from the alias\'s OPTIONS (and'
             " default_transaction_isolation from the database and role).",
         ),
+        Check(
+            "tenantfair.W004",
+            "On Django 5.2 the django-tasks backport is not an installed app.",
+            'Put "django_tasks" into INSTALLED_APPS, before "tenantfair".',
+        ),
+        Check(
+            "tenantfair.W005",
+            "LISTEN_DATABASE leads to another database than DATABASE, so no wake-up would arrive.",
+            "Let both aliases name the same database on the same server, and not a replica.",
+        ),
     )
 }
 
@@ -115,6 +134,7 @@ def register_checks() -> None:
     register(check_settings, "tenantfair")
     register(check_connection, "tenantfair")
     register(check_tasks, "tenantfair")
+    register(check_apps, "tenantfair")
     register(check_database, "tenantfair", Tags.database)
 
 
@@ -140,22 +160,38 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         settings = get_settings()
     except ConfigurationError as error:
         return [_error("tenantfair.E001", str(error))]
-    if settings.engine == "tenant_fair":
+    messages: list[CheckMessage] = []
+    if settings.engine == "tenant_fair" and not _is_dormant(settings):
         try:
             require_default_cap(settings)
         except ConfigurationError as error:
-            return [_error("tenantfair.E002", str(error))]
-    path = settings.tenant_from_request
-    if path is not None and not _is_callable(path):
-        return [_error("tenantfair.E004", f"there is no callable at {path!r}")]
-    return []
+            messages.append(_error("tenantfair.E002", str(error)))
+    if problem := _middleware_problem(settings.tenant_from_request):
+        messages.append(_error("tenantfair.E004", problem))
+    return messages
 
 
-def _is_callable(path: str) -> bool:
+def _is_dormant(settings: Settings) -> bool:
+    """Return whether the app is installed but unused, as in test settings with SQLite and another backend."""
+    return _is_foreign(settings.database) and not any(_our_entries())
+
+
+def _middleware_problem(path: str | None) -> str | None:
+    if path is None:
+        if "tenantfair.middleware.TenantMiddleware" in django_settings.MIDDLEWARE:
+            return "MIDDLEWARE has TenantMiddleware, but TENANT_FROM_REQUEST is not set"
+        return None
+    found = _imported(path)
+    if not callable(found):
+        return f"there is no callable at {path!r}"
+    return f"the callable at {path!r} is asynchronous" if iscoroutinefunction(found) else None
+
+
+def _imported(path: str) -> object:
     try:
-        return callable(import_string(path))
+        return import_string(path)
     except ImportError:
-        return False
+        return None
 
 
 def _our_entries() -> Iterator[tuple[str, Mapping[str, Any]]]:
@@ -185,7 +221,7 @@ def _aliases(settings: Settings) -> list[str]:
 def check_connection(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """E003, E005, E006, W002, W003: tenantfair can work on the aliases, without asking the databases."""
     settings = _settings()
-    if settings is None:
+    if settings is None or _is_dormant(settings):
         return []
     messages = [message for alias in _aliases(settings) for message in _alias_messages(alias, settings)]
     listening = settings.listen_database
@@ -211,7 +247,7 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
 
 
 def _vendor_messages(alias: str) -> Iterator[CheckMessage]:
-    if connections[alias].vendor != "postgresql":
+    if _is_foreign(alias):
         yield _error("tenantfair.E003", f"the alias {alias!r} is {connections[alias].display_name}")
 
 
@@ -241,19 +277,46 @@ def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
     return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
 
 
+def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """E010, W004: the other installed apps fit."""
+    messages: list[CheckMessage] = []
+    if cached := cached_by_cacheops():
+        messages.append(_error("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
+    if django.VERSION < (6,) and not apps.is_installed("django_tasks"):
+        messages.append(_warning("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
+    return messages
+
+
 def check_database(
     app_configs: Sequence[AppConfig] | None, databases: Databases = None, **_: Any
 ) -> list[CheckMessage]:
-    """E007 to E009, W003: the servers and the installed objects, asked of the databases themselves."""
+    """E007 to E009, W003, W005: the servers and the installed objects, asked of the databases themselves."""
     settings = _settings()
     if settings is None:
         return []
     asked = [alias for alias in _aliases(settings) if alias in (databases or ())]
-    return [message for alias in asked for message in _database_messages(alias)]
+    messages = [message for alias in asked for message in _database_messages(alias)]
+    pair = {settings.database, settings.listen_database or settings.database}
+    can_compare = len(pair) == 2 and pair <= set(databases or ()) and not any(map(_is_foreign, pair))
+    if can_compare and len({_identity(alias) for alias in pair}) > 1:
+        detail = f"the aliases {settings.listen_database!r} and {settings.database!r} are different databases"
+        messages.append(_warning("tenantfair.W005", detail))
+    return messages
+
+
+def _is_foreign(alias: str) -> bool:
+    return connections[alias].vendor != "postgresql"
+
+
+def _identity(alias: str) -> tuple[Any, ...]:
+    """Return what tells one running server's database from another, also through a pooler."""
+    with connections[alias].cursor() as cursor:
+        cursor.execute("SELECT current_database(), extract(epoch FROM pg_postmaster_start_time())")
+        return tuple(cursor.fetchone())
 
 
 def _database_messages(alias: str) -> list[CheckMessage]:
-    if connections[alias].vendor != "postgresql" or not router.allow_migrate_model(alias, Run):
+    if _is_foreign(alias) or not router.allow_migrate_model(alias, Run):
         return []
     messages: list[CheckMessage] = []
     with connections[alias].cursor() as cursor:

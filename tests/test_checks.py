@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from django.core import checks as django_checks
 from django.core.management import call_command
-from django.db import connection, connections
+from django.db import connection, connections, router
 from django.db.backends.postgresql import psycopg_any
 
 from tenantfair import checks, policy, schema
@@ -21,7 +21,13 @@ FAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 7}
 
 def found(databases: list[str] | None = None) -> dict[str | None, str]:
     """Run all of our checks and return message by id."""
-    asked = [checks.check_settings, checks.check_connection, checks.check_tasks, checks.check_database]
+    asked = [
+        checks.check_settings,
+        checks.check_connection,
+        checks.check_tasks,
+        checks.check_apps,
+        checks.check_database,
+    ]
     messages = [message for check in asked for message in check(None, databases=databases)]
     for message in messages:
         assert message.id in checks.CHECKS
@@ -155,6 +161,52 @@ def test_a_tenant_from_request_that_can_be_called_passes(settings: Any) -> None:
     settings.TENANTFAIR = {**FAIR, "TENANT_FROM_REQUEST": "tests.test_checks.found"}
 
     assert found() == {}
+
+
+async def tenant_of(request: Any) -> str:
+    return "acme"
+
+
+def test_e004_an_asynchronous_tenant_from_request(settings: Any) -> None:
+    settings.TENANTFAIR = {**FAIR, "TENANT_FROM_REQUEST": "tests.test_checks.tenant_of"}
+
+    assert found()["tenantfair.E004"].endswith("is asynchronous")
+
+
+def test_e004_the_middleware_without_its_setting_is_reported_beside_e002(settings: Any) -> None:
+    settings.TENANTFAIR = {}
+    settings.MIDDLEWARE = ["tenantfair.middleware.TenantMiddleware"]
+
+    assert list(found()) == ["tenantfair.E002", "tenantfair.E004"]
+
+
+def test_w004_the_backport_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks.django, "VERSION", (5, 2))
+    monkeypatch.setattr(checks.apps, "is_installed", lambda name: name == "tenantfair")
+
+    assert list(found()) == ["tenantfair.W004"]
+
+
+@database
+def test_w005_listening_on_another_database(settings: Any) -> None:
+    with scratch_alias("tf_check") as alias:
+        settings.TENANTFAIR = {**FAIR, "LISTEN_DATABASE": alias}
+        assert found(["default", alias]) == {}
+
+        connections[alias].close()
+        connections[alias].settings_dict["NAME"] = "postgres"
+        connections[alias].connect()
+
+        assert list(found(["default", alias])) == ["tenantfair.W005"]
+        assert found(["default"]) == {}
+
+
+def test_no_router_lets_the_tables_onto_another_vendor(settings: Any) -> None:
+    settings.DATABASE_ROUTERS = [Router("default")]
+    with another_vendor() as alias:
+        assert not router.allow_migrate(alias, "tenantfair")
+        assert router.allow_migrate(alias, "auth")
+        assert router.allow_migrate("default", "tenantfair")
 
 
 def test_e005_psycopg2(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ They are registered with Django's default site. For another base class, put the 
     admin.site.unregister(Run)
 
     @admin.register(Run)
-    class MyRunAdmin(RunAdminMixin, unfold.admin.ModelAdmin):
+    class MyRunAdmin(RunAdminMixin, MyModelAdmin):
         def get_queryset(self, request):
             # Staff see the runs of their own tenants: in lists, searches, pages and actions.
             return super().get_queryset(request).filter(scope_key__in=tenants_of(request.user))

@@ -13,6 +13,8 @@ from django.utils.timezone import is_aware, localtime, now
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
+from tenantfair.display import printable
+
 # A payload of the largest permitted size would make a page of a megabyte.
 LONGEST_TEXT: Final = 20_000
 
@@ -40,15 +42,19 @@ def moment(when: datetime | None) -> SafeString:
         return SafeString("-")
     ahead = when - now()
     text = gettext("in %(span)s") if ahead > timedelta(0) else gettext("%(span)s ago")
-    # Without USE_TZ times are naive, and local already.
-    exact = (localtime(when) if is_aware(when) else when).isoformat(" ", "seconds")
     words = text % {"span": duration(abs(ahead))}
-    return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact, words)
+    return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact_time(when), words)
+
+
+def exact_time(when: datetime) -> str:
+    """Return a point in time to the second, in the reader's time zone."""
+    # Without USE_TZ times are naive, and local already.
+    return (localtime(when) if is_aware(when) else when).isoformat(" ", "seconds")
 
 
 def code(text: object) -> SafeString:
     """Return an identifier in the fixed-width font."""
-    return format_html('<code class="tenantfair-code">{}</code>', text)
+    return format_html('<code class="tenantfair-code">{}</code>', printable(str(text)))
 
 
 def block(text: str, length: int = 0) -> SafeString:
@@ -59,7 +65,8 @@ def block(text: str, length: int = 0) -> SafeString:
             "start": text[:LONGEST_TEXT],
             "number": length - LONGEST_TEXT,
         }
-    return format_html('<pre class="tenantfair-block">{}</pre>', text)
+    escaped = "\n".join(printable(line.expandtabs()) for line in text.split("\n"))
+    return format_html('<pre class="tenantfair-block">{}</pre>', escaped)
 
 
 def json_block(start: str | None, length: int | None) -> SafeString:

@@ -12,6 +12,7 @@ from django.contrib.admin.widgets import url_params_from_lookup_dict
 from django.contrib.auth import get_permission_codename
 from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
+from django.db import connections
 from django.db.models import Model, QuerySet
 from django.forms import BooleanField
 from django.http import Http404, HttpRequest, HttpResponse, QueryDict
@@ -40,6 +41,15 @@ else:
 MAX_CHOSEN: Final = 400
 
 
+def _has_tables() -> bool:
+    return connections[get_settings().database].vendor == "postgresql"
+
+
+def _require_tables() -> None:
+    if not _has_tables():
+        raise Http404("tenantfair has no tables on this database, which is not PostgreSQL.")
+
+
 class BoundedAdminMixin(ModelAdmin[M]):
     """Lists that cost the same on ten rows and on ten million, on the database that the settings name.
 
@@ -59,7 +69,15 @@ class BoundedAdminMixin(ModelAdmin[M]):
         css: ClassVar = {"all": ["tenantfair/admin.css"]}
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
+        _require_tables()
         return super().get_queryset(request).using(get_settings().database)
+
+    def get_changelist_instance(self, request: HttpRequest) -> Any:
+        _require_tables()
+        return super().get_changelist_instance(request)
+
+    def has_module_permission(self, request: HttpRequest) -> bool:
+        return _has_tables() and super().has_module_permission(request)
 
     def has_view_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
         """Return whether this person may look; unlike with Django, its change permission is not enough."""
@@ -153,7 +171,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
         filters.pop(PAGE_VAR, None)
         return f"{self.url('changelist')}?{filters.urlencode()}" if filters else self.url("changelist")
 
-    def link_to(self, request: HttpRequest, model: type[Model], name: str) -> str:
+    def link_to(self, request: HttpRequest, model: type[Model], name: str, *args: str) -> str:
         """Return the address of another model's page, empty where there is none or none for this person.
 
         A host may have left that model out of the site, or registered it with pages of its own.
@@ -163,7 +181,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
         if not self.admin_site.get_model_admin(model).has_view_or_change_permission(request):
             return ""
         try:
-            return reverse(f"admin:{name}", current_app=self.admin_site.name)
+            return reverse(f"admin:{name}", args=args, current_app=self.admin_site.name)
         except NoReverseMatch:
             return ""
 

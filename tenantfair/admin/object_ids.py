@@ -12,7 +12,9 @@ from typing import Final
 from django.contrib.admin.utils import quote
 from django.utils.translation import gettext_lazy as _
 
+from tenantfair import display
 from tenantfair.exceptions import InvalidTenant
+from tenantfair.models import Partition
 from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
 
 TENANTLESS_ID: Final = " tenantless"
@@ -53,12 +55,15 @@ def to_tenant(scope_key: str) -> str | None:
 
 
 def scope_label(scope_key: str) -> str:
-    """Return how people see a scope."""
-    return str(TENANTLESS_LABEL) if scope_key == TENANTLESS_SCOPE else scope_key
+    """Return how people see a scope, with invisible and direction characters escaped."""
+    return display.scope_label(scope_key, str(TENANTLESS_LABEL))
 
 
 class Named:
     """Stands in for a partition in Django's templates, with the object id for a key and a label to print."""
+
+    # Themes read the model's names from the object of a page.
+    _meta = Partition._meta
 
     def __init__(self, scope_key: str) -> None:
         self.pk = to_object_id(scope_key)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from django.db.models import Count, Q, QuerySet, Sum
 from django.http import HttpRequest
@@ -10,20 +10,18 @@ from django.template.response import TemplateResponse
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.markup import duration
+from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.partition_list import attach_inspections, full_scopes, inspection_of, queued_text
 from tenantfair.conf import get_settings
 from tenantfair.models import Partition, Policy
-
-if TYPE_CHECKING:
-    from tenantfair.admin.partitions import PartitionAdminMixin
 
 SHOWN: Final = 10
 # Seconds between two reloads, where a person asks for them.
 REFRESH_SECONDS: Final = 15
 
 
-def overview(page: PartitionAdminMixin, request: HttpRequest) -> TemplateResponse:
+def overview(page: BoundedAdminMixin[Partition], request: HttpRequest) -> TemplateResponse:
     """Return the page, computed from the counters of scopes and from admitted runs alone."""
     visible = page.get_queryset(request)
     stored = Policy.objects.using(get_settings().database).filter(id=1).first()
@@ -77,7 +75,7 @@ def _following(on_ring: QuerySet[Partition], cursor: int) -> list[Partition]:
     return ahead + wrapped
 
 
-def _row(page: PartitionAdminMixin, partition: Partition) -> dict[str, object]:
+def _row(page: BoundedAdminMixin[Partition], partition: Partition) -> dict[str, object]:
     found = inspection_of(partition)
     return {
         "label": scope_label(partition.scope_key),

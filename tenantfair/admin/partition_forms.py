@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from django import forms
@@ -12,27 +13,16 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import policy
-from tenantfair.conf import MAX_CAP, get_settings
-from tenantfair.exceptions import InvalidTenant
+from tenantfair.admin.fields import TenantField, cap_field, version_field
+from tenantfair.admin.object_ids import scope_label
+from tenantfair.conf import get_settings
 from tenantfair.models import Partition
-from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
+from tenantfair.tenants import TENANTLESS_SCOPE
 
 if TYPE_CHECKING:
     _PartitionForm = forms.ModelForm[Partition]
 else:
     _PartitionForm = forms.ModelForm
-
-
-def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerField:
-    """Return a field for a cap."""
-    return forms.IntegerField(
-        label=label, help_text=help_text, required=required, min_value=1, max_value=MAX_CAP
-    )
-
-
-def version_field() -> forms.IntegerField:
-    """Return the hidden field that carries the version a person has seen."""
-    return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=2**63 - 1)
 
 
 def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:
@@ -109,12 +99,12 @@ class NewOverrideForm(_PartitionForm):
     """
 
     visible: ClassVar[QuerySet[Partition]]
+    change_url: ClassVar[Callable[[str], str]]
 
-    tenant = forms.CharField(
+    tenant = TenantField(
         label=gettext_lazy("Tenant"),
         help_text=gettext_lazy("The tenant id, exactly as runs are enqueued with it."),
         required=False,
-        strip=False,
     )
     tenantless = forms.BooleanField(
         label=gettext_lazy("The tenantless scope"),
@@ -126,15 +116,6 @@ class NewOverrideForm(_PartitionForm):
     class Meta:
         model = Partition
         fields = ("max_active",)
-
-    def clean_tenant(self) -> str:
-        tenant: str = self.cleaned_data["tenant"]
-        if tenant:
-            try:
-                validate_tenant(tenant)
-            except InvalidTenant as error:
-                raise ValidationError(str(error), code="invalid_tenant") from error
-        return tenant
 
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
@@ -148,10 +129,15 @@ class NewOverrideForm(_PartitionForm):
         if stored is not None and not self.visible.filter(pk=scope_key).exists():
             raise PermissionDenied
         if stored is not None and stored.max_active is not None:
-            raise conflict(
-                stored=override_text(stored.max_active),
-                wanted=override_text(cleaned["max_active"]),
-                version=stored.partition_version,
+            text = _("%(scope)s already has an override of %(cap)d. Nothing was saved.")
+            raise ValidationError(
+                format_html(
+                    '{} <a href="{}">{}</a>',
+                    text % {"scope": scope_label(scope_key), "cap": stored.max_active},
+                    type(self).change_url(scope_key),
+                    _("Change that override."),
+                ),
+                code="exists",
             )
         self.instance.scope_key = scope_key
         cleaned["expected_version"] = 0 if stored is None else stored.partition_version

@@ -17,10 +17,12 @@ from django.forms import ModelForm
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
+from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
+from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.object_ids import Named, quoted_id, scope_label, to_object_id, to_scope_key, to_tenant
 from tenantfair.admin.overview import overview
@@ -34,9 +36,12 @@ from tenantfair.admin.partition_list import (
     inspection_of,
 )
 from tenantfair.admin.resets import confirm_reset, reset_scopes
+from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
+from tenantfair.display import printable, quoted
 from tenantfair.models import Partition, Run
 from tenantfair.policy import Inspection
+from tenantfair.policy.similar import is_known, similar_tenants
 
 
 class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], BoundedAdminMixin[Partition]):
@@ -52,7 +57,9 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
     list_per_page = 50
     ordering = ("scope_key",)
     search_fields = ("scope_key",)
-    search_help_text = gettext_lazy("The beginning of a scope, in upper and lower case as it is written.")
+    search_help_text = gettext_lazy(
+        "The beginning of a tenant id. If none matches exactly, similar ids are shown."
+    )
     actions = ("reset_overrides",)
     change_list_template = "tenantfair/admin/partition_list.html"
     change_form_template = "tenantfair/admin/partition_form.html"
@@ -85,7 +92,13 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[Partition], search_term: str
     ) -> tuple[QuerySet[Partition], bool]:
-        return (queryset.filter(scope_key__startswith=search_term) if search_term else queryset), False
+        term = typed_tenant(search_term)
+        if not term:
+            return queryset, False
+        found = queryset.filter(scope_key__startswith=term)
+        if found.exists() or not to_scope_key(term):
+            return found, False
+        return queryset.filter(scope_key__in=similar_tenants(term)), False
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[PartitionChangeList]:
         return PartitionChangeList
@@ -119,6 +132,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         form: type[ModelForm[Partition]] = super().get_form(request, obj, change, **kwargs)
         if issubclass(form, NewOverrideForm):
             form.visible = self.get_queryset(request)
+            form.change_url = lambda scope_key: self.url("change", quoted_id(scope_key))
         return form
 
     def change_view(
@@ -185,6 +199,17 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
                 messages.WARNING,
             )
 
+    def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:
+        """Warn if no run has named the tenant, and suggest similar ones that this person may see."""
+        if not scope_key or is_known(scope_key):
+            return
+        text = _("No run has named the tenant %s, so this override limits nothing yet.") % quoted(scope_key)
+        near = similar_tenants(scope_key)
+        visible = set(self.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
+        if names := [quoted(key) for key in near if key in visible]:
+            text += " " + _("Did you mean %s?") % get_text_list([*names])
+        self.message_user(request, text, messages.WARNING)
+
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
     ) -> Any:
@@ -217,6 +242,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         self, request: HttpRequest, obj: Partition, post_url_continue: str | None = None
     ) -> HttpResponse:
         self._say_saved(request, obj)
+        self.warn_of_unknown_tenant(request, obj.scope_key)
         if IS_POPUP_VAR in request.POST:
             return self._close_popup(request, obj)
         if "_addanother" in request.POST:
@@ -254,7 +280,11 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
                 f"{folder}/popup_response.html",
                 "admin/popup_response.html",
             ],
-            {"popup_response_data": json.dumps({"value": obj.scope_key, "obj": str(obj), **change})},
+            {
+                "popup_response_data": json.dumps(
+                    {"value": obj.scope_key, "obj": printable(str(obj)), **change}
+                )
+            },
         )
 
     def _say_saved(self, request: HttpRequest, obj: Partition) -> None:
@@ -275,5 +305,5 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         return None
 
 
-class PartitionAdmin(PartitionAdminMixin, admin.ModelAdmin):  # type: ignore[type-arg]
-    """The partitions in Django's own admin."""
+class PartitionAdmin(PartitionAdminMixin, ThemedModelAdmin):
+    """The partitions on the default admin site."""

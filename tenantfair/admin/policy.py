@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from django import forms
-from django.contrib import admin, messages
+from django.contrib import messages
 from django.core.exceptions import PermissionDenied
 from django.db import transaction
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
@@ -14,9 +14,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
+from tenantfair.admin.fields import WholeNumberField, cap_field, version_field
 from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
-from tenantfair.admin.partition_forms import cap_field, conflict, version_field
+from tenantfair.admin.partition_forms import conflict
 from tenantfair.admin.partition_list import full_scopes
+from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy
 
@@ -40,7 +42,7 @@ class PolicyForm(_PolicyForm):
         ),
         required=True,
     )
-    scan_budget = forms.IntegerField(
+    scan_budget = WholeNumberField(
         label=gettext_lazy("Scan budget"),
         help_text=gettext_lazy("How many ring positions one claim inspects at most."),
         min_value=MIN_SCAN_BUDGET,
@@ -182,5 +184,5 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         return f"{', '.join(changes)} (version {form.instance.policy_version})." if changes else "No change."
 
 
-class PolicyAdmin(PolicyAdminMixin, admin.ModelAdmin):  # type: ignore[type-arg]
-    """The policy in Django's own admin."""
+class PolicyAdmin(PolicyAdminMixin, ThemedModelAdmin):
+    """The policy on the default admin site."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING
 
 from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
@@ -13,20 +12,18 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import policy
+from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label, to_object_id, to_tenant
 from tenantfair.admin.partition_forms import change_text, override_text
 from tenantfair.admin.partition_list import attach_inspections, inspection_of
 from tenantfair.exceptions import NotInitialized, StaleVersion
 from tenantfair.models import Partition
 
-if TYPE_CHECKING:
-    from tenantfair.admin.partitions import PartitionAdminMixin
-
 VERSION_NAME = "expected_version"
 
 
 def confirm_reset(
-    page: PartitionAdminMixin, request: HttpRequest, queryset: QuerySet[Partition]
+    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition]
 ) -> HttpResponse:
     """Ask, and remember with every scope the version that was shown."""
     partitions = list(queryset)
@@ -64,7 +61,9 @@ def confirm_reset(
     )
 
 
-def reset_scopes(page: PartitionAdminMixin, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
+def reset_scopes(
+    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition]
+) -> None:
     """Reset the chosen scopes one by one; a failed one leaves the others alone and is counted."""
     shown = _shown_versions(request)
     counted: Counter[str] = Counter()
@@ -85,7 +84,7 @@ def reset_scopes(page: PartitionAdminMixin, request: HttpRequest, queryset: Quer
         else:
             counted["reset"] += 1
             partition.max_active, partition.partition_version = written.cap, written.version
-            page.log_scope(request, partition, change_text(before, partition))
+            page.log_change(request, partition, change_text(before, partition))
     _report(page, request, counted)
 
 
@@ -100,7 +99,7 @@ def _shown_versions(request: HttpRequest) -> dict[str, int]:
     }
 
 
-def _report(page: PartitionAdminMixin, request: HttpRequest, counted: Counter[str]) -> None:
+def _report(page: BoundedAdminMixin[Partition], request: HttpRequest, counted: Counter[str]) -> None:
     texts = {
         "reset": (
             messages.SUCCESS,

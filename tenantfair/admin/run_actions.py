@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from django.contrib import messages
 from django.db.models import QuerySet
@@ -15,13 +15,11 @@ from django.utils.translation import gettext, ngettext, ngettext_lazy
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair import runs
-from tenantfair.admin.markup import state_badge
+from tenantfair.admin.markup import code, state_badge
+from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
-
-if TYPE_CHECKING:
-    from tenantfair.admin.runs import RunAdminMixin
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -60,14 +58,14 @@ RETRY: Final = RunAction(
     title=_("Retry runs"),
     tool=_("Retry this run"),
     question=ngettext_lazy("%d run will be queued again.", "%d runs will be queued again."),
-    explanation=_("A retried run is due at once, with all its attempts and retries before it."),
+    explanation=_("A retried run is due at once, and its attempts and retries are counted from zero."),
     done=ngettext_lazy("%d run was queued again.", "%d runs were queued again."),
     log="Retried.",
 )
 
 
 def act(
-    page: RunAdminMixin, request: HttpRequest, queryset: QuerySet[Run], action: RunAction
+    page: BoundedAdminMixin[Run], request: HttpRequest, queryset: QuerySet[Run], action: RunAction
 ) -> HttpResponse | None:
     """Ask about the chosen runs first, then change each of them by itself."""
     if request.POST.get("post") != "yes":
@@ -76,7 +74,9 @@ def act(
     return None
 
 
-def _ask(page: RunAdminMixin, request: HttpRequest, chosen: list[Run], action: RunAction) -> HttpResponse:
+def _ask(
+    page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
+) -> HttpResponse:
     possible = sum(derived(run) in action.states for run in chosen)
     return page.confirmation(
         request,
@@ -90,7 +90,12 @@ def _ask(page: RunAdminMixin, request: HttpRequest, chosen: list[Run], action: R
             {
                 "object_id": run.pk,
                 "hidden": [],
-                "cells": [run.run_id, state_badge(derived(run)), scope_label(run.scope_key), run.task_path],
+                "cells": [
+                    run.run_id,
+                    state_badge(derived(run)),
+                    scope_label(run.scope_key),
+                    code(run.task_path),
+                ],
                 "left_alone": derived(run) not in action.states,
             }
             for run in chosen
@@ -98,7 +103,9 @@ def _ask(page: RunAdminMixin, request: HttpRequest, chosen: list[Run], action: R
     )
 
 
-def _do(page: RunAdminMixin, request: HttpRequest, chosen: list[Run], action: RunAction) -> Counter[str]:
+def _do(
+    page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
+) -> Counter[str]:
     counted: Counter[str] = Counter()
     for run in chosen:
         if derived(run) not in action.states:
@@ -116,7 +123,9 @@ def _do(page: RunAdminMixin, request: HttpRequest, chosen: list[Run], action: Ru
     return counted
 
 
-def _report(page: RunAdminMixin, request: HttpRequest, counted: Counter[str], action: RunAction) -> None:
+def _report(
+    page: BoundedAdminMixin[Run], request: HttpRequest, counted: Counter[str], action: RunAction
+) -> None:
     if counted["done"]:
         page.message_user(request, _count(action.done, counted["done"]), messages.SUCCESS)
     if counted["busy"]:

@@ -6,9 +6,11 @@ too, and where the runs of one scope lie in several, the list is made of the row
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
+from uuid import UUID
 
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
@@ -17,6 +19,7 @@ from django.db.models.functions import Now
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy as _
 
+from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.markup import STATE_LABELS
 from tenantfair.admin.object_ids import TENANTLESS_ID, to_scope_key
 from tenantfair.models import Run
@@ -25,6 +28,9 @@ from tenantfair.models import Run
 WINDOW: Final = 5_000
 # How many of them a list then shows; as many ids go back to the database.
 MOST_SIFTED: Final = 1_000
+
+# The list shows the end of a run id: its beginning is the time, which neighbours share.
+SHORT_ID_DIGITS: Final = 8
 
 STATE: Final = "state"
 SCOPE: Final = "scope"
@@ -133,6 +139,27 @@ LISTINGS: Final[dict[str, Listing]] = {
 }
 _EVERY_SLICE: Final = (_QUEUED, _SCHEDULED, _READY, _CLAIMED, _WAITING, _POISONED, _FINISHED)
 _NEWEST_OF_SCOPE: Final = _("Only the %(most)d newest runs of the scope.")
+_SHORT_SEARCH: Final = _(
+    "Only the first %(window)d runs of this list were searched. A whole id finds any run."
+)
+_SHORT_ID: Final = re.compile(rf"\s*(?:…|\.\.\.)?([0-9a-fA-F]{{{SHORT_ID_DIGITS}}})\s*")
+
+
+def _seeks_one(request: HttpRequest) -> bool:
+    """Return whether the search is for a whole run id, which is found whatever list the run is in."""
+    term = request.GET.get(SEARCH, "")
+    return bool(term) and not _SHORT_ID.fullmatch(term)
+
+
+def search(queryset: QuerySet[Run], term: str) -> QuerySet[Run]:
+    """Return the run with this id, or those among the list's first runs whose id ends in these digits."""
+    if short := _SHORT_ID.fullmatch(term):
+        first = queryset.values_list("pk", "run_id")[:WINDOW]
+        return queryset.filter(pk__in=[pk for pk, run_id in first if run_id.hex.endswith(short[1].lower())])
+    try:
+        return queryset.filter(run_id=UUID(term.strip()))
+    except ValueError:
+        return queryset.none()
 
 
 def chosen_state(request: HttpRequest) -> str | None:
@@ -148,7 +175,7 @@ def chosen_scope(request: HttpRequest) -> str | None:
     given = request.GET.get(SCOPE)
     if not given:
         return None
-    scope_key = to_scope_key(given if given == TENANTLESS_ID else given.strip())
+    scope_key = to_scope_key(given if given == TENANTLESS_ID else typed_tenant(given))
     if scope_key is None:
         raise IncorrectLookupParameters
     return scope_key
@@ -157,15 +184,17 @@ def chosen_scope(request: HttpRequest) -> str | None:
 def ordering(request: HttpRequest) -> tuple[str, ...]:
     """Return the order of the asked list: that of the index that it is read from, else newest first."""
     listing = LISTINGS.get(request.GET.get(STATE, ""))
-    if listing is None or listing.sift or request.GET.get(SEARCH):
+    if listing is None or listing.sift or _seeks_one(request):
         return NEWEST_FIRST
     return listing.slice.scope_order if request.GET.get(SCOPE) else listing.slice.order
 
 
 def note(request: HttpRequest) -> str:
     """Return what the reader of the asked list should know about it."""
-    if request.GET.get(SEARCH):
+    if _seeks_one(request):
         return ""
+    if request.GET.get(SEARCH):
+        return str(_SHORT_SEARCH) % {"window": WINDOW}
     listing = LISTINGS.get(request.GET.get(STATE, ""))
     if listing is not None:
         chosen = listing.scope_note if request.GET.get(SCOPE) else listing.note
@@ -206,7 +235,7 @@ class StateFilter(admin.SimpleListFilter):
         state, scope_key = chosen_state(request), chosen_scope(request)
         if state is None:
             return queryset
-        if request.GET.get(SEARCH):
+        if _seeks_one(request):
             return queryset.filter(Q(derived=state))
         return in_state(queryset, state, scope_key)
 
@@ -215,6 +244,8 @@ class ScopeFilter(admin.ListFilter):
     """One scope, written out: there may be too many to list."""
 
     title = _("scope")
+    # Themes expect every filter to have a field path or a parameter name.
+    parameter_name = SCOPE
     template = "tenantfair/admin/scope_filter.html"
 
     def __init__(self, request: HttpRequest, params: dict[str, Any], model: Any, model_admin: Any) -> None:
@@ -244,6 +275,6 @@ class ScopeFilter(admin.ListFilter):
         scope_key = chosen_scope(request)
         if scope_key is None:
             return queryset
-        if request.GET.get(SEARCH):
+        if _seeks_one(request):
             return queryset.filter(scope_key=scope_key)
         return of_scope(queryset, scope_key) if chosen_state(request) is None else queryset

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
-from uuid import UUID
 
 from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
@@ -17,13 +17,24 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin import run_list
-from tenantfair.admin.markup import LONGEST_TEXT, code, error_list, json_block, moment, state_badge
+from tenantfair.admin.markup import (
+    LONGEST_TEXT,
+    code,
+    duration,
+    error_list,
+    exact_time,
+    json_block,
+    moment,
+    state_badge,
+)
 from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.paginator import DEPTH
 from tenantfair.admin.plans import index_scans_only
 from tenantfair.admin.run_actions import CANCEL, RETRY, act, derived
-from tenantfair.models import Run
+from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.display import printable
+from tenantfair.models import Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
 
 PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
@@ -34,6 +45,17 @@ EMPTY: Final = "-"
 
 def _excerpt(run: Run, field: str) -> SafeString:
     return json_block(vars(run)[f"{field}_start"], vars(run)[f"{field}_length"])
+
+
+def _to_the_second(field: str) -> Callable[[Any, Run], str]:
+    """Return a method that shows a time of the run with its seconds, which Django's format leaves out."""
+
+    @admin.display(description=getattr(Run, field).field.verbose_name)
+    def shown(page: Any, run: Run) -> str:
+        when = getattr(run, field)
+        return EMPTY if when is None else exact_time(when)
+
+    return shown
 
 
 class RunChangeList(ChangeList):
@@ -65,7 +87,7 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
     list_parameters = frozenset({run_list.STATE, run_list.SCOPE, run_list.OLDER})
     list_per_page = 50
     search_fields = ("run_id",)
-    search_help_text = gettext_lazy("A whole run id.")
+    search_help_text = gettext_lazy("A run id, or its last eight digits.")
     actions = ("cancel_runs", "retry_runs")
     change_list_template = "tenantfair/admin/run_list.html"
     change_form_template = "tenantfair/admin/run_form.html"
@@ -101,12 +123,7 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[Run], search_term: str
     ) -> tuple[QuerySet[Run], bool]:
-        if not search_term:
-            return queryset, False
-        try:
-            return queryset.filter(run_id=UUID(search_term.strip())), False
-        except ValueError:
-            return queryset.none(), False
+        return (run_list.search(queryset, search_term) if search_term else queryset), False
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Run:
         found = super().get_object(request, object_id, from_field)
@@ -135,15 +152,16 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
                 _("Times"),
                 {
                     "fields": (
-                        "enqueued_at",
-                        "wake_at",
-                        "tenant_admitted_at",
-                        "claimed_at",
+                        "enqueued_at_shown",
+                        "wake_at_shown",
+                        "tenant_admitted_at_shown",
+                        "claimed_at_shown",
                         "claimed_by",
-                        "started_at",
-                        "last_attempted_at",
-                        "finished_at",
-                        "updated_at",
+                        "started_at_shown",
+                        "last_attempted_at_shown",
+                        "finished_at_shown",
+                        "last_duration",
+                        "updated_at_shown",
                     )
                 },
             ),
@@ -156,7 +174,7 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
                         "retry_limit",
                         "claim_abandons",
                         "checkpoint_seq",
-                        "poisoned_at",
+                        "poisoned_at_shown",
                         "poison_reason",
                         "workers",
                         errors,
@@ -193,14 +211,34 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
             for action, may in allowed
             if may and obj is not None and derived(obj) in action.states
         ]
+        if obj is not None:
+            context["scope_url"] = self.link_to(
+                request, Partition, "tenantfair_partition_change", quoted_id(obj.scope_key)
+            )
         return super().render_change_form(request, context, add, change, form_url, obj)
 
     # Columns and fields
 
+    enqueued_at_shown = _to_the_second("enqueued_at")
+    wake_at_shown = _to_the_second("wake_at")
+    tenant_admitted_at_shown = _to_the_second("tenant_admitted_at")
+    claimed_at_shown = _to_the_second("claimed_at")
+    started_at_shown = _to_the_second("started_at")
+    last_attempted_at_shown = _to_the_second("last_attempted_at")
+    finished_at_shown = _to_the_second("finished_at")
+    updated_at_shown = _to_the_second("updated_at")
+    poisoned_at_shown = _to_the_second("poisoned_at")
+
+    @admin.display(description=gettext_lazy("duration of the last attempt"))
+    def last_duration(self, obj: Run) -> str:
+        if obj.finished_at is None or obj.last_attempted_at is None or obj.status == Run.Status.CANCELLED:
+            return EMPTY
+        return duration(obj.finished_at - obj.last_attempted_at)
+
     @admin.display(description=gettext_lazy("run"))
     def short_id(self, obj: Run) -> SafeString:
-        start = str(obj.run_id)[:8]
-        return format_html('<code class="tenantfair-code" title="{}">{}…</code>', obj.run_id, start)
+        end = obj.run_id.hex[-run_list.SHORT_ID_DIGITS :]
+        return format_html('<code class="tenantfair-code" title="{}">…{}</code>', obj.run_id, end)
 
     @admin.display(description=gettext_lazy("run id"))
     def whole_id(self, obj: Run) -> SafeString:
@@ -232,7 +270,7 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     @admin.display(description=gettext_lazy("workers"))
     def workers(self, obj: Run) -> str:
-        return ", ".join(obj.worker_ids) or EMPTY
+        return printable(", ".join(obj.worker_ids)) or EMPTY
 
     @admin.display(description=gettext_lazy("errors"))
     def errors_in_full(self, obj: Run) -> str | SafeString:
@@ -275,5 +313,5 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
         return act(self, request, queryset, RETRY)
 
 
-class RunAdmin(RunAdminMixin, admin.ModelAdmin):  # type: ignore[type-arg]
-    """The runs in Django's own admin."""
+class RunAdmin(RunAdminMixin, ThemedModelAdmin):
+    """The runs on the default admin site."""

@@ -11,6 +11,7 @@ from django.utils import timezone
 
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidRun
+from tenantfair.schema import require_postgresql
 
 # The latest `now() + delay` must stay before year 10000 whatever the database clock says.
 MAX_DELAY: Final = timedelta(days=36_525)
@@ -18,8 +19,10 @@ _LABEL_BYTES: Final = 255
 
 
 def database(using: str | None) -> str:
-    """Return `using`, or the alias that the settings name."""
-    return using if using is not None else get_settings().database
+    """Return `using`, or the alias that the settings name; `SchemaMismatch` unless it is PostgreSQL."""
+    alias = using if using is not None else get_settings().database
+    require_postgresql(alias)
+    return alias
 
 
 def run_id(value: object) -> UUID:

@@ -112,14 +112,14 @@ class Preparation:
     def database(self, using: str | None) -> str:
         """Return `using`, else the alias that holds the runs of all tasks met; `InvalidRun` for several."""
         if using is not None:
-            return using
+            return _arguments.database(using)
         found = {known.database for known in self._tasks.values()} or {self._settings.database}
         if len(found) > 1:
             raise InvalidRun(
                 f"the tasks belong to several databases ({', '.join(sorted(found))}): enqueue those of each"
                 " database by a call of its own, or name one by using="
             )
-        return found.pop()
+        return _arguments.database(found.pop())
 
     def _known(self, task: object) -> _Known:
         if not isinstance(task, Task):

@@ -312,7 +312,7 @@ class TestStaffLimitedToTenants:
     def test_an_override_of_theirs_is_shown_as_everywhere(self, staff: Client) -> None:
         response = staff.post("/admin/tenantfair/partition/add/", {"tenant": "acme", "max_active": 3})
 
-        assert "it is now 1 (version 1), and you asked for 3." in page_of(response).text
+        assert "acme already has an override of 1." in page_of(response).text
 
     def test_their_full_scope_is_found_behind_a_thousand_fuller_ones(self, staff: Client) -> None:
         with connection.cursor() as cursor:

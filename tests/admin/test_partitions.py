@@ -13,6 +13,7 @@ from django.test import Client
 
 from tenantfair import policy
 from tenantfair.admin.object_ids import to_object_id
+from tenantfair.display import scope_label
 from tenantfair.models import Partition
 from tests.support.admin_pages import (
     OVERVIEW_URL,
@@ -179,16 +180,16 @@ class TestAddresses:
             for link in page_of(editor.get(partitions_url())).links
             if link.endswith("/change/") and (response := editor.get(as_browsers_do(link))).status_code == 200
         }
-        link = links[scope_key or "(tenantless)"]
+        link = links[scope_label(scope_key)]
 
         saved = post(editor, link, max_active=6, expected_version=1, _continue="1")
 
         assert {key: cap for key, (cap, _) in overrides().items() if cap == 6} == {scope_key: 6}
-        assert messages_of(saved) == [f"Scope {scope_key or '(tenantless)'}: the cap override is 6."]
+        assert messages_of(saved) == [f"Scope {scope_label(scope_key)}: the cap override is 6."]
         history = editor.get(as_browsers_do(link.replace("/change/", "/history/")))
         assert "Cap override: 5 -> 6 (version 2)" in page_of(history).text
         logged = as_browsers_do(LogEntry.objects.get().get_admin_url())
-        assert str(editor.get(logged).context["original"]) == (scope_key or "(tenantless)")
+        assert str(editor.get(logged).context["original"]) == scope_label(scope_key)
 
     @pytest.mark.parametrize("scope_key", ["", ".", "..", "a/b"])
     def test_every_scope_leads_to_its_runs(self, scope_key: str) -> None:
@@ -344,7 +345,8 @@ class TestNewOverride:
 
         response = post(editor, ADD_URL, tenant="acme", max_active=3)
 
-        assert "it is now 5 (version 1), and you asked for 3." in page_of(response).text
+        assert "acme already has an override of 5. Nothing was saved." in page_of(response).text
+        assert partition_url("acme") in page_of(response).links
         assert overrides() == {"acme": (5, 1)}
 
     @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ import pytest
 from django.apps import apps
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
+from django.db import connection
 
 from tenantfair import doctor, policy
 from tenantfair.models import Partition, Run, Schedule
@@ -125,3 +126,14 @@ def test_counts_follow_the_loaded_runs_and_not_the_dumped_counts() -> None:
     call_command("loaddata", RELEASED, exclude=["tenantfair.Run"], verbosity=0)
 
     assert counts() == dict.fromkeys(COUNTS, 0)
+
+
+def test_a_serialized_test_database_is_restored() -> None:
+    """This is what `serialized_rollback = True` does."""
+    populate()
+    contents = connection.creation.serialize_db_to_string()
+    call_command("flush", interactive=False, inhibit_post_migrate=True, reset_sequences=False, verbosity=0)
+
+    connection.creation.deserialize_db_from_string(contents)
+
+    assert_restored()

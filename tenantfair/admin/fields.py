@@ -1,0 +1,78 @@
+"""Form fields that read a number or a tenant id as people type it, or refuse it in plain words."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from typing import Any
+
+from django import forms
+from django.core.exceptions import ValidationError
+from django.utils.formats import get_format
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from tenantfair.admin.theme import text_input
+from tenantfair.conf import MAX_CAP
+from tenantfair.exceptions import InvalidTenant
+from tenantfair.tenants import MAX_BYTES, validate_tenant
+
+
+class WholeNumberField(forms.IntegerField):
+    """A whole number, optionally with the thousands separator of the reader's language.
+
+    It is a text input, because a browser's number input sends `2,5` as 25 and `ten` as nothing.
+    """
+
+    default_error_messages = {"invalid": gettext_lazy("Enter a whole number in digits, such as 8 or 1000.")}
+
+    def __init__(self, **kwargs: Any) -> None:
+        super().__init__(widget=text_input(inputmode="numeric"), **kwargs)
+
+    def to_python(self, value: Any) -> int | None:
+        text = "" if value is None else unicodedata.normalize("NFKC", str(value)).strip()
+        if not text:
+            return None
+        group, point = (re.escape(get_format(f"{name}_SEPARATOR")) for name in ("THOUSAND", "DECIMAL"))
+        # Three zeros after the decimal point are refused: they are a thousand in another language.
+        number = rf"([+-]?(?:[0-9]{{1,30}}|[1-9][0-9]{{0,2}}(?:[ {group}][0-9]{{3}}){{1,9}}))(?:{point}00?)?"
+        if found := re.fullmatch(number, text):
+            return int(re.sub(r"[^0-9-]", "", found[1]))
+        raise ValidationError(self.error_messages["invalid"], code="invalid")
+
+
+class TenantField(forms.CharField):
+    """A tenant id. Accents are composed, because some keyboards send them as characters of their own."""
+
+    def __init__(self, **kwargs: Any) -> None:
+        super().__init__(widget=text_input(), strip=False, **kwargs)
+
+    def to_python(self, value: Any) -> str:
+        tenant = unicodedata.normalize("NFC", super().to_python(value) or "")
+        try:
+            return tenant and validate_tenant(tenant)
+        except InvalidTenant as error:
+            if len(tenant.encode(errors="replace")) > MAX_BYTES:
+                message = _("This is too long for a tenant id, which has at most %d bytes.") % MAX_BYTES
+            elif tenant != tenant.strip():
+                message = _("A tenant id cannot start or end with a space.")
+            else:
+                message = _("This contains a character that no tenant id can have, such as a tab.")
+            raise ValidationError(message, code="invalid_tenant") from error
+
+
+def typed_tenant(text: str) -> str:
+    """Return a search term in the form that tenant ids have: trimmed, with accents composed."""
+    return unicodedata.normalize("NFC", text.strip())
+
+
+def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerField:
+    """Return a field for a cap."""
+    return WholeNumberField(
+        label=label, help_text=help_text, required=required, min_value=1, max_value=MAX_CAP
+    )
+
+
+def version_field() -> forms.IntegerField:
+    """Return the hidden field that carries the version a person has seen."""
+    return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=2**63 - 1)

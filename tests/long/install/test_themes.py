@@ -1,0 +1,77 @@
+"""Every page and action works under the admin themes that replace Django's templates."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.long.install.project import postgresql, require, run
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+URLS = """
+from django.apps import apps
+from django.contrib import admin
+from django.urls import include, path
+
+urlpatterns = [path("admin/", admin.site.urls)]
+if apps.is_installed("grappelli"):
+    urlpatterns.append(path("grappelli/", include("grappelli.urls")))
+"""
+
+ON_DJANGOS_BASE = """
+from django.contrib import admin
+from tenantfair import admin as ours, models
+
+for name in ("Run", "Partition", "Policy"):
+    admin.site.unregister(getattr(models, name))
+    bases = (getattr(ours, f"{name}AdminMixin"), admin.ModelAdmin)
+    admin.site.register(getattr(models, name), type(f"{name}Admin", bases, {}))
+"""
+
+VISIT = """
+from tenantfair import policy
+from tests.admin.test_pages import every_page
+from tests.support.admin_pages import *
+from tests.support.factories import STATES, policy_in_force, run_in
+
+call_command("check")
+policy_in_force()
+created = {state: run_in(state) for state in STATES}
+run_in("queued", tenant_id=None)
+policy.put_override("acme", 1)
+client = person(*EVERYTHING)
+assert len(list(every_page(client))) >= 20
+
+listed = page_of(client.get(runs_url("?state=queued&scope=acme")))
+assert str(created["queued"].run_id)[-8:] in listed.text
+assert listed.fields["scope"][0] == "acme"
+assert "In the order they become due." in listed.text
+assert "Cancel this run" in page_of(client.get(run_url(created["queued"].pk))).text
+partitions = page_of(client.get(partitions_url()))
+assert OVERVIEW_URL in partitions.links
+assert partitions.fields["_selected_action"] == [" tenantless", "acme"]
+assert "Runs of this scope" in page_of(client.get(partition_url("acme"))).text
+
+client.post(runs_url(), {"action": "cancel_runs", "_selected_action": created["queued"].pk, "post": "yes"})
+client.post(partition_url("acme"), {"max_active": 4, "expected_version": 1})
+assert (policy.inspect("acme").queued, policy.inspect("acme").cap) == (0, 4)
+"""
+
+
+@pytest.mark.parametrize(
+    ("theme", "setup"),
+    [("unfold", ""), ("unfold", ON_DJANGOS_BASE), ("jazzmin", ""), ("grappelli", "")],
+    ids=["unfold", "unfold with Django's base class", "jazzmin", "grappelli"],
+)
+def test_every_page_works(tmp_path: Path, theme: str, setup: str) -> None:
+    require(theme)
+    (tmp_path / "project_urls.py").write_text(URLS)
+    settings = f"""
+        DATABASES = {{"default": {postgresql()}}}
+        INSTALLED_APPS = ["{theme}", *INSTALLED_APPS]
+        ROOT_URLCONF = "project_urls"
+    """
+
+    run(tmp_path, settings, setup + VISIT)

@@ -164,7 +164,7 @@ def _last_resort(
 
 def _without_values(refusal: DatabaseError | UnicodeError) -> InvalidPayload:
     """Return an error that names the refusal by class and SQLSTATE: its message may quote the payload."""
-    state = _statements.sqlstate(refusal) if isinstance(refusal, DatabaseError) else None
+    state = sqlstates.sqlstate(refusal) if isinstance(refusal, DatabaseError) else None
     error = InvalidPayload(f"the outcome was refused with {type(refusal).__name__}, SQLSTATE {state}")
     return error.with_traceback(refusal.__traceback__)
 

@@ -100,3 +100,31 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         assert results(stage) == {("completed", 0, 1)}
         worker.signal(signal.SIGTERM)
         assert worker.exit_code() == 0
+
+
+def test_a_primary_that_comes_back_as_a_standby_costs_no_attempt_and_is_used_once_promoted(tmp_path):
+    with PrivateServer() as server:
+        stage = Stage(server, "postgres", tmp_path, LEASE_SECONDS=60)
+        assert stage.manage("migrate", "--verbosity=0").returncode == 0
+        try:
+            gate = stage.gate()
+            running = stage.enqueue("write", str(gate), count=4)[0]
+            stage.query("UPDATE tenantfair_run SET retry_limit = 0")
+            first = stage.start_worker()
+            stage.until_started(running)
+            server.halt()
+            (server.data_dir / "standby.signal").touch()
+            server.start()
+            gate.open()
+            second = stage.start_worker(ready=False)
+            for worker in (first, second):
+                worker.until_said("read-only")
+            first.until_said("the attempt does not count")
+
+            stage.query("SELECT pg_promote()")
+
+            stage.until_all("completed")
+            assert results(stage) == {("completed", 0, 1)}
+            assert [worker.process.poll() for worker in (first, second)] == [None, None]
+        finally:
+            stage.close()

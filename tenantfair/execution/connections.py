@@ -21,7 +21,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from psycopg.rows import tuple_row
 
-from tenantfair.execution.transactions import in_transaction
+from tenantfair.execution.transactions import in_transaction, log_left_open
 from tenantfair.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
@@ -90,13 +90,7 @@ class TaskConnections:
 
     def _release(self, connection: Any) -> None:
         if in_transaction(connection):
-            log_safely(
-                logger,
-                logging.WARNING,
-                "A transaction was left open on %r after a task; it is rolled back",
-                connection.alias,
-                extra={"event": "transaction_left_open"},
-            )
+            log_left_open(connection)
         elif _is_persistent(connection) and _reset(connection):
             if (unused := self._idle.get(connection.alias)) is not None:
                 unused.session.close()

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import logging
 from typing import NamedTuple
 
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
+
+from tenantfair.logs import log_safely
+
+logger = logging.getLogger("tenantfair.worker")
 
 
 class _State(NamedTuple):
@@ -31,6 +36,7 @@ class OpenTransactions:
             blocks = connection.atomic_blocks[before.atomic_blocks :]
             if not blocks and (before.in_transaction or not in_transaction(connection)):
                 continue
+            log_left_open(connection)
             try:
                 if blocks or not _has_only_read(connection):
                     lost.append(connection.alias)
@@ -43,6 +49,17 @@ class OpenTransactions:
             except Error:
                 connection.close()
         return lost
+
+
+def log_left_open(connection: BaseDatabaseWrapper) -> None:
+    """Warn that a task's open transaction on `connection` is being rolled back."""
+    log_safely(
+        logger,
+        logging.WARNING,
+        "A transaction was left open on %r after a task; it is rolled back",
+        connection.alias,
+        extra={"event": "transaction_left_open"},
+    )
 
 
 def in_transaction(connection: BaseDatabaseWrapper) -> bool:

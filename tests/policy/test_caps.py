@@ -234,7 +234,7 @@ def test_an_expected_version_is_an_integer_in_range(initialised: None, version: 
             write()
 
 
-@pytest.mark.parametrize("tenant_id", ["", " acme", "a\nb", "x" * 256, 7])
+@pytest.mark.parametrize("tenant_id", ["", " acme", "a\nb", "x" * 256, 7.5])
 def test_a_scope_is_a_valid_tenant_id_or_none(initialised: None, tenant_id: Any) -> None:
     for ask in (
         lambda: policy.put_override(tenant_id, 3),

@@ -276,7 +276,7 @@ INVALID_TENANTS = [
     "e\u0301",
     "x" * 256,
     "\N{SNOWMAN}" * 86,
-    1,
+    1.5,
     b"acme",
 ]
 

@@ -332,4 +332,6 @@ def test_each_run_is_in_exactly_one_index_of_its_scope(db: Session) -> None:
         ]
         for state, run in runs.items()
     }
-    assert found == {state: [name] for state, name in expected.items()}
+    # Failed and cancelled runs also have an index of their own, by which they are listed per tenant.
+    extra = {"failed": ["unsuccessful"], "cancelled": ["unsuccessful"]}
+    assert found == {state: [name, *extra.get(state, [])] for state, name in expected.items()}

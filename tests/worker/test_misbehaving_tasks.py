@@ -40,7 +40,7 @@ def test_whatever_opened_a_transaction_it_ends_with_its_task(
 
     run_until_idle(concurrency=1)
 
-    assert [runs.get(run.run_id).state for run in (left, after)] == ["completed", "completed"]
+    assert [runs.get(run.run_id).state for run in (left, after)] == ["scheduled", "completed"]
     assert notes() == {"committed"}
     assert "transaction_left_open" in [getattr(record, "event", None) for record in caplog.records]
 

@@ -21,6 +21,7 @@ from django.urls import NoReverseMatch, reverse
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.paginator import BoundedPaginator
+from tenantfair.admin.theme import STYLE_SHEETS
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import StaleVersion
 
@@ -66,7 +67,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
     list_parameters: ClassVar[frozenset[str]] = frozenset()
 
     class Media:
-        css: ClassVar = {"all": ["tenantfair/admin.css"]}
+        css: ClassVar = {"all": STYLE_SHEETS}
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
         _require_tables()

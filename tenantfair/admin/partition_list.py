@@ -16,8 +16,8 @@ from django.utils.translation import gettext_lazy as _
 
 from tenantfair import policy
 from tenantfair.admin.object_ids import quoted_id
-from tenantfair.admin.plans import index_scans_only
 from tenantfair.conf import get_settings
+from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition
 from tenantfair.policy import Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
@@ -48,7 +48,8 @@ def full_scopes() -> dict[str, bool]:
     All of them: callers leave out what a person may not see or did not ask for, so the first so many could be
     none of theirs. There are never more than admitted runs, which workers and caps bound.
     """
-    with index_scans_only(), connections[get_settings().database].cursor() as cursor:
+    alias = get_settings().database
+    with index_scans_only(alias), connections[alias].cursor() as cursor:
         cursor.execute(load("scopes_by_load"))
         return dict(cursor.fetchall())
 

@@ -30,9 +30,10 @@ from tenantfair.admin.markup import (
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.paginator import DEPTH
-from tenantfair.admin.plans import index_scans_only
 from tenantfair.admin.run_actions import CANCEL, RETRY, act, derived
 from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.conf import get_settings
+from tenantfair.db.plans import index_scans_only
 from tenantfair.display import printable
 from tenantfair.models import Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
@@ -62,7 +63,7 @@ class RunChangeList(ChangeList):
     """A page of runs, with a word about what the list leaves out."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        with index_scans_only():
+        with index_scans_only(get_settings().database):
             super().__init__(*args, **kwargs)
             len(self.result_list)  # Fetches the rows now, and not in the template.
 

@@ -1,4 +1,4 @@
-"""The base class and the inputs of the installed admin theme.
+"""The base class, the inputs and the style sheets for the installed admin theme.
 
 Most themes only replace templates. django-unfold's templates also need its own ModelAdmin: without it, a list
 has no button to run an action.
@@ -6,7 +6,7 @@ has no button to run an action.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from django import forms
 from django.apps import apps
@@ -15,13 +15,19 @@ from django.utils.module_loading import import_string
 
 
 def _themed(in_unfold: str, default: type[Any]) -> type[Any]:
-    return import_string(in_unfold) if apps.is_installed("unfold") else default  # type: ignore[no-any-return]
+    return import_string(in_unfold) if apps.is_installed("unfold") else default
 
 
 if TYPE_CHECKING:
     ThemedModelAdmin = admin.ModelAdmin[Any]
 else:
     ThemedModelAdmin = _themed("unfold.admin.ModelAdmin", admin.ModelAdmin)
+
+
+STYLE_SHEETS: Final = [
+    "tenantfair/admin.css",
+    *(["tenantfair/unfold.css"] if apps.is_installed("unfold") else []),
+]
 
 
 def text_input(**attrs: str) -> forms.Widget:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import nullcontext
 from typing import Any, Final, Literal
 
 from django.db import connections
 from django.db.models import Q
 
 from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.records import Inspection
@@ -68,7 +70,8 @@ def _rows(scope_keys: list[str], alias: str, count_limit: int | None = None) -> 
     with connection.cursor() as cursor:
         if not connection.get_autocommit():
             cursor.execute("SELECT tenantfair_fold() WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
-        cursor.execute(load("inspect_scopes"), {"scope_keys": scope_keys, "count_limit": count_limit})
+        with nullcontext() if count_limit is None else index_scans_only(alias):
+            cursor.execute(load("inspect_scopes"), {"scope_keys": scope_keys, "count_limit": count_limit})
         columns = [column.name for column in cursor.description or ()]
         return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
 

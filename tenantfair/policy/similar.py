@@ -6,7 +6,8 @@ import difflib
 import unicodedata
 from typing import Final
 
-from django.db.models import Exists, OuterRef, Q, QuerySet
+from django.db.models import OuterRef, Q, QuerySet, Subquery
+from django.db.models.lookups import IsNull
 
 from tenantfair.conf import get_settings
 from tenantfair.display import is_visible
@@ -50,13 +51,16 @@ def similar_tenants(tenant_id: str, *, limit: int = 3, using: str | None = None)
 
 
 def _known(using: str | None) -> QuerySet[Partition]:
-    finished = Run.objects.filter(scope_key=OuterRef("scope_key"), finished_at__isnull=False)
+    # EXISTS may be planned as a scan of all runs. Only the history index has this range in this order.
+    key = OuterRef("scope_key")
+    finished = Run.objects.filter(scope_key__gte=key, scope_key__lte=key, finished_at__isnull=False)
+    first_finished = Subquery(finished.order_by("scope_key", "id").values("id")[:1])
     # A partition that nobody has edited (version 0) can only have been created by a run.
     return Partition.objects.using(using or get_settings().database).filter(
         Q(partition_version=0)
         | Q(admission_epoch__gt=0)
         | Q(schedule__unfinished_count__gt=0)
-        | Exists(finished)
+        | IsNull(first_finished, False)
     )
 
 

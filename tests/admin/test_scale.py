@@ -28,7 +28,8 @@ from tests.support.admin_pages import (
 pytestmark = pytest.mark.django_db
 
 RUNS = 200_000
-MOST_QUERIES = 17
+# Five of them set the planner up and restore it, and a page may do that twice.
+MOST_QUERIES = 22
 
 # Every state is there in a share like that of a busy system; one tenant owns two fifths of the table.
 SEED = """

@@ -35,7 +35,7 @@ def run(folder: Path, settings: str, code: str, *, succeeds: bool = True) -> str
     environment = {
         **os.environ,
         "DJANGO_SETTINGS_MODULE": "project_settings",
-        "PYTHONPATH": os.pathsep.join([str(folder), str(ROOT)]),
+        "PYTHONPATH": os.pathsep.join([str(folder), str(ROOT), *sys.path]),
     }
     done = subprocess.run(
         [sys.executable, "-c", PRELUDE + dedent(code)],

@@ -93,6 +93,7 @@ def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
         OVERVIEW_URL,
         partitions_url(),
         partitions_url("?load=full"),
+        partitions_url("?q=Acme"),
         partition_url("acme"),
         partition_url("globex"),
         runs_url(),
@@ -105,6 +106,8 @@ def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
         ("tenantfair_inspect", "--scope", "acme"),
         ("tenantfair_caps", "list"),
         ("tenantfair_caps", "set", "acme", "3"),
+        ("tenantfair_caps", "set", "ACME", "3"),
+        ("tenantfair_inspect", "--scope", "ACME"),
         ("tenantfair_prune", "--older-than", "36000d"),
     ]
 

@@ -1,4 +1,4 @@
-"""Keeps the admin's queries on their indexes when the table's statistics are out of date."""
+"""Keeps bounded queries on their indexes when the table's statistics are out of date."""
 
 from __future__ import annotations
 
@@ -8,21 +8,18 @@ from typing import Final
 
 from django.db import connections, transaction
 
-from tenantfair.conf import get_settings
-
 _SWITCHES: Final = ("enable_seqscan", "enable_bitmapscan", "jit")
 _READ: Final = "SELECT " + ", ".join(f"current_setting('{name}')" for name in _SWITCHES)
 _SET: Final = "SELECT " + ", ".join(f"set_config('{name}', %s::text, true)" for name in _SWITCHES)
 
 
 @contextmanager
-def index_scans_only() -> Iterator[None]:
+def index_scans_only(alias: str) -> Iterator[None]:
     """Rule out sequential and bitmap scans in the block: they read every matching row despite a LIMIT."""
-    alias = get_settings().database
     with transaction.atomic(using=alias), connections[alias].cursor() as cursor:
         cursor.execute(_READ)
         before = cursor.fetchone()
         cursor.execute(_SET, ["off"] * len(_SWITCHES))
         yield
-        # The request's transaction may go on. After an error the rollback restores the settings.
+        # The caller's transaction may go on. After an error the rollback restores the settings.
         cursor.execute(_SET, before)

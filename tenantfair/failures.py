@@ -62,7 +62,7 @@ def _deliver_once(record: logging.LogRecord) -> bool:
     record.exc_info = (type(error), error, error.__traceback__)
     served = []
     if ours.isEnabledFor(record.levelno):
-        served = [_destination(handler) for handler in _handlers(ours, record) or [logging.lastResort]]
+        served = [*map(_destination, _handlers(ours, record))] or [_destination(logging.lastResort)]
     for handler in _handlers(logging.getLogger(record.name), record):
         if _destination(handler) not in served:
             handler.handle(record)

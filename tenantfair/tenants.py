@@ -20,7 +20,9 @@ from tenantfair.exceptions import InvalidTenant
 __all__ = [
     "MAX_BYTES",
     "SCOPE_PATTERN",
+    "TENANTLESS",
     "TENANTLESS_SCOPE",
+    "TenantKey",
     "current_tenant",
     "tenant",
     "validate_scope",

@@ -9,7 +9,9 @@ role and sends `connection_created`.
 from __future__ import annotations
 
 import logging
+import threading
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -19,6 +21,7 @@ import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from psycopg.pq import ExecStatus
 from psycopg.rows import tuple_row
 
 from tenantfair.execution.transactions import in_transaction, log_left_open
@@ -26,8 +29,11 @@ from tenantfair.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 
+_NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 # What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
 _targets: Final[WeakKeyDictionary[BaseDatabaseWrapper, str]] = WeakKeyDictionary()
+# By thread, the connections that the running task has opened. It may remove their aliases from the settings.
+_opened: Final[dict[int, list[BaseDatabaseWrapper]]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +55,7 @@ class TaskConnections:
 
     def before_task(self) -> None:
         """Offer the idle sessions to this thread's connections, which take them at their first query."""
+        _opened[threading.get_ident()] = []
         for alias, idle in list(self._idle.items()):
             if _is_obsolete(idle.close_at) or alias not in connections.settings:
                 self._idle.pop(alias).session.close()
@@ -58,8 +65,10 @@ class TaskConnections:
 
     def after_task(self) -> None:
         """Discard this thread's connections; keep, reset, the sessions that Django would keep."""
-        for connection in connections.all(initialized_only=True):
-            del connections[connection.alias]
+        opened = _opened.pop(threading.get_ident(), [])
+        for connection in dict.fromkeys([*connections.all(initialized_only=True), *opened]):
+            with suppress(AttributeError):  # a connection that the task has made itself is not listed there
+                del connections[connection.alias]
             vars(connection).pop("get_new_connection", None)
             try:
                 self._release(connection)
@@ -103,6 +112,8 @@ class TaskConnections:
 
 def _on_connect(connection: Any, **_: Any) -> None:
     _targets[connection] = _target(connection)
+    if (opened := _opened.get(threading.get_ident())) is not None and connection not in opened:
+        opened.append(connection)
     if _is_pooled(connection):
         # Here and not after the task, which may itself close its connection, or use one in another thread.
         connection._close = partial(_return_to_pool, connection)
@@ -124,10 +135,10 @@ def _reset(connection: Any) -> bool:
     session = connection.connection
     try:
         session.rollback()
-        session.autocommit = True
-        session.row_factory = tuple_row
-        session.read_only = session.deferrable = None
-        session.isolation_level = connection.settings_dict["OPTIONS"].get("isolation_level")
+        level = connection.settings_dict["OPTIONS"].get("isolation_level")
+        for name, value in {**_NEW_SESSION, "isolation_level": level}.items():
+            if getattr(session, name) != value:
+                setattr(session, name, value)
         if connection._named_cursor_idx and _has_cursors(session):
             # An abandoned iterator() closes its cursor when it is collected, in the middle of another task.
             session.close()
@@ -135,7 +146,7 @@ def _reset(connection: Any) -> bool:
         if session.prepare_threshold is not None:
             with session.transaction(force_rollback=True):
                 pass  # a rollback makes psycopg forget the statements that it has prepared
-        session.execute("DISCARD ALL", prepare=False)
+        _send(session, b"DISCARD ALL")
         for _ in session.notifies(timeout=0):
             pass
     except psycopg.Error:
@@ -150,10 +161,16 @@ def _has_cursors(session: psycopg.Connection[Any]) -> bool:
 
 def _answers(session: psycopg.Connection[Any]) -> bool:
     try:
-        session.execute("", prepare=False)
+        _send(session, b"")
     except psycopg.Error:
         return False
     return True
+
+
+def _send(session: psycopg.Connection[Any], command: bytes) -> None:
+    """Run a command that returns no rows, for a fraction of the CPU time of a cursor."""
+    if session.pgconn.exec_(command).status == ExecStatus.FATAL_ERROR:
+        raise psycopg.OperationalError("the session cannot be used again")
 
 
 def _is_persistent(connection: BaseDatabaseWrapper) -> bool:
@@ -161,6 +178,7 @@ def _is_persistent(connection: BaseDatabaseWrapper) -> bool:
     return (
         connection.connection is not None
         and connection.vendor == "postgresql"
+        and connection.alias in connections.settings
         and connection in _targets
         and not _is_obsolete(connection.close_at)
     )

@@ -4,9 +4,9 @@ One idle thread at a time is woken: it takes up a lease, wakes the next while th
 So a thread is always on its way to the next lease, and short tasks are run by few threads, one after the
 other.
 
-A thread serves one tenant in its life, because Python cannot clear what libraries keep in thread-locals. When
-it takes up a lease of another tenant, it hands the lease, its database sessions and its cache backends to a
-new thread and ends. A tenantless run shares its thread with no other run.
+Python cannot clear what libraries keep in thread-locals. So a thread whose tasks have used any does not run a
+lease of another tenant: it hands the lease, its database sessions and its cache backends to a new thread and
+ends. Each tenantless run counts as a tenant of its own.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from tenantfair.bounded_errors import bounded
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
 from tenantfair.execution.connections import TaskConnections
+from tenantfair.execution.thread_locals import ThreadLocalWatch
 from tenantfair.failures import report_failure
 from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Released, Retry
@@ -120,13 +121,16 @@ class Executor:
         return thread
 
     def _work(self, number: int, slot: _Slot | None, first: HeldLease | None) -> None:
+        watch = ThreadLocalWatch()
         slot = slot or _Slot(number)
         held = first or self._next()
         while held is not None:
             tenant_id = held.lease.tenant_id
             self._run(held, slot)
-            held = self._next()
-            if held is not None and (tenant_id is None or tenant_id != held.lease.tenant_id):
+            if (held := self._next()) is None:
+                break
+            is_same_tenant = tenant_id is not None and tenant_id == held.lease.tenant_id
+            if not is_same_tenant and not watch.is_clean():
                 if self._hand_over(slot, held):
                     return
                 break

@@ -13,6 +13,13 @@ from tenantfair.compat import task
 from tenantfair.models import Run
 from tests.support.worker_parts import GATES
 
+_LOCAL = threading.local()
+
+
+@task
+def use_thread_local() -> None:
+    _LOCAL.used = True
+
 
 @task
 def thread_name() -> str:

@@ -10,8 +10,7 @@ import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -143,31 +142,11 @@ def beside(text: str) -> str:
     return text if django.VERSION >= (6,) else text.replace("django.tasks", "django_tasks")
 
 
-@contextmanager
-def django_tenants() -> Iterator[None]:
-    """Stand in for the one function of django-tenants that a page uses."""
-
-    @contextmanager
-    def schema_context(schema: str) -> Iterator[None]:
-        yield
-
-    names = ["django_tenants", "django_tenants.utils"]
-    for name in names:
-        sys.modules[name] = ModuleType(name)
-    sys.modules["django_tenants.utils"].schema_context = schema_context  # type: ignore[attr-defined]
-    try:
-        yield
-    finally:
-        for name in names:
-            del sys.modules[name]
-
-
 @pytest.mark.django_db
 @pytest.mark.parametrize("page", EXAMPLES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_examples_of_a_page_work(page: Path) -> None:
     policy.synchronize()
     with ExitStack() as stack:
-        stack.enter_context(django_tenants())
         running = Page(page, stack)
         for block in blocks(page):
             if block.is_run:

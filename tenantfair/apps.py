@@ -55,4 +55,5 @@ def _require_psycopg() -> None:
 def _rewind_cursor(instance: Any, raw: bool, **_: Any) -> None:
     """Reset the cursor of a policy that `loaddata` saves: the loaded tenants get new ring positions."""
     if raw:
-        instance.scan_ring_position = 0
+        instance.scan_ring_position = instance.scan_turn_used = 0
+        instance.scan_lap_end = None

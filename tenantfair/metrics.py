@@ -60,7 +60,7 @@ FAMILIES: Final = (
     ),
     Family(
         name="tenantfair_claim_denials_total",
-        help="Fruitless inspections, by disposition.",
+        help="Inspections without a grant, by disposition.",
         labels={
             "disposition": (
                 "partition_lock_skip",
@@ -69,6 +69,8 @@ FAMILIES: Final = (
                 "stale",
                 "cap_debt_denial",
                 "denied",
+                "paused",
+                "rate_limited",
             )
         },
     ),
@@ -76,6 +78,10 @@ FAMILIES: Final = (
         name="tenantfair_claim_contentions_total",
         help="Claim calls that gave up waiting for a lock, by phase.",
         labels={"phase": ("policy_cursor",)},
+    ),
+    Family(
+        name="tenantfair_lost_wakeups_total",
+        help="Parked tenants that the sweep found with work that could start.",
     ),
     Family(
         name="tenantfair_admission_releases_total",

@@ -14,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import models
 from django.db.models import ExpressionWrapper, F, Func, Q, Value
 from django.db.models.functions import Coalesce, Now
+from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.run_ids import new_run_id
@@ -54,6 +55,10 @@ class Policy(models.Model):
         LEGACY = "legacy", _("legacy")
         TENANT_FAIR = "tenant_fair", _("tenant fair")
 
+    class Share(models.TextChoices):
+        STARTS = "starts", _("starts")
+        SLOTS = "slots", _("slots")
+
     id = models.SmallIntegerField(primary_key=True, default=1, db_default=1)
     admission_mode = models.CharField(
         _("admission mode"), max_length=16, choices=Mode, db_default=Mode.LEGACY
@@ -66,7 +71,19 @@ class Policy(models.Model):
     policy_version = models.BigIntegerField(_("version"), db_default=0)
     scan_ring_position = models.BigIntegerField(_("cursor"), db_default=0)
     scan_laps = models.BigIntegerField(_("laps"), db_default=0)
+    scan_lap_end = models.BigIntegerField(_("last position of the lap"), null=True)
+    scan_turn_used = models.IntegerField(_("starts in the current turn"), db_default=0)
+    # Unused. Processes of 0.1.0 still read it during an upgrade.
     scan_fruitless = models.SmallIntegerField(_("fruitless inspections of the last claim"), db_default=0)
+    share = models.TextField(_("what is shared"), choices=Share, db_default=Share.STARTS)
+    rate = models.TextField(_("default rate"), null=True)  # noqa: DJ001 - null is no rate
+    rate_micros = models.BigIntegerField(_("microseconds per token"), null=True)
+    burst = models.IntegerField(_("default burst"), null=True)
+    queue_caps = models.JSONField(_("queue caps"), default=dict, db_default=Value({}, models.JSONField()))
+    paused = models.BooleanField(_("paused"), db_default=False)
+    paused_queues = models.JSONField(
+        _("paused queues"), default=list, db_default=Value([], models.JSONField())
+    )
     initialized_at = models.DateTimeField(_("initialised at"), null=True)
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 
@@ -99,12 +116,23 @@ class Policy(models.Model):
 
 
 class Partition(models.Model):
-    """One scope: its cap override and its service evidence. `''` is the tenantless scope."""
+    """One scope: its limits and its service evidence. `''` is the tenantless scope."""
 
     scope_key = models.TextField(_("scope"), primary_key=True, db_collation="C")
     max_active = models.IntegerField(_("cap override"), null=True, blank=True)
     partition_version = models.BigIntegerField(_("version"), db_default=0)
     admission_epoch = models.BigIntegerField(_("grants so far"), db_default=0)
+    weight = models.SmallIntegerField(_("weight"), db_default=1)
+    rate = models.TextField(_("rate"), null=True)  # noqa: DJ001 - null inherits the default
+    rate_micros = models.BigIntegerField(_("microseconds per token"), null=True)
+    burst = models.IntegerField(_("burst"), null=True)
+    paused = models.BooleanField(_("paused"), db_default=False)
+    # The parent's scope key; a parent has its own, and a tenant outside any group has none.
+    group_key = models.TextField(_("group"), null=True, db_collation="C")  # noqa: DJ001
+    # Written by claims: the token bucket, the place in the group's rotation, and the last loan.
+    bucket_empty_at = models.DateTimeField(_("token bucket empty at"), null=True)
+    member_turn = models.BigIntegerField(_("place in its group"), db_default=0)
+    lent_at = models.DateTimeField(_("last borrowed at"), null=True)
     created_at = models.DateTimeField(_("created at"), db_default=Now())
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 
@@ -113,11 +141,15 @@ class Partition(models.Model):
         verbose_name_plural = _("partitions")
         permissions: ClassVar = [("override_cap", _("Can override the cap of a partition"))]
         indexes: ClassVar = [
-            # Claims ask each tenant ahead for a cap of its own; few have one.
             models.Index(
                 name="tenantfair_partition_override",
                 fields=["scope_key"],
                 condition=Q(max_active__isnull=False),
+            ),
+            models.Index(
+                name="tenantfair_partition_members",
+                fields=["group_key", "member_turn", "scope_key"],
+                condition=Q(group_key__isnull=False),
             ),
         ]
         constraints: ClassVar = [
@@ -127,6 +159,8 @@ class Partition(models.Model):
                 name="tenantfair_partition_counters",
                 condition=Q(partition_version__gte=0, admission_epoch__gte=0),
             ),
+            # The target of the foreign key that keeps groups one level deep (migration 0006).
+            models.UniqueConstraint(name="tenantfair_partition_group", fields=["scope_key", "group_key"]),
         ]
 
     def __str__(self) -> str:
@@ -196,6 +230,7 @@ class Run(models.Model):
     checkpoint_seq = models.BigIntegerField(_("checkpoints"), db_default=0)
     failures = models.IntegerField(_("failed attempts"), db_default=0)
     retry_limit = models.SmallIntegerField(_("retry limit"), db_default=3)
+    priority = models.SmallIntegerField(_("priority"), db_default=0)
     enqueued_at = models.DateTimeField(_("enqueued at"), db_default=Now())
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 
@@ -271,6 +306,18 @@ class Run(models.Model):
                 fields=["scope_key", "wake_at", "id"],
                 include=["claim_attempts"],
                 condition=Q(wake_at__isnull=False, tenant_admitted_at__isnull=True),
+            ),
+            # The same rows in the order of the claim; sql/claim/tenantfair_queue_head explains the condition.
+            models.Index(
+                name="tenantfair_run_lane",
+                fields=["scope_key", "queue_name", "priority", "wake_at", "id"],
+                condition=Q(
+                    Exact(
+                        Func("tenant_admitted_at", function="num_nulls", output_field=models.IntegerField()),
+                        1,
+                    ),
+                    wake_at__isnull=False,
+                ),
             ),
             models.Index(
                 name="tenantfair_run_ready",

@@ -20,7 +20,7 @@ from django.db.migrations.state import ProjectState
 
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import SchemaMismatch
-from tenantfair.sql import load
+from tenantfair.sql import load, manifest
 
 __all__ = [
     "function_sources",
@@ -40,63 +40,25 @@ __all__ = [
 APP: Final = "tenantfair"
 MIN_SERVER_VERSION: Final = 150_000
 
-# What the claim function reads by; each is planned into the statement that asks.
-CLAIM_STEPS: Final = (
-    "tenantfair_dormant",
-    "tenantfair_skim",
-    "tenantfair_probe",
-    "tenantfair_grantable",
-    "tenantfair_heads",
-)
-
-# Argument types as schema_shape.sql prints them.
+# The argument types of each function, as schema_shape.sql prints them.
 FUNCTIONS: Final = {
-    "tenantfair_claim": (
-        "timestamp with time zone, timestamp with time zone, integer, integer, text, boolean"
-    ),
-    "tenantfair_claim_lap": "timestamp with time zone, integer, text, bigint, bigint, interval, text[]",
-    "tenantfair_dormant": "bigint, integer, timestamp with time zone, timestamp with time zone",
-    "tenantfair_fold": "",
-    "tenantfair_grantable": (
-        "text, integer, integer, integer, timestamp with time zone, timestamp with time zone, integer"
-    ),
-    "tenantfair_heads": (
-        "text[], integer[], integer, timestamp with time zone, timestamp with time zone, integer, boolean"
-    ),
-    "tenantfair_new_run_id": "",
-    "tenantfair_partition_schedule": "",
-    "tenantfair_pending_fold": "",
-    "tenantfair_policy_shape": (
-        "smallint, text, integer, integer, integer, integer, integer, bigint, bigint, bigint, smallint,"
-        " timestamp with time zone"
-    ),
-    "tenantfair_probe": (
-        "bigint, boolean, integer, integer, integer, integer, integer, timestamp with time zone,"
-        " timestamp with time zone, integer"
-    ),
-    "tenantfair_run_deleted": "",
-    "tenantfair_run_inserted": "",
-    "tenantfair_run_shape": (
-        "text, text, timestamp with time zone, uuid, timestamp with time zone, timestamp with time zone,"
-        " timestamp with time zone, text, timestamp with time zone, integer, integer, integer, bigint,"
-        " smallint"
-    ),
-    "tenantfair_run_updated": "",
-    "tenantfair_schedule_guard": "",
-    "tenantfair_skim": "bigint, integer, integer, timestamp with time zone, timestamp with time zone",
-    "tenantfair_tenant_is_well_formed": "text",
-    "tenantfair_truncate_guard": "",
+    name: ", ".join(function.argument_types).replace("timestamptz", "timestamp with time zone")
+    for name, function in manifest.functions().items()
 }
 
 # By table and name; the value says when the trigger fires.
 TRIGGERS: Final = {
+    "tenantfair_partition.tenantfair_partition_changed": "",
     "tenantfair_partition.tenantfair_partition_schedule": "",
     "tenantfair_pending.tenantfair_pending_fold": "deferred",
+    "tenantfair_policy.tenantfair_policy_changed": "",
+    "tenantfair_run.tenantfair_run_changed": "",
     "tenantfair_run.tenantfair_run_deleted": "",
     "tenantfair_run.tenantfair_run_inserted": "",
     "tenantfair_run.tenantfair_run_truncate_guard": "",
     "tenantfair_run.tenantfair_run_updated": "",
     "tenantfair_run.tenantfair_run_updated_end": "",
+    "tenantfair_schedule.tenantfair_ring_truncated": "",
     "tenantfair_schedule.tenantfair_schedule_guard_delete": "",
     "tenantfair_schedule.tenantfair_schedule_guard_insert": "",
     "tenantfair_schedule.tenantfair_schedule_guard_update": "",
@@ -104,13 +66,21 @@ TRIGGERS: Final = {
 }
 
 # What the install adds to what the models say.
+_OTHER_COLUMNS: Final = {
+    "tenantfair_pending": ("xid", "opens", "scope_key", "delta", "gathers", "due_at"),
+    "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
+    "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
+    "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),
+}
 OTHERS: Final = (
-    ("column", "tenantfair_pending.xid"),
-    ("column", "tenantfair_pending.opens"),
-    ("column", "tenantfair_pending.scope_key"),
-    ("column", "tenantfair_pending.delta"),
-    ("column", "tenantfair_pending.gathers"),
+    *(("column", f"{table}.{column}") for table, columns in _OTHER_COLUMNS.items() for column in columns),
+    ("constraint", "tenantfair_partition_parent"),
     ("constraint", "tenantfair_schedule_partition"),
+    ("index", "tenantfair_alarm_claimed"),
+    ("index", "tenantfair_alarm_due"),
+    ("index", "tenantfair_alarm_ring"),
+    ("index", "tenantfair_nudge_queue"),
+    ("index", "tenantfair_nudge_ring"),
     ("index", "tenantfair_pending_xid"),
 )
 
@@ -231,8 +201,19 @@ def _object_problems(objects: list[Found]) -> Iterator[str]:
 
 def _objects(alias: str) -> list[Found]:
     with connections[alias].cursor() as cursor:
-        cursor.execute(load("schema_shape"))
+        cursor.execute(
+            load("schema_shape"),
+            {
+                "definers": _functions_with("SECURITY DEFINER"),
+                "planned": _functions_with("SET plan_cache_mode"),
+                "bound": _functions_with("SET search_path"),
+            },
+        )
         return [Found(*row) for row in cursor.fetchall()]
+
+
+def _functions_with(clause: str) -> list[str]:
+    return [name for name, function in manifest.functions().items() if clause in function.header]
 
 
 def function_sources(using: str | None = None) -> dict[str, str]:
@@ -252,7 +233,7 @@ def is_installed(using: str) -> bool:
 def shipped_migrations() -> list[str]:
     """Return the names of this version's migrations, in order."""
     package = import_module(f"{APP}.migrations")
-    return sorted(module.name for module in pkgutil.iter_modules(package.__path__))
+    return sorted(module.name for module in pkgutil.iter_modules(package.__path__) if module.name[0] != "_")
 
 
 def _applied_migrations(alias: str) -> set[str] | None:

@@ -69,8 +69,11 @@ class Poisoned:
 class Call:
     """What one claim call did, free of identities: the `call` row of `tenantfair_claim`.
 
-    `before` and `after` are (laps, cursor) pairs; `denials` counts fruitless inspections by disposition.
-    The legacy engine walks no ring and reports zeros.
+    `before` and `after` are (laps, cursor) pairs; `denials` counts the inspections without a grant by
+    disposition. The legacy engine walks no ring and reports zeros.
+
+    `exhausted` says that another call would be granted nothing now. `next_in` is then the seconds until a
+    scheduled run is due or a token arrives, if one will.
     """
 
     demand: int
@@ -79,6 +82,8 @@ class Call:
     denials: Mapping[str, int] = field(default_factory=Counter)
     before: tuple[int, int] = (0, 0)
     after: tuple[int, int] = (0, 0)
+    exhausted: bool = False
+    next_in: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -95,11 +100,10 @@ class ClaimBatch:
 
 
 class Plan(NamedTuple):
-    """One statement and its parameters. A `lap` answers for several calls, with one array of rows."""
+    """One statement and its parameters."""
 
     sql: str
     params: Mapping[str, Any]
-    lap: bool = False
 
 
 class Answer(NamedTuple):
@@ -124,7 +128,7 @@ class Engine(Protocol):
     ) -> Plan:
         """Return the statement that claims up to `demand` runs; `now` None is the database's clock.
 
-        With `until`, (laps, cursor), one that goes on to there, if there is a ring to go around.
+        `until` is the argument of `claim_due`, which repeats the statement itself.
         """
 
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:

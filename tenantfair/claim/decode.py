@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import fields
+from datetime import datetime
 from functools import lru_cache, wraps
 from operator import itemgetter
 from typing import Any, Final, ParamSpec, TypeVar
@@ -61,11 +62,14 @@ def refuse_error_row(answer: Answer) -> None:
         raise ClaimUnavailable(row["error_reason"], phase)
 
 
-def is_crowded(answer: Answer) -> bool:
+def was_contended(answer: Answer) -> bool:
     """Return whether another claim was under way; the legacy engine does not tell."""
-    return "crowded" in answer.columns and any(
-        row[answer.columns.index("crowded")] for row in answer.rows[:1]
-    )
+    return "contended" in answer.columns and answer.rows[0][answer.columns.index("contended")]
+
+
+def without_zones(rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+    """Return the rows with times as Django hands them out without USE_TZ: naive, in the session's zone."""
+    return [tuple(v.replace(tzinfo=None) if isinstance(v, datetime) else v for v in row) for row in rows]
 
 
 def decode_outcomes(answer: Answer) -> tuple[list[Lease], list[Poisoned]]:

@@ -30,8 +30,9 @@ class Legacy:
         """Return the outcomes; `ClaimUnavailable` for an error row."""
         refuse_error_row(answer)
         leases, poisoned = decode_outcomes(answer)
+        outcomes = len(leases) + len(poisoned)
         return ClaimBatch(
             leases=leases,
             poisoned=poisoned,
-            call=Call(demand=demand, outcomes=len(leases) + len(poisoned)),
+            call=Call(demand=demand, outcomes=outcomes, exhausted=outcomes < demand),
         )

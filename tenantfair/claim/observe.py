@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Sequence
 from operator import attrgetter
 from types import TracebackType
 from typing import Final, Self, TypedDict
@@ -33,7 +32,7 @@ class Summary(TypedDict):
 
 def summarize(batch: ClaimBatch) -> Summary:
     """Return what there is to tell of the batch's own call. Tells nobody: it may run before the commit."""
-    summary = _fruitless(batch.call)
+    summary = _without_outcomes(batch.call)
     for words, runs in ((_LEASED, batch.leases), (_POISONED, batch.poisoned)):
         for run in runs:
             summary["outcomes"][words[run.work_class]] += 1
@@ -41,7 +40,7 @@ def summarize(batch: ClaimBatch) -> Summary:
     return summary
 
 
-def _fruitless(call: Call) -> Summary:
+def _without_outcomes(call: Call) -> Summary:
     return Summary(
         inspections=call.inspections, outcomes=Counter(), denials=dict(call.denials), claim_attempts=0
     )
@@ -50,18 +49,16 @@ def _fruitless(call: Call) -> Summary:
 class Observation:
     """Sends `claim_observed` when its block ends, whatever ends it; errors pass through.
 
-    `summary` is None until the call has succeeded. `earlier` are the calls before it, if one exchange
-    made several: each is told by itself, and all have the same share of the time.
+    `summary` is None until the call has succeeded.
     """
 
-    __slots__ = ("_demand", "_engine", "_started", "_using", "earlier", "summary")
+    __slots__ = ("_demand", "_engine", "_started", "_using", "summary")
 
     def __init__(self, *, using: str, engine: Engine, demand: int) -> None:
         self._using = using
         self._engine = engine
         self._demand = demand
         self.summary: Summary | None = None
-        self.earlier: Sequence[Call] = ()
 
     def __enter__(self) -> Self:
         self._started = time.monotonic()
@@ -71,24 +68,13 @@ class Observation:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         refusal = error if isinstance(error, ClaimUnavailable) else None
-        duration = (time.monotonic() - self._started) / (len(self.earlier) + 1)
-        for call in self.earlier:
-            self._send(duration, _fruitless(call))
-        self._send(
-            duration,
-            self.summary or _fruitless(Call(demand=self._demand)),
-            result=refusal.reason if refusal else "error" if error else "ok",
-            phase=refusal.phase if refusal else None,
-        )
-
-    def _send(self, duration: float, summary: Summary, result: str = "ok", phase: str | None = None) -> None:
         claim_observed.send_robust(
             sender=type(self._engine),
             using=self._using,
             engine=self._engine.name,
-            result=result,
-            phase=phase,
+            result=refusal.reason if refusal else "error" if error else "ok",
+            phase=refusal.phase if refusal else None,
             demand=self._demand,
-            duration=duration,
-            **summary,
+            duration=time.monotonic() - self._started,
+            **(self.summary or _without_outcomes(Call(demand=self._demand))),
         )

@@ -80,11 +80,8 @@ class Statement:
         if answer.status != ExecStatus.COMMAND_OK:
             raise self._error(answer)
 
-    def run(self, params: Mapping[str, Any], read: Reader[T], *, then: Statement | None = None) -> T:
+    def run(self, params: Mapping[str, Any], read: Reader[T]) -> T:
         """Run the statement and return what `read` has made of its rows, once they are committed.
-
-        `then`, a statement without parameters of the same session, follows at once, in a transaction of its
-        own that is waited for too. The rows are read while it runs.
 
         `read` must leave nothing behind, since a commit may fail. Whatever breaks off the exchange with the
         server, such as a lost connection or an interrupt, closes the session.
@@ -93,18 +90,14 @@ class Statement:
         try:
             pgconn.enter_pipeline_mode()
             self._send(params)
-            if then is None:
-                pgconn.send_flush_request()
-            else:
-                pgconn.pipeline_sync()
-                then._send({})
+            pgconn.send_flush_request()
             pgconn.pipeline_sync()
             answer = self._next()
             try:
                 if answer is not None and answer.status == ExecStatus.TUPLES_OK:
                     return read(*self._load(answer))
             finally:
-                self._end(answer, transactions=1 if then is None else 2)
+                self._end(answer)
             raise OperationalError("the statement returned no rows")
         finally:
             if pgconn.pipeline_status != PipelineStatus.OFF:
@@ -133,14 +126,10 @@ class Statement:
         finally:
             self._transformer.set_pgresult(None)
 
-    def _end(self, result: PGresult | None, *, transactions: int) -> None:
-        """Wait for the end of that of `result` and those that follow; raise what went wrong first."""
+    def _end(self, result: PGresult | None) -> None:
+        """Wait for the end of the transaction of `result`; raise what went wrong first."""
         failure = None
-        while True:
-            if result is not None and result.status == ExecStatus.PIPELINE_SYNC:
-                transactions -= 1
-                if not transactions:
-                    break
+        while result is None or result.status != ExecStatus.PIPELINE_SYNC:
             if result is not None and result.status == ExecStatus.FATAL_ERROR:
                 failure = failure or self._error(result)
             previous = result

@@ -63,27 +63,19 @@ def read(
     sql: str,
     params: Mapping[str, Any],
     reader: pipeline.Reader[T],
-    *,
-    then: str | None = None,
 ) -> T:
     """Run one statement as `fetch` does, and return what `reader` makes of its columns and rows.
 
-    With `then`, a statement without parameters, that is run afterwards in a transaction of its own.
-
-    On a worker's own connection both are one exchange with the server. `reader` runs while the server is
-    still at work, and what it returns is kept back until all has succeeded: it must leave nothing behind.
+    On a worker's own connection `reader` runs while the server commits, and what it returns is kept back
+    until the commit has succeeded: it must leave nothing behind.
     """
     session = _session(connection)
     statements = _statements.get(connection)
     is_watched = connection.execute_wrappers or connection.queries_logged
     with connection.wrap_database_errors:
         if statements is None or is_watched or not pipeline.is_possible(session):
-            value = reader(*_run(connection, session, sql, params))
-            if then is not None:
-                _run(connection, session, then, {})
-            return value
-        follower = None if then is None else _statement(statements, session, then)
-        return _statement(statements, session, sql).run(params, reader, then=follower)
+            return reader(*_run(connection, session, sql, params))
+        return _statement(statements, session, sql).run(params, reader)
 
 
 def _statement(statements: dict[str, pipeline.Statement], session: Any, sql: str) -> pipeline.Statement:

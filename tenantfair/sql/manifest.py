@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 
 from tenantfair.sql import load
 
-# A released migration's entry never changes. A higher version of a file supersedes the lower ones.
+# A released migration's entry never changes. A higher version of a file supersedes the lower ones, and a
+# later file's function supersedes an earlier one of the same name.
 INSTALLED_BY: Final = {
     "0001_initial": (
         "tenantfair_new_run_id.v1",
@@ -34,10 +35,34 @@ INSTALLED_BY: Final = {
         "tenantfair_claim.v1",
         "tenantfair_claim_lap.v1",
     ),
+    "0006_small_claim": (
+        "tenantfair_admission.v1",
+        "tenantfair_queue_head.v1",
+        "tenantfair_work.v1",
+        "tenantfair_park.v1",
+        "tenantfair_candidates.v1",
+        "tenantfair_plan_turns.v1",
+        "tenantfair_pick_runs.v1",
+        "tenantfair_lease_runs.v1",
+        "tenantfair_lock_policy.v1",
+        "tenantfair_walk.v1",
+        "tenantfair_claim.v2",
+        "tenantfair_idle.v1",
+        "tenantfair_fold.v2",
+        "tenantfair_run_inserted.v2",
+        "tenantfair_nudges.v1",
+    ),
 }
 
 # Files whose functions a later migration drops without a successor.
-DROPPED: Final[tuple[str, ...]] = ()
+DROPPED: Final = (
+    "tenantfair_dormant.v1",
+    "tenantfair_skim.v1",
+    "tenantfair_probe.v1",
+    "tenantfair_grantable.v1",
+    "tenantfair_heads.v1",
+    "tenantfair_claim_lap.v1",
+)
 
 _DEFINITION: Final = re.compile(
     r"^CREATE OR REPLACE (?:FUNCTION|PROCEDURE) (?P<name>\w+)\(.*?\$(?P=name)\$(?P<body>.*?)\$(?P=name)\$;",
@@ -52,6 +77,17 @@ class Function(NamedTuple):
     definition: str
     body: str
 
+    @property
+    def header(self) -> str:
+        """The CREATE statement up to the body, without comments."""
+        return re.sub("--.*", "", self.definition.partition("\nAS $")[0])
+
+    @property
+    def argument_types(self) -> list[str]:
+        """The types of the arguments that a caller passes."""
+        arguments = (each.split() for each in self.header.partition("(")[2].partition(")")[0].split(","))
+        return [words[-1] for words in arguments if words and words[0] != "OUT"]
+
 
 def current_files() -> list[str]:
     """Return the files that define the current schema, in an order in which they can be installed."""
@@ -59,16 +95,18 @@ def current_files() -> list[str]:
     for names in INSTALLED_BY.values():
         for name in names:
             stem = name.partition(".")[0]
-            newest.pop(stem, None)
             newest[stem] = name
     return [name for name in newest.values() if name not in DROPPED]
+
+
+def functions_of(file: str) -> dict[str, Function]:
+    """Return the functions that one file defines, by name."""
+    return {
+        found["name"]: Function(file, found[0], found["body"]) for found in _DEFINITION.finditer(load(file))
+    }
 
 
 @cache
 def functions() -> dict[str, Function]:
     """Return the functions of the current schema by name."""
-    return {
-        found["name"]: Function(file, found[0], found["body"])
-        for file in current_files()
-        for found in _DEFINITION.finditer(load(file))
-    }
+    return {name: function for file in current_files() for name, function in functions_of(file).items()}

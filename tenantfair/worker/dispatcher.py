@@ -1,15 +1,14 @@
 """When to claim and how much: a thread of its own, one claim in flight.
 
 A poll asks first whether anything could be granted. If so it claims for all free threads, and after a call
-that left threads free it claims again at once until the cursor has passed where the first call began, one
-lap on; after a call that was granted nothing, up to 32 times in one exchange with the server. A filled call
-is a sign that there is more: for a quarter of a second after it, threads that become free are claimed for
-without asking, and those whose outcome is just being stored are waited for, at most 2 ms, so that one call
-serves them together.
+that left threads free it claims again at once, until nothing is left or the cursor has gone a whole lap. A
+filled call is a sign that there is more: for a quarter of a second after it, threads that become free are
+claimed for without asking, and those whose outcome is just being stored are waited for, at most 2 ms, so that
+one call serves them together.
 
-Then it waits for a random part of the poll interval. A request, which a freed thread or a notification makes,
-ends the wait early; any number of them during a poll are one more poll. After a failure it backs off, and
-never for longer than the poll interval either.
+Then it waits for a random part of the poll interval, or until the next scheduled run or token is due. A
+request, which a freed thread or a notification makes, ends the wait early; any number of them during a poll
+are one more poll. After a failure it backs off, and never for longer than the poll interval either.
 """
 
 from __future__ import annotations
@@ -79,6 +78,8 @@ class Dispatcher:
         limit: int | None = None,
         soon: Callable[[], int] = lambda: 0,
         availability: Availability | None = None,
+        queues: Sequence[str] | None = None,
+        reserve: int = 0,
         worker_id: str = "",
         report: Callable[..., None] = lambda event, **_: None,
     ) -> None:
@@ -97,7 +98,9 @@ class Dispatcher:
         self._changed = threading.Condition()
         self._requested = False
         self._stopping = False
-        self._calls = Calls(connections_of.alias, lambda: connections_of.deadline(DISPATCHER))
+        self._calls = Calls(
+            connections_of.alias, lambda: connections_of.deadline(DISPATCHER), queues=queues, reserve=reserve
+        )
         # When the next poll may begin if one is requested, and when it begins anyway.
         self._earliest = self._latest = 0.0
         self._failures = 0
@@ -197,25 +200,27 @@ class Dispatcher:
         if self._demand() == 0:
             return verifies
         metrics.increment("tenantfair_worker_events_total", event="poll")
+        if lost := self._calls.sweep():
+            self._log(logging.WARNING, "wakeups_lost", "The sweep woke %d parked tenants that had work", lost)
         if not self._claim_a_lap():
             self._availability.require_writable()
             self._idle(busy)
+        self._latest = min(self._latest, self._calls.due_at)
         return True
 
     def _claim_a_lap(self) -> bool:
         """Claim until threads or ring are used up; return whether anything was granted."""
         # Where the walk ends: a lap after where the first of its calls began.
         end: tuple[int, int] | None = None
-        granted = empty = False
+        granted = False
         asks = True
         while (demand := self._gathered_demand()) > 0:
-            batch = self._calls.claim(demand, asks=asks, until=end if empty else None)
+            batch = self._calls.claim(demand, asks=asks)
             self.beat = time.monotonic()
             if batch is None:
                 break
             asks = False
-            empty = batch.call.outcomes == 0
-            granted = granted or not empty
+            granted = granted or batch.call.outcomes > 0
             self._start(batch, self._calls.asked_at)
             if batch.call.outcomes >= demand:
                 # Filled: poisoned runs have left threads free, or tasks have ended. A new walk begins.
@@ -224,7 +229,7 @@ class Dispatcher:
             if end is None:
                 laps, cursor = batch.call.before
                 end = (laps + 1, cursor)
-            if batch.call.inspections == 0 or batch.call.after >= end:
+            if batch.call.exhausted or (batch.call.outcomes == 0 and batch.call.after >= end):
                 break
         return granted
 

@@ -1,5 +1,33 @@
 -- What a fresh install consists of. Written by `make snapshot`; do not edit.
 
+CREATE TABLE tenantfair_alarm (
+    ring_position bigint NOT NULL,
+    scope_key text COLLATE "C" NOT NULL,
+    due_at timestamp with time zone,
+    claimed_at timestamp with time zone,
+    is_limited boolean DEFAULT false NOT NULL
+) WITH (autovacuum_vacuum_scale_factor=0.01, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
+CREATE INDEX tenantfair_alarm_claimed ON tenantfair_alarm USING btree (claimed_at) WHERE (claimed_at IS NOT NULL);
+CREATE INDEX tenantfair_alarm_due ON tenantfair_alarm USING btree (due_at) WHERE (due_at IS NOT NULL);
+CREATE INDEX tenantfair_alarm_ring ON tenantfair_alarm USING btree (ring_position) WITH (deduplicate_items=off) WITH (deduplicate_items=off);
+
+CREATE TABLE tenantfair_cursor (
+    queues text[] NOT NULL,
+    ring_position bigint NOT NULL,
+    laps bigint NOT NULL,
+    lap_end bigint,
+    turn_used integer NOT NULL,
+    CONSTRAINT tenantfair_cursor_pkey PRIMARY KEY (queues)
+) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
+
+CREATE TABLE tenantfair_nudge (
+    ring_position bigint NOT NULL,
+    scope_key text COLLATE "C" NOT NULL,
+    queue_name text DEFAULT ''::text NOT NULL
+) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
+CREATE INDEX tenantfair_nudge_queue ON tenantfair_nudge USING btree (queue_name, ring_position) WITH (deduplicate_items=off) WHERE (queue_name IS NOT NULL) WITH (deduplicate_items=off);
+CREATE INDEX tenantfair_nudge_ring ON tenantfair_nudge USING btree (ring_position) WITH (deduplicate_items=off) WHERE (ring_position > 0) WITH (deduplicate_items=off);
+
 CREATE TABLE tenantfair_partition (
     scope_key text COLLATE "C" NOT NULL,
     max_active integer,
@@ -7,11 +35,24 @@ CREATE TABLE tenantfair_partition (
     admission_epoch bigint DEFAULT 0 NOT NULL,
     created_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     updated_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    bucket_empty_at timestamp with time zone,
+    burst integer,
+    group_key text COLLATE "C",
+    lent_at timestamp with time zone,
+    member_turn bigint DEFAULT 0 NOT NULL,
+    paused boolean DEFAULT false NOT NULL,
+    rate text,
+    rate_micros bigint,
+    weight smallint DEFAULT 1 NOT NULL,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
-    CONSTRAINT tenantfair_partition_pkey PRIMARY KEY (scope_key)
+    CONSTRAINT tenantfair_partition_parent FOREIGN KEY (group_key, group_key) REFERENCES tenantfair_partition(scope_key, group_key) DEFERRABLE INITIALLY DEFERRED,
+    CONSTRAINT tenantfair_partition_pkey PRIMARY KEY (scope_key),
+    CONSTRAINT tenantfair_partition_group UNIQUE (scope_key, group_key)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, fillfactor=50);
+CREATE INDEX tenantfair_partition_members ON tenantfair_partition USING btree (group_key, member_turn, scope_key) WHERE (group_key IS NOT NULL);
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);
+CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
 
 CREATE UNLOGGED TABLE tenantfair_pending (
@@ -23,7 +64,8 @@ CASE
 END NOT NULL,
     scope_key text COLLATE "C" NOT NULL,
     delta bigint NOT NULL,
-    gathers boolean DEFAULT false NOT NULL
+    gathers boolean DEFAULT false NOT NULL,
+    due_at timestamp with time zone DEFAULT '-infinity'::timestamp with time zone NOT NULL
 ) WITH (autovacuum_analyze_threshold=2147483647, autovacuum_vacuum_cost_delay=0, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_pending_xid ON tenantfair_pending USING btree (xid);
 CREATE CONSTRAINT TRIGGER tenantfair_pending_fold AFTER INSERT ON tenantfair_pending DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (new.opens) EXECUTE FUNCTION tenantfair_pending_fold();
@@ -43,9 +85,19 @@ CREATE TABLE tenantfair_policy (
     scan_fruitless smallint DEFAULT 0 NOT NULL,
     initialized_at timestamp with time zone,
     updated_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    burst integer,
+    paused boolean DEFAULT false NOT NULL,
+    paused_queues jsonb DEFAULT '[]'::jsonb NOT NULL,
+    queue_caps jsonb DEFAULT '{}'::jsonb NOT NULL,
+    rate text,
+    rate_micros bigint,
+    scan_lap_end bigint,
+    scan_turn_used integer DEFAULT 0 NOT NULL,
+    share text DEFAULT 'starts'::text NOT NULL,
     CONSTRAINT tenantfair_policy_shape CHECK (tenantfair_policy_shape(id, (admission_mode)::text, max_active, configured_max_active, lease_seconds, max_attempts, scan_budget, policy_version, scan_ring_position, scan_laps, scan_fruitless, initialized_at)),
     CONSTRAINT tenantfair_policy_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
+CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
 
 CREATE TABLE tenantfair_run (
     id bigint GENERATED BY DEFAULT AS IDENTITY NOT NULL,
@@ -80,6 +132,7 @@ CREATE TABLE tenantfair_run (
     pending_signals jsonb DEFAULT '[]'::jsonb NOT NULL,
     errors jsonb DEFAULT '[]'::jsonb NOT NULL,
     worker_ids jsonb DEFAULT '[]'::jsonb NOT NULL,
+    priority smallint DEFAULT 0 NOT NULL,
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
@@ -90,11 +143,13 @@ CREATE INDEX tenantfair_run_due ON tenantfair_run USING btree (wake_at, id) WHER
 CREATE INDEX tenantfair_run_failed ON tenantfair_run USING btree (id) WHERE (status = 'failed'::text);
 CREATE INDEX tenantfair_run_finished ON tenantfair_run USING btree (finished_at, id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_run_history ON tenantfair_run USING btree (scope_key, id) WHERE (finished_at IS NOT NULL);
+CREATE INDEX tenantfair_run_lane ON tenantfair_run USING btree (scope_key, queue_name, priority, wake_at, id) WHERE ((num_nulls(tenant_admitted_at) = 1) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, id) WHERE (poisoned_at IS NOT NULL);
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_unsuccessful ON tenantfair_run USING btree (scope_key, status, id) WHERE (status = ANY (ARRAY['failed'::text, 'cancelled'::text]));
 CREATE INDEX tenantfair_run_waiting ON tenantfair_run USING btree (scope_key, id) WHERE (status = 'waiting'::text);
+CREATE TRIGGER tenantfair_run_changed AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.claim_token IS NULL) AND (new.finished_at IS NULL)) OR (new.claimed_at < old.claimed_at))) EXECUTE FUNCTION tenantfair_run_changed();
 CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING OLD TABLE AS old_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_deleted();
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();
 CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
@@ -113,6 +168,7 @@ CREATE TABLE tenantfair_schedule (
     CONSTRAINT tenantfair_schedule_ring_position_key UNIQUE (ring_position)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, fillfactor=50);
 CREATE INDEX tenantfair_schedule_ring ON tenantfair_schedule USING btree (ring_position) INCLUDE (scope_key) WHERE in_ring;
+CREATE TRIGGER tenantfair_ring_truncated AFTER TRUNCATE ON tenantfair_schedule FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_ring_truncated();
 CREATE TRIGGER tenantfair_schedule_guard_delete BEFORE DELETE ON tenantfair_schedule FOR EACH ROW EXECUTE FUNCTION tenantfair_schedule_guard();
 CREATE TRIGGER tenantfair_schedule_guard_insert BEFORE INSERT ON tenantfair_schedule FOR EACH ROW WHEN ((new.unfinished_count <> 0)) EXECUTE FUNCTION tenantfair_schedule_guard();
 CREATE TRIGGER tenantfair_schedule_guard_update BEFORE UPDATE ON tenantfair_schedule FOR EACH ROW WHEN (((new.scope_key IS DISTINCT FROM old.scope_key) OR (new.ring_position IS DISTINCT FROM old.ring_position) OR ((new.unfinished_count IS DISTINCT FROM old.unfinished_count) AND (current_setting(('tenantfair.folding_'::text || (('tenantfair_run'::regclass)::oid)::text), true) IS DISTINCT FROM (pg_current_xact_id())::text)))) EXECUTE FUNCTION tenantfair_schedule_guard();
@@ -121,6 +177,50 @@ CREATE TRIGGER tenantfair_schedule_truncate_guard AFTER TRUNCATE ON tenantfair_s
 CREATE SEQUENCE tenantfair_run_id_seq AS bigint START 1 INCREMENT 1;
 
 CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMENT 1;
+
+-- FUNCTION tenantfair_admission(p_tenant tenantfair_partition,
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone)
+--     RETURNS TABLE(room integer, opens_at timestamp with time zone, reason text)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 84f39781ab93415fc5b49d0c4dd3d5e9
+
+-- FUNCTION tenantfair_admissions(p_picks tenantfair_pick[], p_partition tid)
+--     RETURNS bigint
+--     plpgsql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 35aa54c3b7fa9ad52a1a41a5f34a671c
+
+-- FUNCTION tenantfair_admitted(p_scope text)
+--     RETURNS TABLE(queue_name text)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 e705f5c26c5f4d80115514c5123b3aab
+
+-- FUNCTION tenantfair_advance(p_cursor tenantfair_cursor,
+--         p_plan tenantfair_plan,
+--         p_picked tenantfair_picked,
+--         p_is_filled boolean)
+--     RETURNS tenantfair_cursor
+--     plpgsql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 eecb90f0db94dad9e601f7031dee9fbd
+
+-- FUNCTION tenantfair_allowance(p_paused boolean,
+--         p_free integer,
+--         p_micros bigint,
+--         p_burst integer,
+--         p_empty_at timestamp with time zone,
+--         p_now timestamp with time zone)
+--     RETURNS TABLE(room integer, opens_at timestamp with time zone, reason text)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 06f0ab89812e51e1f13ec335f400e1c8
+
+-- FUNCTION tenantfair_charge_groups(p_picks tenantfair_pick[],
+--         p_served tid[],
+--         p_members text[],
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 ff2a87458090b940a8aa01b209553cb9
 
 -- FUNCTION tenantfair_claim(p_now timestamp with time zone,
 --         p_expired_before timestamp with time zone,
@@ -171,6 +271,19 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         inspections integer,
 --         denials jsonb)
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
+--     body md5 7915c8aa9086ca87308d3ce27deb6324
+
+-- FUNCTION tenantfair_claim_queues(p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone,
+--         p_demand integer,
+--         p_max_attempts integer,
+--         p_preference text,
+--         p_trace boolean,
+--         p_queues text[],
+--         p_reserve integer)
+--     RETURNS SETOF tenantfair_claim_row
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET enable_bitmapscan=off
 --     SET enable_hashjoin=off
 --     SET enable_memoize=off
@@ -179,26 +292,40 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 32c36702f11c7e9627e8053041e7f7b8
+--     body md5 062c96150ecd7d9c0d638760030f4e72
 
--- FUNCTION tenantfair_claim_lap(IN p_now timestamp with time zone,
---         IN p_demand integer,
---         IN p_preference text,
---         IN p_laps bigint,
---         IN p_cursor bigint,
---         IN p_time interval,
---         INOUT p_rows text[])
---     RETURNS nothing
---     plpgsql, kind p, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 00746d5e879bb71d08e56ffa365c84e8
-
--- FUNCTION tenantfair_dormant(p_after bigint,
---         p_limit integer,
---         p_now timestamp with time zone,
---         p_expired_before timestamp with time zone)
---     RETURNS TABLE(positions bigint[], scopes text[], found integer[])
+-- FUNCTION tenantfair_due_alarms(p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone,
+--         p_limit integer)
+--     RETURNS SETOF tenantfair_alarm
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 742ecd5223415956b0ab58c59453871e
+--     body md5 72d72eb7487c774d5fab6d8ab60a09cd
+
+-- FUNCTION tenantfair_end_visits(p_plan tenantfair_plan,
+--         p_picked tenantfair_picked,
+--         p_is_filled boolean,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request)
+--     RETURNS text[]
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 251ca31dd7b1b74947cd5d2086ee578e
+
+-- FUNCTION tenantfair_find_lost(p_now timestamp with time zone,
+--         p_after bigint,
+--         p_limit integer,
+--         OUT last bigint,
+--         OUT lost text[])
+--     RETURNS record
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_bitmapscan=off
+--     SET enable_hashjoin=off
+--     SET enable_memoize=off
+--     SET enable_mergejoin=off
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 759c97fa2198732be87d0fa0d27d9a88
 
 -- FUNCTION tenantfair_fold()
 --     RETURNS void
@@ -207,35 +334,129 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 f6e01255fa79ae3c6eae08ed142987cd
+--     body md5 b7456d21dbede62fa851183c3c9ba86a
 
--- FUNCTION tenantfair_grantable(p_scope text,
---         p_depth integer,
---         p_page integer,
---         p_default_cap integer,
+-- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
+--         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
---         p_expired_before timestamp with time zone,
---         p_max_attempts integer)
---     RETURNS TABLE(outcomes bigint)
---     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 22f1e7449ddefdc4d851143691a16e69
+--         OUT room integer,
+--         OUT opens_at timestamp with time zone,
+--         OUT reason text)
+--     RETURNS record
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 74de65570f43cfb66ac265fefeed1a03
 
--- FUNCTION tenantfair_heads(p_scopes text[],
---         p_quanta integer[],
---         p_default_cap integer,
+-- FUNCTION tenantfair_group_candidates(p_parent tenantfair_partition,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request,
+--         p_share integer)
+--     RETURNS SETOF tenantfair_candidate
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 bb9ec0a054142fcd10f7d57bf12f5549
+
+-- FUNCTION tenantfair_group_work(p_parent tenantfair_partition,
+--         p_member text,
+--         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
---         p_expired_before timestamp with time zone,
---         p_max_attempts integer,
---         p_probed boolean)
---     RETURNS TABLE(visit integer, id bigint, version tid, wake_at timestamp with time zone)
+--         p_expired_before timestamp with time zone)
+--     RETURNS TABLE(is_queued boolean,
+--         queue_name text,
+--         due_at timestamp with time zone,
+--         ready_at timestamp with time zone,
+--         reason text,
+--         claimed_at timestamp with time zone)
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 0f8ad99cc190e34c8faf35f4bbd37ea0
+
+-- FUNCTION tenantfair_lanes(p_scope text)
+--     RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 f4b04e50b9dd8e978cadf8095410dec7
+--     body md5 e2508c3673366e00c03ce675198c35ab
+
+-- FUNCTION tenantfair_lap_end()
+--     RETURNS bigint
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 63eaec7ea2757a3980f75f20483ecea6
+
+-- FUNCTION tenantfair_lease_runs(p_plan tenantfair_plan,
+--         p_picked tenantfair_picked,
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone,
+--         p_call tenantfair_claim_row)
+--     RETURNS SETOF tenantfair_claim_row
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 bfd36e76ab86aa4a090814cd3670424d
+
+-- FUNCTION tenantfair_load_cursor(p_policy tenantfair_policy, p_queues text[])
+--     RETURNS tenantfair_cursor
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 91d15f8dec55a26a213cd06b405e264b
+
+-- FUNCTION tenantfair_lock_policy(OUT policy tenantfair_policy, OUT version tid, OUT phase text, OUT refusal text)
+--     RETURNS record
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 3841b1ed989ebc97c9320eeac0174e58
+
+-- FUNCTION tenantfair_members(p_parent text)
+--     RETURNS SETOF tenantfair_partition
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 a74bde7234776a28f857deccec02b886
 
 -- FUNCTION tenantfair_new_run_id()
 --     RETURNS uuid
 --     plpgsql, kind f, VOLATILE, PARALLEL SAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
 --     body md5 8ce4e394bf8e7c32bb2c9fe6b9583d3d
+
+-- FUNCTION tenantfair_next_claim_at(p_now timestamp with time zone, p_queues text[])
+--     RETURNS timestamp with time zone
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_bitmapscan=off
+--     SET enable_hashjoin=off
+--     SET enable_memoize=off
+--     SET enable_mergejoin=off
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 1beb3fbb50a5e6f774c99bae0fbc2710
+
+-- FUNCTION tenantfair_next_in_queues(p_after bigint, p_queues text[])
+--     RETURNS bigint
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 eca29461abef9d116bedda315095dd07
+
+-- FUNCTION tenantfair_outlook(p_scope text, p_now timestamp with time zone)
+--     RETURNS TABLE(is_queued boolean,
+--         queue_name text,
+--         due_at timestamp with time zone,
+--         ready_at timestamp with time zone,
+--         reason text)
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_bitmapscan=off
+--     SET enable_hashjoin=off
+--     SET enable_memoize=off
+--     SET enable_mergejoin=off
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 f6b591965059624f6618db6ae4434d39
+
+-- FUNCTION tenantfair_park(p_positions bigint[],
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone)
+--     RETURNS jsonb
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 c7b96e3ff3f74f18c39a74cca3c28f13
+
+-- FUNCTION tenantfair_partition_changed()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 a62f99fcc73819fc604b88593186aec2
 
 -- FUNCTION tenantfair_partition_schedule()
 --     RETURNS trigger
@@ -247,7 +468,38 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 ea1ff8cc45493b68281f3083b42f5429
+--     body md5 c6759bb9b930007ce45771a680a8e143
+
+-- FUNCTION tenantfair_pick_runs(p_plan tenantfair_plan,
+--         p_demand integer,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request)
+--     RETURNS tenantfair_picked
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 b6d016f86d29615d602325a24d6dc0a2
+
+-- FUNCTION tenantfair_plan_loans(p_demand integer,
+--         p_limit integer,
+--         p_excluded bigint[],
+--         p_request tenantfair_request)
+--     RETURNS tenantfair_plan
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 d191a4bae3c7f92e5529a174890e4fc6
+
+-- FUNCTION tenantfair_plan_turns(p_cursor tenantfair_cursor,
+--         p_demand integer,
+--         p_limit integer,
+--         p_share text,
+--         p_request tenantfair_request)
+--     RETURNS tenantfair_plan
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 1f7eecde1f20e42ade0f329df6b371b1
+
+-- FUNCTION tenantfair_policy_changed()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 7a0bf5c0008c647fc4782bc1bde284cc
 
 -- FUNCTION tenantfair_policy_shape(p_id smallint,
 --         p_admission_mode text,
@@ -266,19 +518,70 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 038c0750306d59096af654fa6a6b0e56
 
--- FUNCTION tenantfair_probe(p_after bigint,
---         p_wraps boolean,
---         p_limit integer,
---         p_demand integer,
---         p_quantum integer,
---         p_page integer,
---         p_default_cap integer,
---         p_now timestamp with time zone,
---         p_expired_before timestamp with time zone,
---         p_max_attempts integer)
---     RETURNS TABLE(positions bigint[], scopes text[], found integer[])
+-- FUNCTION tenantfair_queue_head(p_scope text,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request,
+--         p_limit integer)
+--     RETURNS TABLE(id bigint,
+--         version tid,
+--         wake_at timestamp with time zone,
+--         is_poison boolean)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 a686b8ec11ad62579fa3a3bb678a0f30
+--     body md5 3192b0809929a56e0aac877b0659bde8
+
+-- FUNCTION tenantfair_queue_room(p_scope text, p_queue text, p_policy tenantfair_policy)
+--     RETURNS integer
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 8931e291250ed2adc23d1a7bf16db1b6
+
+-- FUNCTION tenantfair_queue_slots(p_scope text, p_queue text, p_cap integer)
+--     RETURNS integer
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 7ecec9730c0b52e9d48d5e4f0dc5d032
+
+-- FUNCTION tenantfair_queued_candidates(p_tenant tenantfair_partition,
+--         p_partition tid,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request,
+--         p_share integer)
+--     RETURNS SETOF tenantfair_candidate
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 aa49bc3a3529a5cde5a932471699a917
+
+-- FUNCTION tenantfair_rate_is_well_formed(p_rate text, p_micros bigint, p_burst integer)
+--     RETURNS boolean
+--     sql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 add1a7192f57c0159e4b2e03b4ef2e75
+
+-- FUNCTION tenantfair_restartable(p_scope text,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone)
+--     RETURNS TABLE(id bigint,
+--         version tid,
+--         queue_name text,
+--         work_class text,
+--         eligible_at timestamp with time zone,
+--         claim_attempts integer)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 dec2d8c5634ee60c4acb7a0959b7c7ff
+
+-- FUNCTION tenantfair_ring(p_after bigint, p_until bigint, p_queues text[])
+--     RETURNS TABLE(ring_position bigint)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 646a2e367b67167a40c2e1834b3aad85
+
+-- FUNCTION tenantfair_ring_truncated()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 7d3cdb822ccf638e233d9c59139c7efe
+
+-- FUNCTION tenantfair_run_changed()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 485ce0514a5ea8663a7baeabf42212f9
 
 -- FUNCTION tenantfair_run_deleted()
 --     RETURNS trigger
@@ -290,7 +593,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 eef77e9348d37b09f8e0dec0c95e887f
+--     body md5 63d80b1db0679b2e80aa5700495f9e64
 
 -- FUNCTION tenantfair_run_shape(p_tenant_id text,
 --         p_status text,
@@ -317,25 +620,75 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 07827669ef9cc7071594667cc6490316
 
+-- FUNCTION tenantfair_running(p_scope text, p_request tenantfair_request)
+--     RETURNS integer
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 203aa4850ab64f35c20c6254ff24e9dc
+
+-- FUNCTION tenantfair_save_cursor(p_cursor tenantfair_cursor, p_policy tid, p_now timestamp with time zone)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 c0eaa9b38cf94384d34492734a20e95d
+
+-- FUNCTION tenantfair_scan(p_after bigint,
+--         p_until bigint,
+--         p_limit integer,
+--         p_borrowers boolean,
+--         p_share text,
+--         p_request tenantfair_request)
+--     RETURNS tenantfair_visit[]
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 201362b57430f2f3b893eb753479ddd5
+
 -- FUNCTION tenantfair_schedule_guard()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
 --     body md5 243f46035f91337e118b4a458ba65074
 
--- FUNCTION tenantfair_skim(p_after bigint,
---         p_limit integer,
---         p_default_cap integer,
+-- FUNCTION tenantfair_spend(p_tenant tenantfair_partition,
+--         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
---         p_expired_before timestamp with time zone)
---     RETURNS TABLE(positions bigint[], scopes text[], found integer[])
---     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 db0e7e7e3831ea46ac7c796fa78969ab
+--         p_admitted bigint)
+--     RETURNS timestamp with time zone
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 67ecc983fceb6cc7125d3094455b0209
+
+-- FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
+--         p_partition tid,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request,
+--         p_share integer,
+--         p_queued integer)
+--     RETURNS SETOF tenantfair_candidate
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 1de57a5541a3149074b9b668401e0ce7
 
 -- FUNCTION tenantfair_tenant_is_well_formed(p_tenant_id text)
 --     RETURNS boolean
 --     sql, kind f, IMMUTABLE, PARALLEL SAFE, SECURITY INVOKER
 --     body md5 3ce6ca1059c106ade05c1d16f702edee
+
+-- FUNCTION tenantfair_tenant_work(p_tenant tenantfair_partition,
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone)
+--     RETURNS TABLE(is_queued boolean,
+--         queue_name text,
+--         due_at timestamp with time zone,
+--         ready_at timestamp with time zone,
+--         reason text,
+--         claimed_at timestamp with time zone)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 233e58768605207e754a80a7dfc41f05
+
+-- FUNCTION tenantfair_trace_rows(p_plan tenantfair_plan,
+--         p_picked tenantfair_picked,
+--         p_denials text[],
+--         p_call tenantfair_claim_row)
+--     RETURNS SETOF tenantfair_claim_row
+--     plpgsql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 ef1c66cd0aaac5dada0f2c688d640989
 
 -- FUNCTION tenantfair_truncate_guard()
 --     RETURNS trigger
@@ -343,4 +696,32 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 fca3cfc500a15cc7093e89ee7c17a56e
 
--- ROW of tenantfair_policy: {"id": 1, "scan_laps": 0, "max_active": null, "scan_budget": 32, "max_attempts": 5, "lease_seconds": 60, "admission_mode": "legacy", "initialized_at": null, "policy_version": 0, "scan_fruitless": 0, "scan_ring_position": 0, "configured_max_active": null}
+-- FUNCTION tenantfair_turn_of(p_scope text)
+--     RETURNS TABLE(ring_position bigint, scope_key text)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 a3f7546e0d2410518f5f15f3f96aef13
+
+-- FUNCTION tenantfair_walk(p_request tenantfair_request,
+--         p_reserve integer,
+--         p_trace boolean,
+--         p_policy tenantfair_policy,
+--         p_policy_row tid,
+--         p_call tenantfair_claim_row)
+--     RETURNS SETOF tenantfair_claim_row
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 85271e4de228e0a675cdd90e513cd9a7
+
+-- FUNCTION tenantfair_work(p_scope text,
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone,
+--         p_expired_before timestamp with time zone)
+--     RETURNS TABLE(is_queued boolean,
+--         queue_name text,
+--         due_at timestamp with time zone,
+--         ready_at timestamp with time zone,
+--         reason text,
+--         claimed_at timestamp with time zone)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 a3b2d4f935a74aa2289ef606d8919125
+
+-- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "admission_mode": "legacy", "initialized_at": null, "policy_version": 0, "scan_fruitless": 0, "scan_turn_used": 0, "scan_ring_position": 0, "configured_max_active": null}

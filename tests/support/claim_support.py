@@ -18,7 +18,7 @@ from psycopg import sql
 from psycopg.rows import namedtuple_row
 
 from tenantfair.signals import claim_observed
-from tenantfair.sql import install, load
+from tests.support import markers
 from tests.support.rows import LOCKED_HERE, in_background, result
 
 Session = psycopg.Connection[Any]
@@ -26,7 +26,6 @@ Session = psycopg.Connection[Any]
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 LEASE = 60
 MAX_ATTEMPTS = 5
-SHIPPED = load("tenantfair_claim.v1")
 
 # Test-only: says that it was reached, then waits until nobody holds the gate. Polls, because the claim's own
 # lock_timeout would end a lock wait after 250 ms.
@@ -145,18 +144,17 @@ class Bench:
 
     # Rows
 
-    def policy(
-        self, cap: int = 10, *, budget: int = 32, cursor: int = 0, laps: int = 0, fruitless: int = 0
-    ) -> None:
+    def policy(self, cap: int = 10, *, budget: int = 32, cursor: int = 0, laps: int = 0) -> None:
         """Put the domain into mode tenant_fair."""
         self.db.execute(
             """
             UPDATE tenantfair_policy SET
                 admission_mode = 'tenant_fair', max_active = %s, configured_max_active = 1,
                 policy_version = 1, initialized_at = now(),
-                scan_budget = %s, scan_ring_position = %s, scan_laps = %s, scan_fruitless = %s
+                scan_budget = %s, scan_ring_position = %s, scan_laps = %s, scan_lap_end = NULL,
+                scan_turn_used = 0
             """,
-            [cap, budget, cursor, laps, fruitless],
+            [cap, budget, cursor, laps],
         )
 
     @contextmanager
@@ -183,6 +181,28 @@ class Bench:
             """,
             [scope, cap],
         )
+
+    def options(self, scope: str | None = None, /, **columns: Any) -> None:
+        """Set columns of a scope's partition, which is created if need be, or of the policy."""
+        assignments = sql.SQL(", ").join(
+            sql.SQL("{} = {}").format(sql.Identifier(name), sql.Literal(value))
+            for name, value in columns.items()
+        )
+        if scope is None:
+            self.db.execute(sql.SQL("UPDATE tenantfair_policy SET {}").format(assignments))
+            return
+        self.db.execute(
+            "INSERT INTO tenantfair_partition (scope_key) VALUES (%s) ON CONFLICT DO NOTHING", [scope]
+        )
+        self.db.execute(
+            sql.SQL("UPDATE tenantfair_partition SET {} WHERE scope_key = {}").format(
+                assignments, sql.Literal(scope)
+            )
+        )
+
+    def group(self, parent: str, *members: str) -> None:
+        for scope in (parent, *members):
+            self.options(scope, group_key=parent)
 
     def queued(self, scope: str, n: int = 1, *, wake: float = -100, **columns: Any) -> list[int]:
         return self.insert(scope, n, wake_at=at(wake), **columns)
@@ -254,13 +274,16 @@ class Bench:
         attempts: int = MAX_ATTEMPTS,
         preference: str | None = None,
         trace: bool = True,
-        function: str = "tenantfair_claim",
+        queues: list[str] | None = None,
+        reserve: int = 0,
     ) -> Claimed:
         """Call the function with a cutoff one lease before `now`, unless told otherwise."""
-        rows = (by or self.db).execute(
-            sql.SQL("SELECT * FROM {}(%s, %s, %s, %s, %s, %s)").format(sql.Identifier(function)),
-            [now, cutoff or now - timedelta(seconds=LEASE), demand, attempts, preference, trace],
-        )
+        arguments = [now, cutoff or now - timedelta(seconds=LEASE), demand, attempts, preference, trace]
+        statement = "SELECT * FROM tenantfair_claim(%s, %s, %s, %s, %s, %s)"
+        if queues is not None or reserve:
+            statement = "SELECT * FROM tenantfair_claim_queues(%s, %s, %s, %s, %s, %s, %s::text[], %s)"
+            arguments += [queues, reserve]
+        rows = (by or self.db).execute(statement, arguments)
         return Claimed(rows.fetchall())
 
     # What is there
@@ -279,6 +302,11 @@ class Bench:
     def positions(self) -> dict[str, int]:
         return dict(self.db.execute("SELECT scope_key, ring_position FROM tenantfair_schedule").fetchall())
 
+    def awake(self) -> set[str]:
+        """The scopes whose positions have a nudge; all others are parked."""
+        found = "SELECT s.scope_key FROM tenantfair_nudge JOIN tenantfair_schedule s USING (ring_position)"
+        return {row.scope_key for row in self.db.execute(found).fetchall()}
+
     def epoch(self, scope: str) -> int:
         found = "SELECT admission_epoch FROM tenantfair_partition WHERE scope_key = %s"
         return int(self.db.execute(found, [scope]).fetchone()[0])
@@ -294,7 +322,7 @@ class Bench:
 
     def everything(self) -> list[Any]:
         """All rows of all tables, to compare before and after."""
-        tables = ("policy", "partition", "schedule", "run")
+        tables = ("policy", "partition", "schedule", "run", "nudge", "alarm", "cursor")
         return [
             self.db.execute(
                 sql.SQL("SELECT * FROM {} ORDER BY 1").format(sql.Identifier(f"tenantfair_{table}"))
@@ -304,21 +332,20 @@ class Bench:
 
     # A claim that stops on its way
 
-    def function(self, name: str, text: str) -> str:
-        """Install an altered copy of the claim function under another name, until the bench is cleared."""
+    def replace(self, *definitions: str) -> None:
+        """Install altered functions (see `tests.support.markers`) until the bench is cleared."""
         self.db.execute(_BARRIER)
         self.db.execute(_TELLING)
-        self.db.execute(install_as(name, text))
-        self._stack.callback(connect_and_drop, name)
-        return name
+        self._stack.enter_context(markers.replaced(self.db, *definitions))
 
     def while_stopped(
-        self, between: Callable[[], Any], function: str, demand: int = 1, *, by: Session | None = None
+        self, between: Callable[[], Any], step: str, demand: int = 1, *, by: Session | None = None
     ) -> Claimed:
-        """Make a call of a function with a barrier, and do `between` while it stands there."""
+        """Make a call that stops at the marker `step`, and do `between` while it stands there."""
+        self.replace(markers.with_statement(step, "PERFORM tests_barrier();"))
         gate = Gate(self)
         caller = by or self.session()
-        call = in_background(lambda: self.claim(demand, by=caller, function=function))
+        call = in_background(lambda: self.claim(demand, by=caller))
         gate.await_arrival()
         between()
         gate.open()
@@ -345,62 +372,12 @@ class Gate:
         self._session.execute("SELECT pg_advisory_unlock(7302)")
 
 
-def install_as(name: str, text: str) -> str:
-    """The statements that install `text`, a version of the shipped function, under another name."""
-    return install("tenantfair_claim.v1").replace(
-        SHIPPED, text.replace("FUNCTION tenantfair_claim(", f"FUNCTION {name}(")
-    )
-
-
-def connect_and_drop(name: str) -> None:
-    with connect() as session:
-        session.execute(sql.SQL("DROP FUNCTION {}").format(sql.Identifier(name)))
-
-
-def inserted(text: str, addition: str, *, after: str = "", before: str = "") -> str:
-    """Return `text` with `addition` next to the one line that is `after`, or that begins with `before`.
-
-    Without the addition it is `text` again, so what is tested is the shipped function and one line more.
-    """
-    lines = text.splitlines(keepends=True)
-    (place,) = (
-        index + bool(after)
-        for index, line in enumerate(lines)
-        if (after and line.strip() == after) or (before and line.strip().startswith(before))
-    )
-    changed = "".join([*lines[:place], f"{addition}\n", *lines[place:]])
-    assert changed.replace(f"{addition}\n", "") == text
-    return changed
-
-
-def stopping_before_locks() -> str:
-    """The shipped function with a barrier between reading rows and locking them, each time."""
-    text = inserted(SHIPPED, "PERFORM tests_barrier();", before="PERFORM FROM tenantfair_run AS head")
-    text = inserted(
-        text,
-        "            CROSS JOIN LATERAL (SELECT tests_barrier() WHERE page.id IS NOT NULL) AS barrier",
-        after=") AS page",
-    )
-    return inserted(text, "                PERFORM tests_barrier();", before="SELECT array_agg(locked.id)")
-
-
-def telling_its_patience(text: str = SHIPPED) -> str:
-    """The shipped function, which tells the lock_timeout in force where it waits: at the door, at the row."""
-    text = inserted(
-        text, "                PERFORM tests_tell_patience();", before="PERFORM pg_advisory_xact_lock(v_door)"
-    )
-    return inserted(
-        text,
-        "                    CROSS JOIN LATERAL (SELECT tests_tell_patience() WHERE policy.id >= 1) AS told",
-        before="WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1 FOR NO KEY UPDATE;",
-    )
-
-
 def clear(session: Session) -> None:
     """Leave the domain as a fresh install has it, but for the next ids and ring positions."""
     session.execute("DELETE FROM tenantfair_run")
     session.execute("DELETE FROM tenantfair_partition")
-    session.execute("DELETE FROM tenantfair_policy")
+    for table in ("nudge", "alarm", "cursor", "policy"):
+        session.execute(f"DELETE FROM tenantfair_{table}")
     session.execute("INSERT INTO tenantfair_policy (id) VALUES (1)")
 
 

@@ -1,8 +1,9 @@
--- One claim under the domain's own lease and attempts, by the database's clock. The fallbacks let the
--- function itself report a missing policy row. With `unflushed` the commit of this transaction, the claim's
--- own, is not waited for; with `own` it is not where nothing was granted and only the cursor moved, nor where
--- another claim was under way: those that come behind would wait for the disk too (decision 0010). `crowded`
--- says so, for whoever is to wait before a run starts.
+-- One claim with the domain's lease and attempts, by the database's clock. The fallbacks let the function itself
+-- report a missing policy row.
+--
+-- `own` says that the transaction is the claim's alone. Its commit then does not wait for the disk if `unflushed` is
+-- set, if nothing was granted, or if another claim was under way, because the claims behind it would wait too.
+-- `contended` reports the last case, so that the caller waits before a run starts (claim/durability.py).
 
 SELECT
     claimed.row_kind,
@@ -43,14 +44,15 @@ SELECT
     claimed.cursor_before,
     claimed.laps_after,
     claimed.cursor_after,
-    at.crowded
+    extract(epoch FROM claimed.eligible_at - at.now)::float8 AS next_in,
+    at.contended
 FROM (
     SELECT
         coalesce(%(now)s::timestamptz, clock_timestamp()) AS now,
-        -- The claim's own door: taken here already when nobody is there.
+        -- The claim's advisory lock, taken here already if it is free.
         %(own)s::boolean AND NOT pg_try_advisory_xact_lock(
             8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint
-        ) AS crowded,
+        ) AS contended,
         (
             SELECT ARRAY[found.lease_seconds, found.max_attempts]
             FROM tenantfair_policy AS found
@@ -70,7 +72,7 @@ CROSS JOIN LATERAL tenantfair_claim(
 ) AS claimed
 WHERE CASE
     WHEN claimed.row_kind = 'call'
-        AND (%(unflushed)s::boolean OR at.crowded OR %(own)s::boolean AND claimed.outcome_count = 0)
+        AND (%(unflushed)s::boolean OR at.contended OR %(own)s::boolean AND claimed.outcome_count = 0)
     THEN set_config('synchronous_commit', 'off', true) IS NOT NULL
     ELSE true
 END

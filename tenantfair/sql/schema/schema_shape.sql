@@ -55,7 +55,7 @@ SELECT
 FROM pg_constraint AS found
 JOIN ours
     ON ours.oid = found.conrelid
-WHERE found.contype IN ('c', 'f')
+WHERE found.contype IN ('c', 'f', 'u')
 UNION ALL
 SELECT
     'index',
@@ -87,6 +87,7 @@ SELECT
                 string_agg(
                     CASE
                         WHEN type.typnamespace = 'pg_catalog'::regnamespace
+                            OR type.typnamespace = home.oid AND type.typname ~ '^_?tenantfair_'
                             THEN replace(format_type(type.oid, NULL), '"', '')
                         ELSE namespace.nspname || '.' || type.typname
                     END,
@@ -102,35 +103,20 @@ SELECT
             ON namespace.oid = type.typnamespace
     ),
     CASE
-        WHEN found.proname = 'tenantfair_claim_lap' THEN
-            CASE
-                WHEN found.prokind <> 'p' THEN 'not a procedure'
-                WHEN found.proconfig IS NOT NULL OR found.prosecdef THEN 'bound, so it cannot commit'
-            END
         WHEN found.prokind <> 'f' THEN 'not a plain function'
-        WHEN found.prosecdef <> (found.proname IN (
-            'tenantfair_fold',
-            'tenantfair_partition_schedule',
-            'tenantfair_pending_fold',
-            'tenantfair_run_deleted',
-            'tenantfair_run_inserted',
-            'tenantfair_run_updated',
-            'tenantfair_truncate_guard'
-        ))
+        WHEN found.prosecdef <> (found.proname = ANY (%(definers)s::text[]))
         THEN CASE WHEN found.prosecdef THEN 'run with the rights of its owner' ELSE 'not run with the rights of its owner' END
-        WHEN found.proname IN ('tenantfair_claim', 'tenantfair_fold')
+        WHEN found.proname = ANY (%(planned)s::text[])
             AND NOT coalesce(
                 found.proconfig
                     @> '{plan_cache_mode=force_generic_plan,enable_seqscan=off,enable_bitmapscan=off}'::text[],
                 false
             )
             THEN 'without the settings of its plans'
-        -- A step of the claim, whose search path it has.
-        WHEN found.proname IN (
-            'tenantfair_dormant', 'tenantfair_skim', 'tenantfair_probe', 'tenantfair_grantable', 'tenantfair_heads'
-        ) THEN NULL
-        -- An immutable function looks nothing up, and unbound it can be inlined.
-        WHEN found.provolatile <> 'i' AND NOT coalesce(found.proconfig && home.pinned_paths, false)
+        -- The others have the search path of the function that calls them.
+        WHEN found.proname = ANY (%(bound)s::text[])
+            AND found.provolatile <> 'i'
+            AND NOT coalesce(found.proconfig && home.pinned_paths, false)
             THEN 'not bound to its schema'
     END
 FROM pg_proc AS found

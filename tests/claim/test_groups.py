@@ -1,0 +1,92 @@
+"""The members of a group share their parent's turn and limits."""
+
+from collections import Counter
+
+import pytest
+from psycopg import errors
+
+from tests.support.claim_support import at
+
+
+def keys(domain, number, runs):
+    names = [f"key{index:02}" for index in range(number)]
+    domain.group("parent", *names)
+    for name in names:
+        domain.queued(name, runs)
+    return names
+
+
+@pytest.mark.parametrize("demand", [1, 8, 50])
+def test_forty_keys_under_one_parent_get_one_fifth_against_four_tenants(domain, demand):
+    domain.policy(cap=1000)
+    names = keys(domain, 40, 3)
+    for name in "abcd":
+        domain.queued(name, 50)
+    starts = Counter(scope for _ in range(200 // demand) for scope in domain.claim(demand).scopes)
+    assert starts == dict.fromkeys(names, 1) | dict.fromkeys("abcd", 40)
+
+
+def test_the_default_cap_holds_for_each_member_and_not_for_the_group(domain):
+    domain.policy(cap=2)
+    names = keys(domain, 3, 5)
+    assert domain.claim(50).scopes == names * 2
+
+
+def test_a_slot_under_the_parents_cap_goes_to_the_next_member(domain):
+    names = keys(domain, 4, 1)
+    domain.override("parent", 2)
+    first = domain.claim(50)
+    assert (first.scopes, domain.awake()) == (names[:2], set())
+    domain.finish(domain.ids(first.outcomes)[0])
+    assert domain.claim(50).scopes == [names[2]]
+
+
+def test_the_parents_rate_holds_for_the_members_together(domain):
+    names = keys(domain, 4, 5)
+    domain.options("parent", rate="1/s", rate_micros=10**6, burst=3)
+    assert domain.claim(50).scopes == names[:3]
+    assert domain.claim(50, now=at(2)).scopes == [names[3], names[0]]
+
+
+def test_the_parents_pause_stops_queued_and_admitted_runs(domain):
+    (name,) = keys(domain, 1, 1)
+    domain.expired(name)
+    domain.options("parent", paused=True)
+    assert (domain.claim(5).denials, domain.awake()) == ({"paused": 1}, set())
+    domain.options("parent", paused=False)
+    assert domain.claim(5).scopes == [name, name]
+
+
+def test_a_member_with_a_locked_head_does_not_stop_the_others(domain):
+    domain.group("parent", "a", "b")
+    domain.locking_runs(*domain.queued("a"))
+    domain.queued("b")
+    assert domain.claim().scopes + domain.claim().scopes == ["b"]
+
+
+def test_queued_runs_follow_their_tenant_into_a_group_and_out_of_it(domain):
+    domain.queued("a", 3)
+    domain.group("parent", "a")
+    domain.override("parent", 1)
+    assert domain.claim(5).scopes == ["a"]
+    domain.options("a", group_key=None)
+    assert domain.claim(5).scopes == ["a", "a"]
+
+
+def test_a_write_that_commits_after_its_tenant_left_the_group_still_wakes_it(domain):
+    domain.group("parent", "a")
+    (run,) = domain.queued("a", wake=3600)
+    writer = domain.holding("UPDATE tenantfair_run SET wake_at = %s WHERE id = %s", [at(-1), run])
+    domain.options("a", group_key=None)
+    assert domain.claim().scopes == []
+    writer.commit()
+    assert domain.claim().scopes + domain.claim().scopes == ["a"]
+
+
+def test_the_database_refuses_a_parent_that_has_a_parent(domain):
+    domain.group("parent", "a")
+    domain.group("other")
+    with pytest.raises(errors.ForeignKeyViolation):
+        domain.options("b", group_key="a")
+    with pytest.raises(errors.ForeignKeyViolation):
+        domain.options("parent", group_key="other")

@@ -1,0 +1,64 @@
+"""Where slots are shared, tenants below their share come first and the rest is lent."""
+
+from collections import Counter
+
+import pytest
+
+from tests.support.claim_support import at
+
+
+@pytest.fixture(autouse=True)
+def slots(domain):
+    domain.policy(cap=1000)
+    domain.options(share="slots")
+
+
+def test_a_lone_tenant_borrows_everything_up_to_its_cap(domain):
+    domain.queued("a", 30)
+    assert len(domain.claim(16).outcomes) == 16
+    domain.override("a", 20)
+    assert len(domain.claim(16).outcomes) == 4
+
+
+def test_threads_go_to_the_fewest_running_per_weight(domain):
+    domain.claimed("a", 6)
+    domain.options("c", weight=2)
+    for name in "abc":
+        domain.queued(name, 30)
+    assert Counter(domain.claim(12).scopes) == {"b": 4, "c": 8}
+
+
+def test_nothing_is_lent_while_a_tenant_below_its_share_waits_beyond_the_scan_budget(domain):
+    domain.claimed("long")
+    domain.queued("long", 100)
+    for number in range(50):
+        domain.queued(f"t{number}")
+    assert "long" not in domain.claim(100).scopes
+    assert Counter(domain.claim(20).scopes)["long"] == 2
+
+
+def test_equal_borrowers_take_the_odd_thread_in_turn(domain):
+    for name in "abc":
+        domain.claimed(name)
+        domain.queued(name, 5)
+    served = []
+    for second in range(6):
+        found = domain.claim(now=at(second))
+        served += found.scopes
+        domain.finish(*domain.ids(found.outcomes))
+    assert served == list("abcabc")
+
+
+def test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer(domain):
+    domain.queued("long", 30)
+    assert len(domain.claim(16, reserve=2).outcomes) == 14
+    assert domain.claim(2, reserve=2).scopes == []
+    domain.queued("new", 5)
+    assert domain.claim(2, reserve=2).scopes == ["new"]
+
+
+def test_a_groups_live_claims_count_together(domain):
+    domain.group("parent", "x", "y")
+    for name in ("x", "y", "a"):
+        domain.queued(name, 10)
+    assert Counter(domain.claim(8).scopes) == {"a": 4, "x": 2, "y": 2}

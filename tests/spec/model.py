@@ -1,24 +1,34 @@
-"""A claim call said a second time, visit by visit and in plain Python, to compare the real one with.
+"""The rules of docs/internals/claim.md in plain Python, to compare the SQL with.
 
-Imports nothing of the package. Times are any values that compare. Nothing happens at the same time as a call
-here: what other sessions hold locked, they hold from before the call until after it.
+Imports nothing of the package. Times and intervals are datetimes and timedeltas, or integers. Nothing happens
+during a call: other sessions hold their locks from before it until after it.
+
+The model does not say which writes nudge a tenant. A call takes the nudges and the due alarms as arguments, and
+without them walks exactly the tenants that have work that can start. `Moment.startable` states what parking
+must never hide.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from fractions import Fraction
+from itertools import zip_longest
+from typing import Any, NamedTuple
 
 GRANTS = 32
-QUANTUM = 8
-PAGE = 16
+OUTCOMES = 256
+ROUNDS = 8
+LAP_MARGIN = 32
+# A visit reads this many candidates more than its share, in case some are locked.
+SPARE = 8
+UNLIMITED = 2**31 - 1
 
 
 @dataclass
 class Row:
-    """One run. Healthy rows are due at `wake_at` or claimed at `claimed_at`; `parked` names other states."""
+    """One run. A healthy one is due at `wake_at` or claimed at `claimed_at`; `inactive` names other states."""
 
     id: int
     scope: str
@@ -26,16 +36,54 @@ class Row:
     claimed_at: Any = None
     admitted: bool = False
     attempts: int = 0
-    parked: str | None = None
+    inactive: str | None = None
     locked: bool = False
+    queue: str = "default"
+    priority: int = 0
 
     @property
-    def unfinished(self) -> bool:
-        return self.parked in (None, "waiting", "poisoned")
+    def work_class(self) -> str:
+        return "expired" if self.wake_at is None else "admitted_ready" if self.admitted else "queued_ready"
+
+    @property
+    def eligible_at(self) -> Any:
+        return self.claimed_at if self.wake_at is None else self.wake_at
 
 
-@dataclass(frozen=True)
-class Outcome:
+@dataclass
+class Tenant:
+    """One partition. `interval` is the time per token, and a parent's `group` is its own name."""
+
+    position: int
+    cap: int | None = None
+    weight: int = 1
+    interval: Any = None
+    burst: int | None = None
+    paused: bool = False
+    group: str | None = None
+    locked: bool = False
+    epoch: int = 0
+    empty_at: Any = None
+    member_turn: int = 0
+    lent_at: Any = None
+
+
+class Cursor(NamedTuple):
+    position: int = 0
+    laps: int = 0
+    lap_end: int | None = None
+    turn_used: int = 0
+
+
+class Nudge(NamedTuple):
+    """Puts a position on the walk of one queue, or of all. A due alarm has the same shape."""
+
+    position: int
+    scope: str
+    queue: str = ""
+
+
+class Outcome(NamedTuple):
     visit: int
     ordinal: int
     id: int
@@ -46,8 +94,7 @@ class Outcome:
     eligible_at: Any
 
 
-@dataclass(frozen=True)
-class Inspection:
+class Inspection(NamedTuple):
     visit: int
     cursor_before: int
     cursor_after: int
@@ -58,186 +105,397 @@ class Inspection:
 
 @dataclass
 class Domain:
-    positions: dict[str, int]
+    """`cursors` has one cursor for each set of queues; the key None stands for all queues."""
+
+    tenants: dict[str, Tenant]
     rows: list[Row]
     cap: int = 10
-    overrides: dict[str, int] = field(default_factory=dict)
-    locked_scopes: set[str] = field(default_factory=set)
+    interval: Any = None
+    burst: int | None = None
+    paused: bool = False
+    paused_queues: Collection[str] = ()
+    queue_caps: Mapping[str, int] = field(default_factory=dict)
+    share: str = "starts"
     budget: int = 32
     max_attempts: int = 5
-    cursor: int = 0
-    laps: int = 0
-    epochs: Counter[str] = field(default_factory=Counter)
+    cursors: dict[frozenset[str] | None, Cursor] = field(default_factory=dict)
 
-    def ring(self) -> list[tuple[int, str]]:
-        on_it = {row.scope for row in self.rows if row.unfinished}
-        return sorted((position, scope) for scope, position in self.positions.items() if scope in on_it)
+    def turn_of(self, scope: str) -> str:
+        """Return the tenant whose position takes the turns for `scope`: its parent, or itself."""
+        group = self.tenants[scope].group
+        return scope if group is None else group
 
-    def admitted(self, scope: str) -> int:
-        return sum(row.admitted for row in self.rows if row.scope == scope)
+    def members(self, scope: str) -> list[str]:
+        """Return `scope` and the tenants that have it as their parent."""
+        return [name for name, tenant in self.tenants.items() if scope in (name, tenant.group)]
 
-    def cap_of(self, scope: str) -> int:
-        return self.overrides.get(scope, self.cap)
+    def admitted(self, *scopes: str, queue: str | None = None) -> int:
+        return sum(row.admitted and row.scope in scopes and queue in (None, row.queue) for row in self.rows)
 
     def claim(self, **arguments: Any) -> Call:
+        """Make one call, with the arguments of `Call`, and change the domain as it does."""
         call = Call(self, **arguments)
-        call.walk()
+        call.run()
         return call
 
 
-class Call:
-    def __init__(
-        self, domain: Domain, *, now: Any, expired_before: Any, demand: int, preference: str | None
-    ) -> None:
+class Moment:
+    """What may start in a domain at one time, if no row is locked and the domain is not paused."""
+
+    def __init__(self, domain: Domain, now: Any, expired_before: Any) -> None:
         self.domain, self.now, self.expired_before = domain, now, expired_before
-        self.demand, self.preference = demand, preference
-        self.served: set[str] = set()
-        self.sight = 0
+
+    def startable(self, scopes: Collection[str] | None = None) -> list[Row]:
+        """Return the runs that are due and that no limit holds back."""
+        return [row for row, limit in self.due(scopes) if limit is None]
+
+    def due(self, scopes: Collection[str] | None = None) -> list[tuple[Row, str | None]]:
+        """Return the due and the expired runs, each with the limit that holds it back."""
+        rows = [
+            row for row in self.domain.rows if (scopes is None or row.scope in scopes) and self.is_due(row)
+        ]
+        one_of_each = {(row.scope, row.queue, row.admitted): row for row in rows}
+        limits = {kind: self.limit(row) for kind, row in one_of_each.items()}
+        return [(row, limits[row.scope, row.queue, row.admitted]) for row in rows]
+
+    def is_due(self, row: Row) -> bool:
+        if row.claimed_at is not None:
+            return row.admitted and row.claimed_at < self.expired_before
+        return row.wake_at is not None and row.wake_at <= self.now
+
+    def limit(self, row: Row) -> str | None:
+        domain = self.domain
+        tenant, parent = domain.tenants[row.scope], domain.tenants[domain.turn_of(row.scope)]
+        if tenant.paused or parent.paused or row.queue in domain.paused_queues:
+            return "paused"
+        if row.admitted:
+            return None
+        slots, tokens = zip(self.own_room(row.scope), self.group_room(tenant.group), strict=True)
+        if min(*slots, self.queue_slots(row.scope, row.queue)) <= 0:
+            return "cap_debt_denial"
+        return "rate_limited" if min(tokens) <= 0 else None
+
+    def own_room(self, scope: str) -> tuple[int, int]:
+        """Return the free slots and the tokens for a tenant's own runs."""
+        domain, tenant = self.domain, self.domain.tenants[scope]
+        slots = (tenant.cap or domain.cap) - domain.admitted(scope)
+        return slots, self.tokens(tenant, tenant.interval or domain.interval)
+
+    def group_room(self, group: str | None) -> tuple[int, int]:
+        """Return the free slots and the tokens of a group. The domain's cap and rate do not apply to it."""
+        if group is None:
+            return UNLIMITED, UNLIMITED
+        parent = self.domain.tenants[group]
+        slots = (parent.cap or UNLIMITED) - self.domain.admitted(*self.domain.members(group))
+        return slots, self.tokens(parent, parent.interval)
+
+    def queue_slots(self, scope: str, queue: str) -> int:
+        return self.domain.queue_caps.get(queue, UNLIMITED) - self.domain.admitted(scope, queue=queue)
+
+    def tokens(self, tenant: Tenant, interval: Any) -> int:
+        return UNLIMITED if interval is None else (self.now - self.empty_at(tenant, interval)) // interval
+
+    def empty_at(self, tenant: Tenant, interval: Any) -> Any:
+        """Return when the bucket was empty. It holds at most a burst of tokens."""
+        full = self.now - (tenant.burst or self.domain.burst or 1) * interval
+        return full if tenant.empty_at is None else max(tenant.empty_at, full)
+
+
+class Call(Moment):
+    """One claim. After `run` it has its `outcomes`, its `inspections` and its `disposition`."""
+
+    def __init__(
+        self,
+        domain: Domain,
+        *,
+        now: Any,
+        expired_before: Any,
+        demand: int,
+        preference: str | None = None,
+        queues: Collection[str] | None = None,
+        reserve: int = 0,
+        nudges: Iterable[Nudge] | None = None,
+        alarms: Collection[Nudge] = (),
+    ) -> None:
+        super().__init__(domain, now, expired_before)
+        self.demand, self.preference, self.reserve, self.alarms = demand, preference, reserve, alarms
+        self.queues = None if queues is None else frozenset(queues)
+        self.scope_at = {tenant.position: scope for scope, tenant in domain.tenants.items()}
+        self.nudges = self.nudges_for(None) if nudges is None else list(nudges)
+        self.cursor = domain.cursors.get(self.queues, Cursor())
+        self.left, self.grants_left = min(demand, OUTCOMES), GRANTS
+        self.refused: set[str] = set()
         self.outcomes: list[Outcome] = []
         self.inspections: list[Inspection] = []
+        self.disposition = "exhausted"
 
-    # The walk
+    # The call
 
-    def walk(self) -> None:
-        domain = self.domain
-        grants, visits = GRANTS, domain.budget
-        while (left := self.demand - len(self.outcomes)) and grants and visits and (ring := domain.ring()):
-            ahead = [place for place in ring if place[0] > domain.cursor]
-            if not ahead:
-                ahead, domain.laps = ring, domain.laps + 1
-            ahead = ahead[:visits]
-            plan = self.plan(ahead, left, grants)
-            for position, scope in ahead:
-                before, domain.cursor = domain.cursor, position
-                visits -= 1
-                disposition, granted = (
-                    self.visit(scope, plan[scope]) if scope in plan else (self.nothing(scope), 0)
-                )
-                grants -= granted > 0
-                domain.epochs[scope] += granted > 0
-                self.inspections.append(
-                    Inspection(len(self.inspections) + 1, before, position, scope, disposition, granted)
-                )
-                if plan and scope == list(plan)[-1]:
-                    break
+    def run(self) -> None:
+        if self.domain.paused:
+            return
+        self.cursor = self.cursor._replace(lap_end=self.cursor.lap_end or self.new_lap_end())
+        self.park({alarm.position for alarm in self.alarms}, self.alarms)
+        is_done = self.take_turns() and len(self.alarms) < self.domain.budget
+        if is_done and self.domain.share == "slots":
+            is_done = self.lend()
+        self.disposition = "exhausted" if is_done else "budget" if self.left else "filled"
+        if is_done:
+            self.cursor = self.cursor._replace(lap_end=None)
+        if self.inspections or self.alarms:
+            self.domain.cursors[self.queues] = self.cursor
 
-    def plan(self, ahead: list[tuple[int, str]], demand: int, grants: int) -> dict[str, int]:
-        """The quantum of every planned visit; no position that could be granted something is passed."""
-        self.sight = min(QUANTUM, demand)
-        grantable = {scope: n for _, scope in ahead if (n := self.grantable(scope))}
-        plan: dict[str, int] = {}
-        chosen = list(grantable)[:grants]
-        for index, scope in enumerate(chosen):
-            if demand:
-                plan[scope] = min(QUANTUM, grantable[scope], -(-demand // (len(chosen) - index)))
-                demand -= plan[scope]
-        return plan
+    def serves(self, queue: str) -> bool:
+        return self.queues is None or queue in self.queues
 
-    def grantable(self, scope: str) -> int:
-        """What a visit could grant if nobody held any lock."""
-        slots = self.domain.cap_of(scope) - self.domain.admitted(scope)
-        return len(list(self.grants(self.candidates(scope, QUANTUM, slots), slots, QUANTUM)))
+    def walk(self, *, borrowers: bool = False) -> list[int]:
+        """Return the positions with a nudge for the call's queues: those of borrowers, or all the others."""
+        awake = {nudge.position for nudge in self.nudges if not nudge.queue or self.serves(nudge.queue)}
+        return [at for at in sorted(awake) if (self.running(at) >= self.weight(at)) == borrowers]
 
-    def nothing(self, scope: str) -> str:
-        return "cap_debt_denial" if self.queued(scope) else "empty_page"
+    def weight(self, position: int) -> int:
+        tenant = self.domain.tenants[self.scope_at[position]]
+        return 1 if tenant.locked else tenant.weight
 
-    # One visit
+    def running(self, position: int) -> int:
+        """Return the live claims that count against a position's weight. A locked partition is not read."""
+        scope = self.scope_at[position]
+        if self.domain.share != "slots" or self.domain.tenants[scope].locked:
+            return 0
+        members = self.domain.members(scope)
+        claimed = (row for row in self.domain.rows if row.scope in members and row.claimed_at is not None)
+        return sum(row.claimed_at >= self.expired_before and self.serves(row.queue) for row in claimed)
 
-    def visit(self, scope: str, quantum: int) -> tuple[str, int]:
-        if scope in self.domain.locked_scopes:
-            return "partition_lock_skip", 0
-        slots = self.domain.cap_of(scope) - self.domain.admitted(scope)
-        page = self.candidates(scope, quantum, slots)
-        mine = [row for row in page if not row.locked]
-        granted = list(self.grants(mine, slots, quantum))
-        for ordinal, row in enumerate(granted, 1):
-            self.grant(row, ordinal)
-        if granted:
-            return "grant", len(granted)
-        if not mine:
-            return "lock_miss", 0
-        return "cap_debt_denial" if slots <= 0 else "denied", 0
+    # Turns
 
-    def candidates(self, scope: str, quantum: int, slots: int) -> list[Row]:
-        """At most a page of rows in the order in which the visit wants them, whoever holds them locked."""
-        ready, expired, queued = self.ready(scope), self.expired(scope), self.queued(scope)
-        seen = ready + queued[: self.sight]
-        queued = queued[: PAGE - len(ready)]
-        if not expired and not any(map(self.poisonous, seen)):
-            # Every queued row needs a slot then, and none is looked at that the visit could not promote.
-            queued = queued[: max(0, min(quantum, slots))]
-        admitted = sorted(ready + expired, key=self.rank)
-        heads: list[Row] = []
-        if self.demand > 1:
-            if "ready" not in self.served:
-                heads += ready[:1]
-            if "expired" not in self.served:
-                heads += expired[:1]
-            heads.sort(key=self.rank)
-            freed = sum(map(self.poisonous, heads))
-            if "ready" not in self.served and not ready and slots + freed > 0:
-                heads += queued[:1]
-        return list({row.id: row for row in heads + admitted + queued}.values())[:PAGE]
+    def take_turns(self) -> bool:
+        """Serve turns, and return whether the call has seen that no tenant waits for one."""
+        while self.left and self.grants_left and len(self.inspections) < self.domain.budget:
+            shares, is_whole = self.plan_turns()
+            if not self.serve(shares, is_loan=False) and is_whole:
+                return True
+        return False
 
-    def grants(self, mine: list[Row], slots: int, quantum: int) -> Iterator[Row]:
-        """Those of the locked candidates that are granted: the queue only as an unbroken run of its heads."""
-        granted = promoted = 0
-        # A head that finds no slot gets its second chance behind the admitted rows.
-        for row in mine + [row for row in mine if not row.admitted]:
-            if granted == quantum:
-                return
-            if row.admitted:
-                slots += self.poisonous(row)
-            elif slots > 0 and row in self.queued(row.scope)[promoted : promoted + 1]:
-                promoted += 1
-                slots -= not self.poisonous(row)
+    def plan_turns(self) -> tuple[dict[int, int], bool]:
+        """Return the share of each of the next positions, and whether they are the whole walk."""
+        cursor, walk = self.cursor, self.walk()
+        limit = min(self.grants_left, self.domain.budget - len(self.inspections))
+        if not self.refused:
+            limit = min(limit, self.left)
+        ahead = [at for at in walk if self.is_in_lap(at)]
+        behind = [at for at in walk if at not in ahead and at <= cursor.position]
+        visits = (ahead + behind if ahead else walk)[:limit]
+        is_whole = len(visits) < limit and (not ahead or max(self.scope_at) <= cursor.lap_end)
+
+        rounds = 1
+        if visits and is_whole and self.domain.share == "starts" and not cursor.turn_used:
+            rounds = max(1, self.left // sum(map(self.weight, visits)))
+            rounds = rounds if len(visits) == 1 else min(rounds, ROUNDS)
+        used = Counter({cursor.position: cursor.turn_used})
+        shares = {at: max(1, rounds * self.weight(at) - max(self.running(at), used[at])) for at in visits}
+        return shares, is_whole
+
+    def is_in_lap(self, position: int) -> bool:
+        cursor = self.cursor
+        return cursor.position - bool(cursor.turn_used) < position <= cursor.lap_end
+
+    def new_lap_end(self) -> int:
+        return max(self.scope_at, default=0) + LAP_MARGIN
+
+    def advance(self, position: int, granted: int, share: int, *, wraps: bool) -> None:
+        """Move the cursor to a visit. The turn stays open if the demand was filled before it was over."""
+        before = self.cursor
+        used = granted + (before.turn_used if position == before.position else 0)
+        self.cursor = Cursor(
+            position,
+            before.laps + wraps,
+            self.new_lap_end() if wraps else before.lap_end,
+            used if not self.left and granted < share else 0,
+        )
+
+    # Loans
+
+    def lend(self) -> bool:
+        """Lend the demand that is left, less the reserve, and return whether nothing more can be lent."""
+        while self.left and self.grants_left:
+            borrowers = [at for at in self.walk(borrowers=True) if self.scope_at[at] not in self.refused]
+            if not borrowers or self.left <= self.reserve:
+                return True
+            self.serve(self.plan_loans(borrowers), is_loan=True)
+        return False
+
+    def plan_loans(self, borrowers: list[int]) -> dict[int, int]:
+        running = {at: self.running(at) for at in borrowers}
+        loans: Counter[int] = Counter()
+
+        def rank(at: int) -> tuple[Any, ...]:
+            lent_at = self.domain.tenants[self.scope_at[at]].lent_at
+            return Fraction(running[at] + loans[at], self.weight(at)), lent_at is not None, lent_at, at
+
+        for _ in range(self.left - self.reserve):
+            loans[min(borrowers, key=rank)] += 1
+        return dict(list(loans.items())[: self.grants_left])
+
+    # Visits
+
+    def serve(self, shares: Mapping[int, int], *, is_loan: bool) -> bool:
+        """Make the visits of one plan until the demand is filled, and return whether any had a grant."""
+        demand, to_park = self.left, set()
+        # A plan wraps at most once, at its first position outside the lap.
+        wraps_at = next((at for at in shares if not self.is_in_lap(at)), None)
+        untidy = set(filter(self.is_untidy, shares))
+        for position, share in shares.items():
+            if not self.left:
+                break
+            scope, before = self.scope_at[position], self.cursor.position
+            granted, denial, is_spent = self.visit(scope, min(share, demand))
+            if not is_loan:
+                self.advance(position, granted, share, wraps=position == wraps_at)
+            elif granted:
+                self.domain.tenants[scope].lent_at = self.now
+            if granted:
+                self.grants_left -= 1
             else:
+                self.refused.add(scope)
+            if is_spent or position in untidy or (granted < share and self.left):
+                to_park.add(position)
+            disposition = "grant" if granted else denial or self.denial(scope)
+            number = len(self.inspections) + 1
+            self.inspections.append(
+                Inspection(number, before, self.cursor.position, scope, disposition, granted)
+            )
+        self.park(to_park)
+        return self.left < demand
+
+    def visit(self, scope: str, share: int) -> tuple[int, str | None, bool]:
+        """Grant up to `share` runs. Returns how many, the lock in the way, and whether the room is used up."""
+        domain, tenant = self.domain, self.domain.tenants[scope]
+        if tenant.locked:
+            return 0, "partition_lock_skip", False
+        if tenant.group is None:
+            room = len(self.queue(scope, share + 1))
+            candidates = self.candidates(scope, share, share)
+        else:
+            room = max(0, min(self.group_room(tenant.group)))
+            candidates = self.group_candidates(scope, share, room)
+
+        granted: list[Row] = []
+        served: list[str] = []
+        blocked: set[str] = set()
+        denial, promoted = None, 0
+        for row in candidates:
+            if len(granted) == min(share, self.left) or (not row.admitted and promoted == room):
                 continue
-            granted += 1
-            yield row
+            if tenant.group is not None:
+                served = [*(member for member in served if member != row.scope), row.scope]
+            if row.locked:
+                denial = denial or "lock_miss"
+                if not row.admitted:
+                    blocked.add(row.scope)
+            elif not row.admitted and row.scope in blocked:
+                denial = "denied"
+            else:
+                granted.append(row)
+                promoted += not row.admitted
+        for member in served:
+            last = max(domain.tenants[name].member_turn for name in domain.members(scope))
+            domain.tenants[member].member_turn = last + 1
+        self.lease(granted)
+        return len(granted), denial, 0 < promoted == room
 
-    def grant(self, row: Row, ordinal: int) -> None:
-        poison = self.poisonous(row)
-        eligible = row.claimed_at if row.wake_at is None else row.wake_at
-        work_class = (
-            "expired" if row.wake_at is None else "admitted_ready" if row.admitted else "queued_ready"
-        )
-        self.served.add("expired" if row.wake_at is None else "ready")
-        row.attempts += not poison
-        row.wake_at, row.claimed_at = None, None if poison else self.now
-        row.admitted, row.parked = not poison, "poisoned" if poison else None
-        visit = len(self.inspections) + 1
-        self.outcomes.append(
-            Outcome(visit, ordinal, row.id, row.scope, work_class, poison, row.attempts, eligible)
-        )
+    def queue(self, scope: str, limit: int) -> list[Row]:
+        """Return the first queued runs of a tenant, as far as it and each of its queues have room."""
+        rows = [row for row in self.startable([scope]) if not row.admitted and self.serves(row.queue)]
+        slots = {queue: self.queue_slots(scope, queue) for queue in {row.queue for row in rows}}
+        heads = []
+        for row in sorted(rows, key=lambda row: (-row.priority, row.wake_at, row.id)):
+            slots[row.queue] -= 1
+            if slots[row.queue] >= 0:
+                heads.append(row)
+        return heads[: max(0, min(limit, *self.own_room(scope)))]
 
-    # What a scope holds
+    def candidates(self, scope: str, share: int, queued: int) -> list[Row]:
+        """Return the runs of one tenant in the order in which a visit wants them."""
+        admitted = [row for row in self.startable([scope]) if row.admitted and self.serves(row.queue)]
+        by_age = sorted(admitted, key=lambda row: (row.eligible_at, row.id))
+        rows = by_age + self.queue(scope, queued)
+        heads = {row.work_class == "expired": row.id for row in reversed(rows)}.values()
 
-    def poisonous(self, row: Row) -> bool:
+        def rank(row: Row) -> tuple[bool, ...]:
+            is_preferred = self.preference == ("expired" if row.work_class == "expired" else "ready")
+            return (
+                self.demand > 1 and row.id in heads,
+                row.admitted,
+                row.admitted and self.demand == 1 and is_preferred,
+                row.admitted and self.is_poison(row),
+            )
+
+        return sorted(rows, key=rank, reverse=True)[: share + SPARE]
+
+    def group_candidates(self, parent: str, share: int, room: int) -> list[Row]:
+        """Return one run of each member in rotation, then a second of each, and so on."""
+        tenants = self.domain.tenants
+        if tenants[parent].group != parent:
+            # A member's own position takes no turns.
+            return []
+        members = sorted(self.domain.members(parent), key=lambda name: (tenants[name].member_turn, name))
+        each = [
+            self.candidates(name, share, min(share, room)) for name in members if not tenants[name].locked
+        ]
+        rounds = zip_longest(*[rows for rows in each if rows][:share])
+        return [row for rows in rounds for row in rows if row is not None][: share + SPARE]
+
+    def denial(self, scope: str) -> str:
+        members = self.domain.members(scope) if self.domain.turn_of(scope) == scope else []
+        return min((limit for _, limit in self.due(members) if limit), default="empty_page")
+
+    # Grants
+
+    def is_poison(self, row: Row) -> bool:
         return row.attempts >= self.domain.max_attempts
 
-    def rank(self, row: Row) -> tuple[Any, ...]:
-        """Among admitted rows: at demand one what the caller prefers, then poison, then age."""
-        expired = row.wake_at is None
-        preferred = self.demand == 1 and self.preference == ("expired" if expired else "ready")
-        return (not preferred, not self.poisonous(row), row.claimed_at if expired else row.wake_at, row.id)
+    def lease(self, rows: list[Row]) -> None:
+        domain = self.domain
+        for scope in {row.scope for row in rows}:
+            tenant = domain.tenants[scope]
+            tenant.epoch += 1
+            admissions = sum(row.scope == scope and not (row.admitted or self.is_poison(row)) for row in rows)
+            self.spend(tenant, tenant.interval or domain.interval, admissions)
+            if admissions and tenant.group not in (None, scope):
+                self.spend(domain.tenants[tenant.group], domain.tenants[tenant.group].interval, admissions)
+        visit = len(self.inspections) + 1
+        for ordinal, row in enumerate(rows, 1):
+            poison = self.is_poison(row)
+            row.attempts += not poison
+            self.outcomes.append(
+                Outcome(
+                    visit, ordinal, row.id, row.scope, row.work_class, poison, row.attempts, row.eligible_at
+                )
+            )
+            row.wake_at, row.claimed_at = None, None if poison else self.now
+            row.admitted, row.inactive = not poison, "poisoned" if poison else None
+            if poison:
+                self.nudges.append(Nudge(domain.tenants[domain.turn_of(row.scope)].position, row.scope))
+        self.left -= len(rows)
 
-    def queued(self, scope: str) -> list[Row]:
-        return self._due(scope, admitted=False)
+    def spend(self, tenant: Tenant, interval: Any, admissions: int) -> None:
+        if interval is not None:
+            tenant.empty_at = self.empty_at(tenant, interval) + admissions * interval
 
-    def ready(self, scope: str) -> list[Row]:
-        return self._due(scope, admitted=True)[:PAGE]
+    # Parking
 
-    def expired(self, scope: str) -> list[Row]:
-        rows = (
-            row
-            for row in self.domain.rows
-            if row.scope == scope and row.claimed_at is not None and row.admitted
-        )
-        old = (row for row in rows if row.claimed_at < self.expired_before)
-        return sorted(old, key=lambda row: (row.claimed_at, row.id))[:PAGE]
+    def is_untidy(self, position: int) -> bool:
+        """Return whether a visit parks the position whatever it grants, so that its nudges do not pile up."""
+        tenant = self.domain.tenants[self.scope_at[position]]
+        return not tenant.locked and tenant.epoch % 32 == 31
 
-    def _due(self, scope: str, *, admitted: bool) -> list[Row]:
-        rows = (row for row in self.domain.rows if row.scope == scope and row.wake_at is not None)
-        due = (row for row in rows if row.wake_at <= self.now and row.admitted == admitted)
-        return sorted(due, key=lambda row: (row.wake_at, row.id))
+    def park(self, positions: Collection[int], alarms: Iterable[Nudge] = ()) -> None:
+        """Replace the nudges of some positions by those that the work of the tenants they name needs."""
+        named = {each.scope for each in (*self.nudges, *alarms) if each.position in positions}
+        turns = {self.domain.turn_of(scope) for scope in named | {self.scope_at[at] for at in positions}}
+        self.nudges = [nudge for nudge in self.nudges if nudge.position not in positions]
+        self.nudges += self.nudges_for({member for turn in turns for member in self.domain.members(turn)})
+
+    def nudges_for(self, scopes: Collection[str] | None) -> list[Nudge]:
+        work = {(self.domain.turn_of(row.scope), row.queue) for row in self.startable(scopes)}
+        return [Nudge(self.domain.tenants[turn].position, turn, queue) for turn, queue in work]

@@ -1,0 +1,78 @@
+"""Reads a stored domain into the types of `tests/spec/model.py`, in plain SQL that calls no function of ours."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from datetime import datetime
+from typing import Any
+
+from psycopg.rows import tuple_row
+
+from tests.spec import model
+from tests.support.claim_support import Session
+
+_POLICY = """
+    SELECT *, rate_micros * interval '1 microsecond' AS token FROM tenantfair_policy
+"""
+_TENANTS = """
+    SELECT
+        scope_key, ring_position, max_active, coalesce(weight, 1), rate_micros * interval '1 microsecond', burst,
+        paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at
+    FROM tenantfair_partition JOIN tenantfair_schedule USING (scope_key)
+"""
+_ROWS = """
+    SELECT
+        id, scope_key, wake_at, claimed_at, tenant_admitted_at IS NOT NULL, claim_attempts,
+        CASE WHEN poisoned_at IS NOT NULL THEN 'poisoned' WHEN status <> 'running' THEN status END,
+        id = ANY (%s::bigint[]), queue_name, priority
+    FROM tenantfair_run ORDER BY id
+"""
+_CURSORS = "SELECT queues, ring_position, laps, lap_end, turn_used FROM tenantfair_cursor"
+_NUDGES = "SELECT ring_position, scope_key, queue_name FROM tenantfair_nudge"
+# Among alarms of one time, an index returns the rows in their physical order.
+_DUE_ALARMS = """
+    (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s ORDER BY due_at, ctid LIMIT %s)
+    UNION ALL
+    (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE claimed_at < %s ORDER BY claimed_at, ctid LIMIT %s)
+"""
+
+
+def read_domain(
+    session: Session, locked_runs: Collection[int] = (), locked_scopes: Collection[str] = ()
+) -> model.Domain:
+    policy = session.execute(_POLICY).fetchone()
+    cursors = {frozenset(queues): model.Cursor(*rest) for queues, *rest in _tuples(session, _CURSORS)}
+    cursors[None] = model.Cursor(
+        policy.scan_ring_position, policy.scan_laps, policy.scan_lap_end, policy.scan_turn_used
+    )
+    tenants = _tuples(session, _TENANTS, list(locked_scopes))
+    return model.Domain(
+        tenants={scope: model.Tenant(*rest) for scope, *rest in tenants},
+        rows=[model.Row(*row) for row in _tuples(session, _ROWS, list(locked_runs))],
+        cap=policy.max_active,
+        interval=policy.token,
+        burst=policy.burst,
+        paused=policy.paused,
+        paused_queues=policy.paused_queues,
+        queue_caps=policy.queue_caps,
+        share=policy.share,
+        budget=policy.scan_budget,
+        max_attempts=policy.max_attempts,
+        cursors=cursors,
+    )
+
+
+def read_nudges(session: Session) -> list[model.Nudge]:
+    return [model.Nudge(*row) for row in _tuples(session, _NUDGES)]
+
+
+def read_due_alarms(
+    session: Session, now: datetime, expired_before: datetime, limit: int | None = None
+) -> list[model.Nudge]:
+    """Return the oldest `limit` due alarms of each kind."""
+    return [model.Nudge(*row) for row in _tuples(session, _DUE_ALARMS, now, limit, expired_before, limit)]
+
+
+def _tuples(session: Session, query: str, *parameters: Any) -> list[tuple[Any, ...]]:
+    with session.cursor(row_factory=tuple_row) as cursor:
+        return cursor.execute(query, parameters).fetchall()

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from django.apps import apps
 from django.conf import settings as django_settings
 from django.core import checks
+from django.utils.functional import classproperty
 from django.utils.module_loading import import_string
 
 from tenantfair import payloads
@@ -47,6 +48,7 @@ from tenantfair.compat import (
 )
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
+from tenantfair.priorities import supports_priorities, task_priority
 from tenantfair.signatures import require_arguments_fit
 from tenantfair.tenant_schemas import public_schema, tenant_connection
 from tenantfair.tenants import (
@@ -159,11 +161,18 @@ class TenantFairBackend(BaseTaskBackend):
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
-    # Within a tenant runs start in order of their due time, so there is no priority to keep.
-    supports_priority = False
+
+    @classproperty
+    def supports_priority(cls) -> bool:  # type: ignore[override]
+        """True unless the engine is the legacy one. A priority orders the due runs of one tenant."""
+        return supports_priorities()
 
     def validate_task(self, task: AnyTask) -> None:
         """As Django's, and `run_after` may also be a timedelta, counted from the enqueue."""
+        try:
+            task_priority(task)
+        except InvalidRun as error:
+            raise InvalidTask(str(error)) from error
         run_after: object = task.run_after
         if isinstance(run_after, timedelta):
             task = copy_task(task, run_after=None)
@@ -216,7 +225,7 @@ class TenantFairBackend(BaseTaskBackend):
             task = resolve(view.task_path, view.backend)
         except UnknownTask as error:
             raise TaskResultMismatch(error.reason) from error
-        return _result(copy_task(task, queue_name=view.queue_name), view)
+        return _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return what is wrong with this backend's settings, without asking the database."""

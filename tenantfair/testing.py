@@ -9,7 +9,7 @@ def test_import(self):
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from django.db import connections
@@ -17,6 +17,7 @@ from psycopg.pq import TransactionStatus
 
 from tenantfair import claim, policy, runs
 from tenantfair.claim.base import Lease
+from tenantfair.claim.queues import validate_queues
 from tenantfair.conf import get_settings
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
@@ -32,7 +33,9 @@ __all__ = ["drain"]
 _BATCH = 32
 
 
-def drain(*, using: str | None = None, limit: int = 1000) -> list[Outcome]:
+def drain(
+    *, using: str | None = None, limit: int = 1000, queues: Iterable[str] | None = None
+) -> list[Outcome]:
     """Claim and run all that is due, by the same claim and policy as a worker; return the outcomes in order.
 
     Runs enqueued by tasks are run too; what is not due yet, a retry after its back-off included, stays: here
@@ -40,13 +43,16 @@ def drain(*, using: str | None = None, limit: int = 1000) -> list[Outcome]:
     raise `RuntimeError`, for some run comes back for ever. Works inside `TestCase`: a task's statement that
     fails there takes back what that attempt wrote, so that the test can go on.
 
+    `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued.
+
     Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
     django-tenants the test's schema is restored after each task.
     """
     alias = using if using is not None else get_settings().database
+    names = validate_queues(queues)
     policy.synchronize(using=alias)
     outcomes: list[Outcome] = []
-    for leases in _batches(alias):
+    for leases in _batches(alias, names):
         for lease in leases:
             if len(outcomes) == limit:
                 raise RuntimeError(
@@ -64,20 +70,19 @@ def _backed_off(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def _batches(alias: str) -> Iterator[Sequence[Lease]]:
-    """Claim until a whole lap of the ring has granted nothing."""
-    fruitless_since: tuple[int, int] | None = None
+def _batches(alias: str, queues: list[str] | None) -> Iterator[Sequence[Lease]]:
+    """Claim until a call grants nothing and reports that nothing is left, or locks block a whole lap."""
+    since: tuple[int, int] | None = None
     while True:
-        batch = claim.claim_due(_BATCH, using=alias, allow_in_transaction=True)
+        batch = claim.claim_due(_BATCH, using=alias, allow_in_transaction=True, queues=queues)
         for run in batch.poisoned:
             report_poisoned(logger, run, "drain")
         yield batch.leases
         if batch.call.outcomes:
-            fruitless_since = None
+            since = None
             continue
-        before, after = batch.call.before, batch.call.after
-        fruitless_since = fruitless_since or before
-        if after == before or after >= (fruitless_since[0] + 1, fruitless_since[1]):
+        laps, cursor = since = since or batch.call.before
+        if batch.call.exhausted or (batch.call.was_blocked and batch.call.after >= (laps + 1, cursor)):
             return
 
 

@@ -105,11 +105,6 @@ class TestEnqueue:
         with pytest.raises(InvalidTask, match="run_after"):
             tasks.add.using(run_after=invalid).enqueue(1)
 
-    @pytest.mark.parametrize("priority", [-1, 1, 100])
-    def test_priority_is_refused_by_the_flag_of_the_backend(self, priority: int) -> None:
-        with pytest.raises(InvalidTask, match="priority"):
-            tasks.add.using(priority=priority)
-
     def test_a_queue_is_checked_when_named_and_again_when_used(self) -> None:
         with with_backends(default={"QUEUES": ["default", "slow"]}):
             slow = tasks.add.using(queue_name="slow")
@@ -427,7 +422,7 @@ class TestResults:
             True,
             True,
         )
-        assert not backend.supports_priority
+        assert backend.supports_priority
 
 
 @pytest.mark.django_db

@@ -34,6 +34,24 @@ class InATestCase(TestCase):
         assert (result.return_value, result.attempts) == (3, 1)
         assert drain() == []
 
+    def test_runs_only_the_queues_that_it_is_given(self) -> None:
+        with self.settings(
+            TASKS={"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": []}}
+        ):
+            other, mail = enqueue(tasks.add, 1), enqueue(tasks.add, 1, queue_name="mail")
+
+            assert [outcome.lease.run_id for outcome in drain(queues=iter(["mail"]))] == [mail]
+            assert [outcome.lease.run_id for outcome in drain()] == [other]
+
+    def test_goes_on_after_calls_that_only_park_tenants(self) -> None:
+        policy.synchronize()
+        for number in range(70):
+            runs.cancel(enqueue(tasks.add, 1, tenant=f"idle {number}"))
+            enqueue(tasks.add, 1, tenant=f"idle {number}", run_after=timedelta(hours=1))
+        last = enqueue(tasks.add, 1, tenant="last")
+
+        assert [outcome.lease.run_id for outcome in drain()] == [last]
+
     def test_durable_blocks_work_in_tasks(self) -> None:
         for_tenant(tasks.in_a_durable_block, "acme").enqueue()
 

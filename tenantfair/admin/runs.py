@@ -148,7 +148,10 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
     def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
         errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
         sections = [
-            (None, {"fields": ("whole_id", "standing", "scope", "task", "queue_name", "backend")}),
+            (
+                None,
+                {"fields": ("whole_id", "standing", "scope", "task", "queue_name", "priority", "backend")},
+            ),
             (
                 _("Times"),
                 {

@@ -46,6 +46,7 @@ class Lease(NamedTuple):
     worker_ids: list[str]
     work_class: WorkClass
     eligible_at: datetime
+    priority: int = 0
 
     def __repr__(self) -> str:
         """Neither the token nor a payload, which would end up in logs."""
@@ -84,6 +85,14 @@ class Call:
     after: tuple[int, int] = (0, 0)
     exhausted: bool = False
     next_in: float | None = None
+
+    @property
+    def was_blocked(self) -> bool:
+        """Whether it was granted nothing and met another session's locks, as the next call may again.
+
+        Any other visit without a grant parks its tenant, so the next call gets further.
+        """
+        return not self.outcomes and any(map(self.denials.get, ("partition_lock_skip", "lock_miss", "stale")))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -63,8 +63,8 @@ def _lines(rows: Sequence[Columns], now: datetime) -> str:
     stamp = f"{now.isoformat()}Z"
     lines = [
         f"{run_id.hex}\t{tenant or ''}\t{path}\t{args}\t{kwargs}\t{queue}\t{backend}\t{limit}\t"
-        f"{stamp if after is None is delay else _due(now, after, delay)}\t{stamp}\t{stamp}\n"
-        for run_id, tenant, path, args, kwargs, queue, backend, limit, after, delay in rows
+        f"{priority}\t{stamp if after is None is delay else _due(now, after, delay)}\t{stamp}\t{stamp}\n"
+        for run_id, tenant, path, args, kwargs, queue, backend, limit, priority, after, delay in rows
     ]
     return "".join(lines).replace("\\", "\\\\")
 

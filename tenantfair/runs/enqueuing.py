@@ -28,6 +28,7 @@ def enqueue(
     run_after: datetime | timedelta | None = None,
     queue_name: str | None = None,
     retry_limit: int | None = None,
+    priority: int | None = None,
     using: str | None = None,
 ) -> UUID:
     """Create one run of `task` and return its id.
@@ -46,6 +47,7 @@ def enqueue(
         run_after=run_after,
         queue_name=queue_name,
         retry_limit=retry_limit,
+        priority=priority,
     )
     return create(new, using=using)[0]
 

@@ -14,6 +14,7 @@ from tenantfair import payloads
 from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import Settings, get_settings
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
+from tenantfair.priorities import task_priority, validate_priority
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import _arguments
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
@@ -40,7 +41,8 @@ class NewRun:
     """One run to enqueue. What is None comes from the task and its backend, then from the settings.
 
     `run_after` is an aware datetime, or a timedelta counted from the database's clock. `retry_limit` is the
-    number of attempts that may fail before the run fails.
+    number of attempts that may fail before the run fails. `priority`, -100..100, orders the due runs of one
+    tenant, highest first.
     """
 
     task: Any
@@ -51,6 +53,7 @@ class NewRun:
     run_after: datetime | timedelta | None = None
     queue_name: str | None = None
     retry_limit: int | None = None
+    priority: int | None = None
 
 
 class Columns(NamedTuple):
@@ -64,6 +67,7 @@ class Columns(NamedTuple):
     queue_name: str
     backend: str
     retry_limit: int
+    priority: int
     run_after: datetime | None
     delay: timedelta | None
 
@@ -76,6 +80,7 @@ class _Known(NamedTuple):
     queue: str
     backend: str
     retry_limit: int
+    priority: int
     database: str
 
 
@@ -90,12 +95,15 @@ class Preparation:
 
     def columns(self, new: NewRun) -> Columns:
         """Return the row for `new`; `InvalidRun`, `InvalidTenant` or `InvalidPayload` says what is wrong."""
-        task, path, queue, backend, limit, _ = self._tasks.get(id(new.task)) or self._known(new.task)
+        known = self._tasks.get(id(new.task)) or self._known(new.task)
+        task, path, queue, backend, limit, priority, _ = known
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name, task.get_backend().queues)
         if new.retry_limit is not None:
             limit = _arguments.count(new.retry_limit, what="retry_limit", low=0, high=32_767)
+        if new.priority is not None:
+            priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
         return Columns(
             new_run_id() if new.run_id is None else _arguments.run_id(new.run_id),
@@ -106,6 +114,7 @@ class Preparation:
             queue,
             backend,
             limit,
+            priority,
             *_arguments.due(after, what="run_after"),
         )
 
@@ -136,6 +145,7 @@ class Preparation:
             queue,
             alias,
             self._settings.retry_limit if limit is None else limit,
+            task_priority(task),
             database or self._settings.database,
         )
         self._tasks[id(task)] = known

@@ -91,6 +91,7 @@ class RunView:
     last_attempted_at: datetime | None
     finished_at: datetime | None
     updated_at: datetime
+    priority: int = 0
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]

@@ -19,7 +19,7 @@ import secrets
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +27,7 @@ from typing import Any, Final
 from django.db import Error, InterfaceError, OperationalError, connections
 
 from tenantfair import policy, schema
+from tenantfair.claim.queues import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import ConfigurationError
@@ -67,7 +68,10 @@ def default_worker_id() -> str:
 class Worker:
     """One worker process's work on one domain, from start to drained.
 
-    `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts.
+    `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
+    `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
+    above its share. Raises `ValueError` for bad `queues` or `reserve`.
+
     `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. Times are seconds; None means what
     the settings say.
     """
@@ -86,8 +90,11 @@ class Worker:
         health_file: Path | None = None,
         metrics_address: tuple[str, int] | None = None,
         on_event: Callable[..., None] | None = None,
+        queues: Iterable[str] | None = None,
+        reserve: int = 0,
     ) -> None:
         chosen = get_settings()
+        names = validate_queues(queues)
         self.config = WorkerConfig(
             settings=chosen,
             using=using or chosen.database,
@@ -100,6 +107,8 @@ class Worker:
             listen=chosen.listen if listen is None else listen,
             health_file=health_file,
             metrics_address=metrics_address,
+            queues=None if names is None else tuple(sorted(set(names))),
+            reserve=validate_reserve(reserve),
         )
         # Set once `run()` has ended.
         self.finished = threading.Event()
@@ -129,6 +138,8 @@ class Worker:
             # Before anything is connected: another driver cannot read what our sessions ask for.
             schema.require_postgresql(self.config.using)
             preflight.check_pools(self.config)
+            preflight.check_queues(self.config)
+            preflight.check_reserve(self.config)
             with self._requests:
                 return self._work() if self._boot() else EXIT_DRAINED
         finally:
@@ -225,10 +236,11 @@ class Worker:
             self._log(
                 logging.INFO,
                 "worker_started",
-                "Worker %s started on %r with %d threads",
+                "Worker %s started on %r with %d threads%s",
                 self.config.worker_id,
                 self.config.using,
                 self.config.concurrency,
+                f" for the queues {', '.join(self.config.queues)}" if self.config.queues else "",
             )
             self._supervise(runtime)
             code = self._drain(runtime)

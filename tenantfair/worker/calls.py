@@ -48,10 +48,11 @@ class Calls:
         self.more_until = 0.0
         self.due_at = math.inf
 
-    def claim(self, demand: int, *, asks: bool) -> ClaimBatch | None:
+    def claim(self, demand: int, *, asks: bool, spare: int = 0) -> ClaimBatch | None:
         """Make one call; None, and no call, when it `asks` first and nothing could be granted.
 
-        The question is left out while more work is expected anyway.
+        The question is left out while more work is expected anyway. `spare` threads are free beyond the
+        demand, and count towards the reserve.
         """
         with _turns[self._alias], self._deadline():
             self.asked_at = time.monotonic()
@@ -66,7 +67,7 @@ class Calls:
                 preference=self._preference if demand == 1 else None,
                 using=self._alias,
                 queues=self._queues,
-                reserve=self._reserve,
+                reserve=max(self._reserve - spare, 0),
             )
         if demand == 1:
             self._preference = "expired" if self._preference == "ready" else "ready"

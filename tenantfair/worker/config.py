@@ -23,3 +23,5 @@ class WorkerConfig:
     listen: bool
     health_file: Path | None
     metrics_address: tuple[str, int] | None
+    queues: tuple[str, ...] | None = None
+    reserve: int = 0

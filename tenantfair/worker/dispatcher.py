@@ -1,7 +1,7 @@
 """When to claim and how much: a thread of its own, one claim in flight.
 
 A poll asks first whether anything could be granted. If so it claims for all free threads, and after a call
-that left threads free it claims again at once, until nothing is left or the cursor has gone a whole lap. A
+that left threads free it claims again at once, until nothing is left or locks block a whole lap. A
 filled call is a sign that there is more: for a quarter of a second after it, threads that become free are
 claimed for without asking, and those whose outcome is just being stored are waited for, at most 2 ms, so that
 one call serves them together.
@@ -182,6 +182,10 @@ class Dispatcher:
         demand = min(self._free(), _LARGEST_DEMAND)
         return demand if self._left is None else min(demand, self._left)
 
+    def _spare(self, demand: int) -> int:
+        """Return the free threads that are not claimed for, because the demand is at one of its limits."""
+        return max(self._free() - demand, 0) if demand in (_LARGEST_DEMAND, self._left) else 0
+
     def _gathered_demand(self) -> int:
         """Return the demand; while there is more work, with the threads that are just about to be free."""
         deadline = min(self._calls.more_until, time.monotonic() + _GATHER_SECONDS)
@@ -215,7 +219,7 @@ class Dispatcher:
         granted = False
         asks = True
         while (demand := self._gathered_demand()) > 0:
-            batch = self._calls.claim(demand, asks=asks)
+            batch = self._calls.claim(demand, asks=asks, spare=self._spare(demand))
             self.beat = time.monotonic()
             if batch is None:
                 break
@@ -229,7 +233,7 @@ class Dispatcher:
             if end is None:
                 laps, cursor = batch.call.before
                 end = (laps + 1, cursor)
-            if batch.call.exhausted or (batch.call.outcomes == 0 and batch.call.after >= end):
+            if batch.call.exhausted or (batch.call.was_blocked and batch.call.after >= end):
                 break
         return granted
 

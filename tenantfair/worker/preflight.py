@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from typing import Any, Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from tenantfair.compat import task_backends
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.sql import load
@@ -46,6 +48,44 @@ def _pool_problem(alias: str, config: WorkerConfig) -> str | None:
         f" DATABASES[{alias!r}]['OPTIONS']['pool'] = {{'max_size': {config.concurrency}}},"
         f" or start the worker with --concurrency {pool.max_size}"
     )
+
+
+def check_queues(config: WorkerConfig) -> None:
+    """Raise `ConfigurationError` if the engine cannot serve single queues; warn of a name that looks wrong.
+
+    An unknown name is not refused: a queue that was removed from QUEUES may still have runs to finish.
+    """
+    if config.queues is None:
+        return
+    if config.settings.engine != "tenant_fair":
+        raise ConfigurationError(
+            'the legacy engine serves all queues: set TENANTFAIR["ENGINE"] = "tenant_fair",'
+            " or leave out --queue"
+        )
+    allowed = []
+    for alias in task_backends:
+        with suppress(ImproperlyConfigured):  # the system checks report a backend that cannot be loaded
+            allowed.append(task_backends[alias].queues)
+    for name in config.queues:
+        # An empty QUEUES allows every name.
+        if not any(name in queues or not queues for queues in allowed):
+            known = ", ".join(sorted(map(str, set().union(*allowed))))
+            _warn(config, f"queue {name!r} is not in the QUEUES of any backend in TASKS, which have: {known}")
+
+
+def check_reserve(config: WorkerConfig) -> None:
+    """Raise `ConfigurationError` for a reserve that would have no effect or leave no thread to lend."""
+    if not config.reserve:
+        return
+    if config.settings.engine != "tenant_fair" or config.settings.share != "slots":
+        raise ConfigurationError(
+            '--reserve keeps threads from tenants above their share, so it needs'
+            ' TENANTFAIR["SHARE"] = "slots" and the engine "tenant_fair"'
+        )
+    if config.reserve >= config.concurrency:
+        raise ConfigurationError(
+            f"--reserve {config.reserve} must be below the concurrency, which is {config.concurrency}"
+        )
 
 
 def check_server(config: WorkerConfig) -> None:

@@ -100,6 +100,8 @@ class Runtime:
             until_idle=config.until_idle,
             limit=config.max_tasks,
             availability=self.availability,
+            queues=config.queues,
+            reserve=config.reserve,
             worker_id=config.worker_id,
             report=report,
         )

@@ -20,7 +20,6 @@ from tasks import test_dummy_backend, test_tasks
 
 DOUBLE = "reads or clears the list that the test double keeps in memory"
 CLASS = "asserts the class of the test double"
-PRIORITY = "sets a priority, which this backend refuses by its flag; test_backend has it refused"
 SYNC = "calls the database synchronously from a coroutine, which Django itself forbids"
 
 EXCLUDED = {
@@ -33,14 +32,11 @@ EXCLUDED = {
         "test_using_correct_backend": CLASS,
     },
     "TaskTestCase": {
-        "test_chained_using": PRIORITY,
         "test_enqueue_task": DOUBLE,
         "test_enqueue_task_async": DOUBLE,
         "test_get_backend": CLASS,
-        "test_invalid_priority": PRIORITY,
         "test_refresh_result": SYNC,
         "test_using_correct_backend": CLASS,
-        "test_using_priority": PRIORITY,
     },
 }
 

@@ -660,4 +660,4 @@ def test_the_help_says_why_there_is_no_queue_option(capsys: pytest.CaptureFixtur
     with pytest.raises(SystemExit):
         call_command("tenantfair_worker", "--help")
 
-    assert "There is no --queue:" in capsys.readouterr().out
+    assert "A worker serves all queues unless --queue" in capsys.readouterr().out

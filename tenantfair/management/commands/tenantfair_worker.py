@@ -26,9 +26,7 @@ _SWITCH_SECONDS: Final = 0.001
 HELP: Final = """\
 Claim runs of one fairness domain (one database and schema) and run them until told to stop.
 
-There is no --queue: caps and rotation hold for all the work of a domain together, and a worker that skipped
-some of it would make a scope wait while its turn and its slots are used up. A queue name is checked and
-shown, and does not route. For work that must run elsewhere use another database or schema.
+A worker serves all queues unless --queue names some. A tenant's cap holds across all queues.
 
 SIGTERM or SIGINT drains: nothing more is claimed, what has not begun is given back, running tasks may end or
 yield until --drain-timeout. A second signal ends the process at once.
@@ -73,7 +71,25 @@ class Command(BaseCommand):
             metavar="N",
             help='tasks at once; TENANTFAIR["CONCURRENCY"] unless given',
         )
-        parser.add_argument("--batch", action="store_true", help="end, with 0, once nothing can be claimed")
+        parser.add_argument(
+            "--queue",
+            action="append",
+            type=_queue,
+            metavar="NAME",
+            help="serve only this queue; repeat it for several (default: all queues)",
+        )
+        parser.add_argument(
+            "--reserve",
+            type=integer(0, 999),
+            default=0,
+            metavar="N",
+            help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"',
+        )
+        parser.add_argument(
+            "--batch",
+            action="store_true",
+            help="end with 0 once nothing in its queues can start; throttled and paused runs stay",
+        )
         parser.add_argument(
             "--max-tasks", type=integer(1), metavar="N", help="start N tasks, then drain and end with 0"
         )
@@ -148,6 +164,8 @@ class Command(BaseCommand):
         return worker.drain_deadline or time.monotonic() + worker.config.drain_timeout
 
     def _worker(self, options: dict[str, Any]) -> Worker:
+        # `call_command()` passes a keyword on as it is.
+        queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
         with exit_codes():
             return Worker(
                 using=options["database"],
@@ -160,6 +178,8 @@ class Command(BaseCommand):
                 listen=False if options["no_listen"] else None,
                 health_file=options["health_file"],
                 metrics_address=options["metrics_port"],
+                queues=queues,
+                reserve=options["reserve"],
             )
 
     def _run(self, worker: Worker) -> int:
@@ -229,6 +249,12 @@ def _show_log(verbosity: int) -> None:
 def _worker_id(text: str) -> str:
     if not (text.isascii() and text.isprintable() and 1 <= len(text) <= 63):
         raise ArgumentTypeError(f"{text!r} is not 1..63 printable ASCII characters")
+    return text
+
+
+def _queue(text: str) -> str:
+    if not (text and text.isprintable()):
+        raise ArgumentTypeError(f"{text!r} is not the name of a queue")
     return text
 
 

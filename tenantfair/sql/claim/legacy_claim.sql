@@ -132,6 +132,7 @@ SELECT
     NULL::text AS poison_reason,
     NULL::text AS work_class,
     NULL::timestamptz AS eligible_at,
+    NULL::smallint AS priority,
     NULL::integer AS visit_ordinal,
     NULL::integer AS outcome_ordinal,
     CASE
@@ -169,6 +170,7 @@ SELECT
     claimed.poison_reason,
     claimed.class,
     claimed.eligible,
+    claimed.priority,
     1,
     claimed.ordinal,
     NULL

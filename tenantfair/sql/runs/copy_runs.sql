@@ -9,6 +9,7 @@ COPY tenantfair_run (
     queue_name,
     backend,
     retry_limit,
+    priority,
     wake_at,
     enqueued_at,
     updated_at

@@ -10,6 +10,7 @@ INSERT INTO tenantfair_run (
     queue_name,
     backend,
     retry_limit,
+    priority,
     wake_at,
     enqueued_at,
     updated_at
@@ -23,6 +24,7 @@ VALUES (
     %(queue_name)s::text,
     %(backend)s::text,
     %(retry_limit)s::smallint,
+    %(priority)s::smallint,
     coalesce(
         %(run_after)s::timestamptz,
         -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.

@@ -1,0 +1,128 @@
+"""A worker serves the queues that it is given, and lends no thread of its reserve."""
+
+from itertools import pairwise
+
+import pytest
+from django.core.management import CommandError, call_command
+
+from tenantfair import policy, runs
+from tenantfair.models import Run
+from tenantfair.worker import Worker, preflight
+from tests.support import tasks
+from tests.support.worker_parts import Bench, run_until_idle
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+SLOTS = {"DEFAULT_MAX_ACTIVE_RUNS": 10, "SHARE": "slots"}
+LEGACY = {"TENANT_MODE": "none"}
+
+
+@pytest.fixture(autouse=True)
+def queues(settings):
+    backend = {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": ["default", "mail", "imports"]}
+    settings.TASKS = {"default": backend}
+
+
+def enqueue(tenant="a", **options):
+    return runs.enqueue(tasks.echo, tenant_id=tenant, **options)
+
+
+def completed():
+    return sorted(Run.objects.filter(status="completed").values_list("queue_name", flat=True))
+
+
+def test_a_batch_ends_when_its_own_queues_are_drained():
+    for name in ("default", "mail", "imports") * 2:
+        enqueue(queue_name=name)
+
+    call_command(
+        "tenantfair_worker", "--batch", "--no-listen", "--queue=mail", "--queue=imports", verbosity=0
+    )
+    assert completed() == ["imports", "imports", "mail", "mail"]
+
+    call_command("tenantfair_worker", batch=True, no_listen=True, queue="default", verbosity=0)
+    assert len(completed()) == 6
+
+
+def test_a_lone_tenant_borrows_all_threads_but_the_reserve(settings):
+    settings.TENANTFAIR = SLOTS
+    policy.synchronize()
+    for _ in range(6):
+        enqueue()
+
+    with Bench(threads=5, reserve=2) as bench:
+        bench.until_polled()
+        assert len(bench.launched) == 3
+        enqueue("b")
+        bench.dispatcher.request()
+        bench.until_launched(4)
+
+    assert [lease.tenant_id for lease in bench.launched] == ["a", "a", "a", "b"]
+
+
+def test_threads_beyond_max_tasks_count_towards_the_reserve(settings):
+    settings.TENANTFAIR = SLOTS
+    policy.synchronize()
+    for _ in range(4):
+        enqueue()
+
+    with Bench(threads=5, reserve=2, limit=3) as bench:
+        bench.until_polled()
+
+    assert len(bench.launched) == 3
+
+
+def test_a_worker_with_a_reserve_runs_a_lone_tenant_on_the_other_threads(settings):
+    settings.TENANTFAIR = SLOTS
+    for _ in range(4):
+        enqueue()
+
+    run_until_idle(concurrency=4, reserve=3)
+
+    spans = list(Run.objects.order_by("started_at").values_list("started_at", "finished_at"))
+    assert len(completed()) == 4
+    assert all(earlier[1] <= later[0] for earlier, later in pairwise(spans))
+
+
+@pytest.mark.parametrize(
+    ("chosen", "flags", "remedy"),
+    [
+        (LEGACY, ["--queue=mail"], "legacy engine serves all queues"),
+        (LEGACY, ["--reserve=1"], "tenant_fair"),
+        ({"DEFAULT_MAX_ACTIVE_RUNS": 10}, ["--reserve=1"], 'SHARE"] = "slots"'),
+        (SLOTS, ["--reserve=4", "--concurrency=4"], "below the concurrency, which is 4"),
+    ],
+)
+def test_options_that_the_settings_do_not_support_end_the_start(settings, chosen, flags, remedy):
+    settings.TENANTFAIR = chosen
+
+    with pytest.raises(CommandError, match=remedy) as refusal:
+        call_command("tenantfair_worker", "--batch", *flags, verbosity=0)
+
+    assert refusal.value.returncode == 78
+
+
+@pytest.mark.parametrize("flag", ["--queue=", "--queue=a\tb", "--reserve=-1", "--reserve=few"])
+def test_a_bad_flag_is_wrong_usage(flag):
+    with pytest.raises(CommandError, match=flag.partition("=")[0]):
+        call_command("tenantfair_worker", "--batch", flag)
+
+
+@pytest.mark.parametrize("options", [{"queues": "mail"}, {"queues": []}, {"reserve": -1}, {"reserve": True}])
+def test_a_bad_argument_is_a_value_error(options):
+    with pytest.raises(ValueError, match=next(iter(options))):
+        Worker(**options)
+
+
+def test_a_queue_that_no_backend_has_is_a_warning(settings, caplog):
+    config = Worker(queues=["mail", "mial"]).config
+
+    preflight.check_queues(config)
+    settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": []}}
+    preflight.check_queues(config)
+
+    (record,) = caplog.records
+    assert (
+        "'mial' is not in the QUEUES of any backend in TASKS, which have: default, imports, mail"
+        in record.message
+    )

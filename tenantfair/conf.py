@@ -1,27 +1,30 @@
 """`settings.TENANTFAIR`, read late and validated in one place.
 
 `get_settings()` raises `ConfigurationError` naming the key and the remedy; `tenantfair.checks` turns the
-same messages into system checks. Values that hold for the whole domain (cap, lease, attempts) are only
-*asked for* here: a worker start writes them to the policy row, and the row is what claims obey.
+same messages into system checks. Values that hold for the whole domain (caps, share, rate, lease, attempts)
+are only *asked for* here: a worker start writes them to the policy row, and the row is what claims obey.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from copy import deepcopy
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from datetime import timedelta
 from typing import Any, Literal
 
 from django.conf import settings as django_settings
 from django.db import DEFAULT_DB_ALIAS
 
-from tenantfair.exceptions import ConfigurationError
+from tenantfair.exceptions import ConfigurationError, InvalidOption
+from tenantfair.rates import MAX_BURST, RATE_FORM, parse_rate
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
 
 TenantMode = Literal["required", "none"]
 EngineName = Literal["tenant_fair", "legacy"]
+Share = Literal["starts", "slots"]
 ClaimCommits = Literal["synchronous", "asynchronous"]
 
 
@@ -48,6 +51,10 @@ class Settings:
     log_tenants: bool = False
     task_modules: tuple[str, ...] | None = None
     tenant_from_request: str | None = None
+    share: Share = "starts"
+    default_rate: str | None = None
+    default_burst: int | None = None
+    queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
 
     @property
     def heartbeat_seconds(self) -> float:
@@ -104,6 +111,46 @@ def _modules(name: str, value: object) -> tuple[str, ...]:
     return tuple(value)
 
 
+def is_queue_name(value: object) -> bool:
+    """Return whether `value` is text that PostgreSQL can store as the name of a queue."""
+    if not isinstance(value, str) or not value:
+        return False
+    return not any(char == "\0" or "\ud800" <= char <= "\udfff" for char in value)
+
+
+def _queue_caps(value: object) -> dict[str, int]:
+    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
+        wanted = 'a dictionary of queue names and caps, such as {"imports": 3}'
+        raise _refused("QUEUE_CAPS", wanted, value, "convert it with json.loads()")
+    for queue, cap in value.items():
+        if isinstance(cap, bool) or not isinstance(cap, int) or not 1 <= cap <= MAX_CAP:
+            wanted = f"an integer in 1..{MAX_CAP} for the queue {queue!r}"
+            raise _refused("QUEUE_CAPS", wanted, cap, "convert it with int()")
+    return dict(value)
+
+
+def _scheduling(values: dict[str, Any]) -> dict[str, Any]:
+    """Take the scheduling settings out of `values`, and return those that differ from their defaults."""
+    found: dict[str, Any] = {}
+    if _choice("SHARE", values.pop("share", "starts"), ("starts", "slots")) == "slots":
+        found["share"] = "slots"
+    if (rate := values.pop("default_rate", None)) is not None:
+        try:
+            found["default_rate"] = parse_rate(rate).text
+        except InvalidOption:
+            raise ConfigurationError(f"{SETTING}['DEFAULT_RATE'] must be {RATE_FORM}, not {rate!r}") from None
+    if (burst := values.pop("default_burst", None)) is not None:
+        found["default_burst"] = _integer("DEFAULT_BURST", burst, 1, MAX_BURST)
+    if (caps := values.pop("queue_caps", None)) is not None and (caps := _queue_caps(caps)):
+        found["queue_caps"] = caps
+    if found and values["engine"] == "legacy":
+        raise ConfigurationError(
+            f"{SETTING}[{next(iter(found)).upper()!r}] has no effect with the legacy engine."
+            " Remove it, or set 'ENGINE': 'tenant_fair'"
+        )
+    return found
+
+
 @dataclass(frozen=True, slots=True)
 class _Reading:
     """What was read, a copy of it that nobody changes, and what it came to."""
@@ -139,7 +186,7 @@ def get_settings() -> Settings:
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
         raise ConfigurationError(f"{SETTING} must be a dictionary, not {raw!r}")
-    known = {field.name.upper() for field in fields(Settings)}
+    known = {each.name.upper() for each in fields(Settings)}
     unknown = sorted(str(key) for key in raw if key not in known)
     if unknown:
         raise ConfigurationError(
@@ -193,7 +240,8 @@ def _validated(raw: object) -> Settings:
         raise ConfigurationError(
             f"{SETTING}['TENANT_FROM_REQUEST'] must be a dotted path, not {values['tenant_from_request']!r}"
         )
-    found = Settings(**values)
+    scheduling = _scheduling(values)
+    found = Settings(**values, **scheduling)
     if found.heartbeat_seconds * 3 >= found.lease_seconds:
         raise ConfigurationError(
             f"{SETTING}['LEASE_SECONDS'] = {found.lease_seconds} must be more than three heartbeats"

@@ -8,6 +8,7 @@ TenantFairError
 ├── InvalidPayload (ValueError) a value that JSON or PostgreSQL cannot hold
 ├── InvalidRun (ValueError)     any other argument that cannot describe a run
 ├── InvalidCap (ValueError)     a cap that is not an integer in 1..2147483647
+├── InvalidOption (ValueError)  a weight, rate, burst, parent or queue name that cannot be set
 ├── InvalidScanBudget (ValueError)
 ├── InvalidVersion (ValueError) an expected_version that is not an integer in 0..2**63-1
 ├── NotInitialized              the policy has not been initialised by a worker start yet
@@ -31,6 +32,7 @@ __all__ = [
     "ConfigurationError",
     "InactiveEngine",
     "InvalidCap",
+    "InvalidOption",
     "InvalidPayload",
     "InvalidRun",
     "InvalidScanBudget",
@@ -100,6 +102,20 @@ class InvalidCap(TenantFairError, ValueError):
     """A cap is an integer in 1..2147483647; booleans are not integers here."""
 
 
+class InvalidOption(TenantFairError, ValueError):
+    """A scheduling option cannot have this value; nothing was changed.
+
+    `option` is `weight`, `rate`, `burst`, `parent` or `queue`.
+    """
+
+    def __init__(self, option: str, message: str) -> None:
+        self.option = option
+        super().__init__(option, message)
+
+    def __str__(self) -> str:
+        return str(self.args[1])
+
+
 class InvalidScanBudget(TenantFairError, ValueError):
     """A scan budget is an integer in 32..4096."""
 
@@ -120,9 +136,9 @@ class NotInitialized(TenantFairError):
 class InactiveEngine(TenantFairError):
     """The domain's admission mode is not the one the caller needs; `mode` is the stored one."""
 
-    def __init__(self, mode: str) -> None:
+    def __init__(self, mode: str, detail: str = "") -> None:
         self.mode = mode
-        super().__init__(f"the domain runs in mode {mode!r}")
+        super().__init__(f"the domain runs in mode {mode!r}{detail}")
 
 
 class StaleVersion(TenantFairError):

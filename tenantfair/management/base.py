@@ -19,6 +19,7 @@ from tenantfair.display import is_visible, printable, width
 from tenantfair.exceptions import (
     ConfigurationError,
     InvalidCap,
+    InvalidOption,
     InvalidRun,
     InvalidScanBudget,
     InvalidTenant,
@@ -33,7 +34,14 @@ EXIT_CONFIG: Final = 78
 
 row_limit: Final = integer(0, 999_999_999)
 
-_USAGE_ERRORS: Final = (InvalidCap, InvalidRun, InvalidScanBudget, InvalidTenant, InvalidVersion)
+_USAGE_ERRORS: Final = (
+    InvalidCap,
+    InvalidOption,
+    InvalidRun,
+    InvalidScanBudget,
+    InvalidTenant,
+    InvalidVersion,
+)
 
 
 @contextmanager

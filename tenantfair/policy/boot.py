@@ -14,6 +14,7 @@ from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy
 from tenantfair.policy.caps import announce, describe, get_default, restore_row
 from tenantfair.policy.records import SyncResult
+from tenantfair.rates import rate_columns
 from tenantfair.sql import load
 
 
@@ -21,9 +22,10 @@ def synchronize(using: str | None = None) -> SyncResult:
     """Make the policy what settings ask for; a worker calls this before its first claim.
 
     A configured cap that differs from the one settings last asked for replaces the default cap, whatever a
-    person had set; an unchanged one leaves it alone, reads one row and takes no lock. Lease and attempts
-    follow settings. Where `ENGINE` is `tenant_fair`, a legacy domain is switched for good and its healthy
-    claims are adopted in the same transaction. Overrides, epochs and the cursor are never touched.
+    person had set; an unchanged one leaves it alone, reads one row and takes no lock. Lease, attempts,
+    share, default rate and burst, and queue caps follow settings. Where `ENGINE` is `tenant_fair`, a legacy
+    domain is switched for good and its healthy claims are adopted in the same transaction. Pauses, the
+    tenants' options, epochs and the cursor are never touched.
 
     Raises `ConfigurationError` without a default cap, `SchemaMismatch` before anything is written, and
     `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. A switch that meets a claimed run which
@@ -58,10 +60,15 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
     """Return the columns to write so that settings hold; `cap` is None for the legacy engine."""
     if cap is None and row.admission_mode != Policy.Mode.LEGACY:
         raise InactiveEngine(row.admission_mode)
-    drift: dict[str, Any] = {}
-    for column in ("lease_seconds", "max_attempts"):
-        if getattr(row, column) != getattr(settings, column):
-            drift[column] = getattr(settings, column)
+    wanted: dict[str, Any] = {
+        "lease_seconds": settings.lease_seconds,
+        "max_attempts": settings.max_attempts,
+        "share": settings.share,
+        "burst": settings.default_burst,
+        "queue_caps": settings.queue_caps,
+        **rate_columns(settings.default_rate),
+    }
+    drift = {column: value for column, value in wanted.items() if getattr(row, column) != value}
     if cap is not None:
         if row.admission_mode != Policy.Mode.TENANT_FAIR:
             drift["admission_mode"] = Policy.Mode.TENANT_FAIR

@@ -9,8 +9,8 @@ from django.db import connections, models, transaction
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair.conf import get_settings
-from tenantfair.exceptions import NotInitialized, StaleVersion
+from tenantfair.conf import Share, get_settings
+from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion
 from tenantfair.models import Partition, Policy
 from tenantfair.policy.records import (
     DefaultPolicy,
@@ -58,6 +58,12 @@ def describe(row: Policy) -> DefaultPolicy:
         lease_seconds=row.lease_seconds,
         max_attempts=row.max_attempts,
         updated_at=row.updated_at,
+        share=cast(Share, row.share),
+        rate=row.rate,
+        burst=row.burst,
+        queue_caps=row.queue_caps,
+        paused=row.paused,
+        paused_queues=tuple(row.paused_queues),
     )
 
 
@@ -67,7 +73,7 @@ def get_default(*, using: str | None = None) -> DefaultPolicy:
     return PRISTINE if row is None else describe(row)
 
 
-def _write(alias: str, expected: int | None, **values: Any) -> DefaultPolicy:
+def write_policy(alias: str, expected: int | None, **values: Any) -> DefaultPolicy:
     """Update the policy row if its version is the expected one, and return what it says now."""
     policy = Policy.objects.using(alias).filter(id=1)
     matching = policy if expected is None else policy.filter(policy_version=expected)
@@ -88,7 +94,7 @@ def put_default(cap: int, *, expected_version: int | None = None, using: str | N
     alias = using or get_settings().database
     with transaction.atomic(using=alias):
         restore_row(alias)
-        found = _write(
+        found = write_policy(
             alias, expected_version, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
         )
         announce(Policy, using=alias, scope_key=None, cap=cap, version=found.version)
@@ -107,7 +113,7 @@ def put_scan_budget(
     alias = using or get_settings().database
     with transaction.atomic(using=alias):
         _require_initialized(alias)
-        return _write(alias, expected_version, scan_budget=budget)
+        return write_policy(alias, expected_version, scan_budget=budget)
 
 
 def put_override(
@@ -154,6 +160,13 @@ def restore_row(alias: str) -> None:
     """Put back the pristine policy row where there is none; an existing row is neither changed nor locked."""
     with connections[alias].cursor() as cursor:
         cursor.execute(load("restore_policy_row"))
+
+
+def require_scheduler(alias: str) -> None:
+    """Raise unless the domain's claims obey the scheduling options, or will once a worker has started."""
+    if get_settings().engine == "legacy" and get_default(using=alias).mode == "legacy":
+        raise InactiveEngine("legacy", ", which has no weights, rates, groups or pauses")
+    _require_initialized(alias)
 
 
 def _require_initialized(alias: str) -> None:

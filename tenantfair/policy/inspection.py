@@ -13,6 +13,7 @@ from tenantfair.conf import MAX_CAP, get_settings
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
+from tenantfair.policy.options import CONFIGURED
 from tenantfair.policy.records import Inspection
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
@@ -58,9 +59,9 @@ def inspect_many(
 
 
 def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
-    """Return up to `limit` scope keys in ring order: of scopes with unfinished runs or with an override."""
+    """Return up to `limit` scope keys in ring order: of scopes with unfinished runs or with any option."""
     scopes = Partition.objects.using(using or get_settings().database).filter(
-        Q(schedule__in_ring=True) | Q(max_active__isnull=False)
+        Q(schedule__in_ring=True) | CONFIGURED
     )
     return list(scopes.order_by("schedule__ring_position").values_list("scope_key", flat=True)[:limit])
 

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Final, Literal
 
-from tenantfair.conf import MAX_CAP
-from tenantfair.exceptions import InvalidCap, InvalidScanBudget, InvalidVersion
+from tenantfair.conf import MAX_CAP, Share, is_queue_name
+from tenantfair.exceptions import InvalidCap, InvalidOption, InvalidScanBudget, InvalidVersion
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET
+from tenantfair.rates import MAX_BURST
 
 MAX_VERSION: Final = 2**63 - 1
+MAX_WEIGHT: Final = 256
 
 Mode = Literal["legacy", "tenant_fair"]
+Limit = Literal["paused", "at_cap", "rate_limited"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -30,6 +33,12 @@ class DefaultPolicy:
     lease_seconds: int
     max_attempts: int
     updated_at: datetime | None
+    share: Share = "starts"
+    rate: str | None = None
+    burst: int | None = None
+    queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    paused: bool = False
+    paused_queues: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -42,6 +51,20 @@ class Override:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class TenantOptions:
+    """What is set for one scope. A `cap`, `rate` or `burst` of None inherits the domain's."""
+
+    scope_key: str
+    cap: int | None
+    version: int
+    weight: int
+    rate: str | None
+    burst: int | None
+    parent: str | None
+    paused: bool
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Inspection:
     """One scope's cap and committed work, as one statement saw them; free of claim tokens.
 
@@ -50,6 +73,11 @@ class Inspection:
     waiting and poisoned runs included; `oldest_due_wait` is how long the first unclaimed run has been due.
     `cap` is None until the domain is initialised, `ring_position` until the scope has a partition. Caps hold
     in mode `tenant_fair` only. `queued_is_exact` is false where a `count_limit` made `queued` a lower bound.
+
+    `rate` and `burst` are those in force for the scope's own runs, and `paused` is its own pause. `held_by`
+    names the limit that keeps all its due work from starting, be it the scope's, its parent's, a queue's or
+    the domain's; `held_until` is when a rate next lets a run start. `parked` says that the scope has
+    unfinished runs and none can start now. For a parent, these three describe the whole group.
     """
 
     scope_key: str
@@ -67,6 +95,15 @@ class Inspection:
     admission_epoch: int
     mode: Mode
     queued_is_exact: bool = True
+    weight: int = 1
+    rate: str | None = None
+    burst: int | None = None
+    parent: str | None = None
+    is_parent: bool = False
+    paused: bool = False
+    held_by: Limit | None = None
+    held_until: datetime | None = None
+    parked: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -101,3 +138,23 @@ def validate_version(version: int | None) -> None:
     """Raise `InvalidVersion` unless `version` is None or an integer in 0..2**63-1."""
     if version is not None and not _is_integer(version, 0, MAX_VERSION):
         raise InvalidVersion(f"an expected version is an integer in 0..2**63-1, not {version!r}")
+
+
+def validate_weight(weight: int) -> int:
+    """Return `weight`; raise `InvalidOption` unless it is an integer in 1..256."""
+    if not _is_integer(weight, 1, MAX_WEIGHT):
+        raise InvalidOption("weight", f"a weight is an integer in 1..{MAX_WEIGHT}, not {weight!r}")
+    return weight
+
+
+def validate_burst(burst: int) -> int:
+    """Return `burst`; raise `InvalidOption` unless it is an integer in 1..100000."""
+    if not _is_integer(burst, 1, MAX_BURST):
+        raise InvalidOption("burst", f"a burst is an integer in 1..{MAX_BURST}, not {burst!r}")
+    return burst
+
+
+def validate_queue(name: str) -> None:
+    """Raise `InvalidOption` unless `name` can name a queue."""
+    if not is_queue_name(name):
+        raise InvalidOption("queue", f"a queue's name is text that is not empty, not {name!r}")

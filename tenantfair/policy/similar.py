@@ -6,7 +6,7 @@ import difflib
 import unicodedata
 from typing import Final
 
-from django.db.models import OuterRef, Q, QuerySet, Subquery
+from django.db.models import F, OuterRef, Q, QuerySet, Subquery
 from django.db.models.lookups import IsNull
 
 from tenantfair.conf import get_settings
@@ -20,7 +20,7 @@ _LEAST_SIMILARITY: Final = 0.75
 
 
 def is_known(tenant_id: str | None, *, using: str | None = None) -> bool:
-    """Return whether a committed run has named this scope; an override alone does not make it known.
+    """Return whether a committed run has named this scope, or it has members; options do not make it known.
 
     A scope with an override is forgotten if all its runs were pruned and none of them had ever started.
     """
@@ -58,6 +58,7 @@ def _known(using: str | None) -> QuerySet[Partition]:
     # A partition that nobody has edited (version 0) can only have been created by a run.
     return Partition.objects.using(using or get_settings().database).filter(
         Q(partition_version=0)
+        | Q(group_key=F("scope_key"))
         | Q(admission_epoch__gt=0)
         | Q(schedule__unfinished_count__gt=0)
         | IsNull(first_finished, False)

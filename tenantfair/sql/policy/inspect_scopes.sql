@@ -28,6 +28,20 @@ SELECT
     schedule.ring_position,
     coalesce(partition.admission_epoch, 0) AS admission_epoch,
     coalesce(policy.admission_mode, 'legacy') AS mode,
+    coalesce(partition.weight, 1) AS weight,
+    coalesce(partition.rate, policy.rate) AS rate,
+    coalesce(
+        partition.burst, policy.burst, CASE WHEN coalesce(partition.rate, policy.rate) IS NOT NULL THEN 1 END
+    ) AS burst,
+    nullif(partition.group_key, partition.scope_key) AS parent,
+    (partition.group_key = partition.scope_key) IS TRUE AS is_parent,
+    partition.paused IS TRUE AS paused,
+    CASE WHEN first_work.is_held THEN first_work.reason END AS held_by,
+    CASE WHEN first_work.is_held THEN nullif(first_work.ready_at, 'infinity') END AS held_until,
+    (
+        policy.admission_mode = 'tenant_fair'
+        AND coalesce(first_work.ready_at > statement_timestamp(), schedule.in_ring)
+    ) IS TRUE AS parked,
     policy.initialized_at IS NOT NULL AS initialized
 FROM unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
 LEFT JOIN tenantfair_policy AS policy
@@ -109,3 +123,15 @@ CROSS JOIN LATERAL (
     WHERE scope_key = wanted.scope_key
         AND claim_token IS NOT NULL
 ) AS claimed
+-- The work that can start first, as the claim judges it; due work comes before future work.
+LEFT JOIN LATERAL (
+    SELECT
+        work.ready_at,
+        work.reason,
+        work.due_at <= statement_timestamp() AND work.ready_at > statement_timestamp() AS is_held
+    FROM tenantfair_outlook(wanted.scope_key, statement_timestamp()) AS work
+    WHERE policy.admission_mode = 'tenant_fair'
+    ORDER BY work.due_at > statement_timestamp(), work.ready_at, work.due_at
+    LIMIT 1
+) AS first_work
+    ON true

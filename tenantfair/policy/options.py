@@ -1,0 +1,192 @@
+"""Sets a tenant's weight, rate, burst, parent and pause by compare-and-set."""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Any, Final
+
+from django.db import transaction
+from django.db.models import F, Max, Q, QuerySet
+from django.db.models.functions import Now
+
+from tenantfair import wakeups
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import InvalidOption, StaleVersion
+from tenantfair.models import Partition
+from tenantfair.policy.caps import require_scheduler
+from tenantfair.policy.records import TenantOptions, validate_burst, validate_version, validate_weight
+from tenantfair.rates import rate_columns
+from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
+
+# Partitions with a cap override or any other option.
+CONFIGURED: Final = (
+    Q(max_active__isnull=False)
+    | Q(weight__gt=1)
+    | Q(rate__isnull=False)
+    | Q(burst__isnull=False)
+    | Q(paused=True)
+    | Q(group_key__isnull=False)
+)
+
+
+class _Unchanged(Enum):
+    """The default of an option that is not given; None resets an option."""
+
+    UNCHANGED = "unchanged"
+
+    def __repr__(self) -> str:
+        return "UNCHANGED"
+
+
+UNCHANGED: Final = _Unchanged.UNCHANGED
+
+
+class _Regrouped(Exception):
+    """Another transaction moved the tenant to another group before its row was locked."""
+
+
+def configure(
+    tenant_id: TenantKey | None,
+    *,
+    weight: int | _Unchanged | None = UNCHANGED,
+    rate: str | _Unchanged | None = UNCHANGED,
+    burst: int | _Unchanged | None = UNCHANGED,
+    parent: TenantKey | _Unchanged | None = UNCHANGED,
+    expected_version: int | None = None,
+    using: str | None = None,
+) -> TenantOptions:
+    """Set the options that are given, reset those given as None, and return all the tenant's options.
+
+    The options apply to runs that are queued already. The tenant and its parent need not have had a run.
+    Raises `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`, and
+    `InactiveEngine` with the legacy engine. After an error nothing has changed.
+    """
+    scope_key = validate_scope(tenant_id)
+    columns: dict[str, Any] = {}
+    if weight is not UNCHANGED:
+        columns["weight"] = 1 if weight is None else validate_weight(weight)
+    if rate is not UNCHANGED:
+        columns |= rate_columns(rate)
+    if burst is not UNCHANGED:
+        columns["burst"] = None if burst is None else validate_burst(burst)
+    parent_key = parent if parent is None or parent is UNCHANGED else validate_tenant(parent)
+    if parent_key == scope_key:
+        raise InvalidOption("parent", f"{scope_key!r} cannot be its own parent")
+    return _write(scope_key, columns, parent_key, expected_version, using)
+
+
+def pause(
+    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
+) -> TenantOptions:
+    """Start no more runs of this tenant, or of its group if it is a parent. Running runs end as usual.
+
+    Enqueues go on. Raises what `configure` raises.
+    """
+    return _write(validate_scope(tenant_id), {"paused": True}, UNCHANGED, expected_version, using)
+
+
+def resume(
+    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
+) -> TenantOptions:
+    """End this tenant's own pause. A pause of its parent, a queue or the domain still holds."""
+    return _write(validate_scope(tenant_id), {"paused": False}, UNCHANGED, expected_version, using)
+
+
+def options_of(row: Partition) -> TenantOptions:
+    """Return the options that a stored partition has."""
+    return TenantOptions(
+        scope_key=row.scope_key,
+        cap=row.max_active,
+        version=row.partition_version,
+        weight=row.weight,
+        rate=row.rate,
+        burst=row.burst,
+        parent=None if row.group_key == row.scope_key else row.group_key,
+        paused=row.paused,
+    )
+
+
+def _write(
+    scope_key: str,
+    columns: dict[str, Any],
+    parent: str | _Unchanged | None,
+    expected: int | None,
+    using: str | None,
+) -> TenantOptions:
+    validate_version(expected)
+    alias = using or get_settings().database
+    partitions = Partition.objects.using(alias)
+    while True:
+        try:
+            with transaction.atomic(using=alias):
+                require_scheduler(alias)
+                written = _attempt(partitions, scope_key, columns, parent, expected)
+                wakeups.request(alias)
+                return written
+        except _Regrouped:
+            continue  # The rollback has released the locks, so the next attempt takes them in order again.
+
+
+def _attempt(
+    partitions: QuerySet[Partition],
+    scope_key: str,
+    columns: dict[str, Any],
+    parent: str | _Unchanged | None,
+    expected: int | None,
+) -> TenantOptions:
+    own = partitions.filter(scope_key=scope_key)
+    seen = own.first()
+    if seen is None and expected:
+        raise StaleVersion(expected, None)
+    keys: set[str | None] = {scope_key}
+    if parent is not UNCHANGED:
+        keys |= {parent, None if seen is None else seen.group_key}
+    # In the order of the keys, which is also the order in which a commit creates partitions.
+    locked = {key: _lock(partitions, key) for key in sorted(key for key in keys if key is not None)}
+    tenant = locked[scope_key]
+    if expected is not None and expected != tenant.partition_version:
+        raise StaleVersion(expected, tenant.partition_version)
+    if parent is not UNCHANGED:
+        if tenant.group_key not in {None, *locked}:
+            raise _Regrouped
+        _regroup(partitions, tenant, None if parent is None else locked[parent])
+    own.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
+    return options_of(own.get())
+
+
+def _lock(partitions: QuerySet[Partition], scope_key: str) -> Partition:
+    """Lock a partition, creating it if need be."""
+    while (row := partitions.select_for_update(no_key=True).filter(scope_key=scope_key).first()) is None:
+        partitions.bulk_create([Partition(scope_key=scope_key)], ignore_conflicts=True)
+    return row
+
+
+def _regroup(partitions: QuerySet[Partition], tenant: Partition, parent: Partition | None) -> None:
+    """Move a tenant to the end of a parent's group, or out of its group. Both parents are locked."""
+    former = options_of(tenant).parent
+    if former == (None if parent is None else parent.scope_key):
+        return
+    own = partitions.filter(scope_key=tenant.scope_key)
+    if parent is None:
+        own.update(group_key=None, member_turn=0)
+    else:
+        if tenant.group_key == tenant.scope_key:
+            raise InvalidOption("parent", f"{tenant.scope_key!r} has members, so it cannot have a parent")
+        if options_of(parent).parent is not None:
+            raise InvalidOption("parent", f"{parent.scope_key!r} has a parent, so it cannot be one")
+        _mark_parent(partitions, parent.scope_key, is_parent=True)
+        last = partitions.filter(group_key=parent.scope_key).aggregate(turn=Max("member_turn"))["turn"]
+        own.update(group_key=parent.scope_key, member_turn=last + 1)
+    if former is not None:
+        members = partitions.filter(group_key=former).exclude(scope_key=former)
+        _mark_parent(partitions, former, is_parent=members.exists())
+
+
+def _mark_parent(partitions: QuerySet[Partition], scope_key: str, *, is_parent: bool) -> None:
+    """Record whether a tenant has members. A change raises its version: its limits change their reach."""
+    row = partitions.filter(scope_key=scope_key)
+    row.filter(group_key__isnull=is_parent).update(
+        group_key=scope_key if is_parent else None, partition_version=F("partition_version") + 1
+    )
+    # Always written, so that above READ COMMITTED a transaction with an outdated list of members fails.
+    row.update(updated_at=Now())

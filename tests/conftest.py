@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.claim_support import Bench, bench
 
+pytest.register_assert_rewrite("tests.support.model_check")
+
 
 @pytest.fixture
 def domain(db: None) -> Iterator[Bench]:

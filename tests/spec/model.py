@@ -3,9 +3,9 @@
 Imports nothing of the package. Times and intervals are datetimes and timedeltas, or integers. Nothing happens
 during a call: other sessions hold their locks from before it until after it.
 
-The model does not say which writes nudge a tenant. A call takes the nudges and the due alarms as arguments, and
-without them walks exactly the tenants that have work that can start. `Moment.startable` states what parking
-must never hide.
+The model does not say which writes nudge a tenant. A call takes the nudges and the due alarms as arguments,
+and without them walks exactly the tenants that have work that can start. `Moment.startable` states what
+parking must never hide.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ UNLIMITED = 2**31 - 1
 
 @dataclass
 class Row:
-    """One run. A healthy one is due at `wake_at` or claimed at `claimed_at`; `inactive` names other states."""
+    """One run: due at `wake_at`, claimed at `claimed_at`, or in the state that `inactive` names."""
 
     id: int
     scope: str
@@ -368,7 +368,7 @@ class Call(Moment):
         return self.left < demand
 
     def visit(self, scope: str, share: int) -> tuple[int, str | None, bool]:
-        """Grant up to `share` runs. Returns how many, the lock in the way, and whether the room is used up."""
+        """Grant up to `share` runs. Return how many, the denial by a lock, and whether no room is left."""
         domain, tenant = self.domain, self.domain.tenants[scope]
         if tenant.locked:
             return 0, "partition_lock_skip", False

@@ -1,4 +1,4 @@
-"""Reads a stored domain into the types of `tests/spec/model.py`, in plain SQL that calls no function of ours."""
+"""Reads a stored domain into the types of `tests/spec/model.py`, without the package's functions."""
 
 from __future__ import annotations
 
@@ -11,12 +11,10 @@ from psycopg.rows import tuple_row
 from tests.spec import model
 from tests.support.claim_support import Session
 
-_POLICY = """
-    SELECT *, rate_micros * interval '1 microsecond' AS token FROM tenantfair_policy
-"""
+_POLICY = "SELECT *, rate_micros * interval '1 microsecond' AS token FROM tenantfair_policy"
 _TENANTS = """
     SELECT
-        scope_key, ring_position, max_active, coalesce(weight, 1), rate_micros * interval '1 microsecond', burst,
+        scope_key, ring_position, max_active, weight, rate_micros * interval '1 microsecond', burst,
         paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at
     FROM tenantfair_partition JOIN tenantfair_schedule USING (scope_key)
 """
@@ -33,7 +31,8 @@ _NUDGES = "SELECT ring_position, scope_key, queue_name FROM tenantfair_nudge"
 _DUE_ALARMS = """
     (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s ORDER BY due_at, ctid LIMIT %s)
     UNION ALL
-    (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE claimed_at < %s ORDER BY claimed_at, ctid LIMIT %s)
+    (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE claimed_at < %s
+        ORDER BY claimed_at, ctid LIMIT %s)
 """
 
 

@@ -1,0 +1,245 @@
+"""Plays a random history on the real SQL, and checks every step against the model and against the limits."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from copy import deepcopy
+from datetime import datetime, timedelta
+from typing import Any
+
+from tests.spec import model
+from tests.support.claim_support import LEASE, Bench, Claimed, bench, connect
+from tests.support.random_history import MAX_ATTEMPTS, QUEUES, History
+from tests.support.rows import without_autovacuum
+from tests.support.stored_domain import read_domain, read_due_alarms, read_nudges
+
+TICK = timedelta(microseconds=1)
+# Parking must hold for these seconds ahead too, because time passes without a write.
+HORIZONS = (0, 1, 30, LEASE + 1, 1000)
+
+
+@contextmanager
+def model_bench() -> Iterator[Bench]:
+    """Yield a bench that accepts any scan budget."""
+    # Autovacuum locks a table to truncate it, on a busy machine for longer than a claim waits.
+    with without_autovacuum(), bench() as found, found.any_budget():
+        found.db.execute("SET synchronous_commit = off")
+        yield found
+
+
+def check_history(bench: Bench, seed: int, steps: int) -> Counter[str]:
+    """Check a claim on the seed's random state and `steps` more steps. Return what the claims met."""
+    history = History(bench, seed)
+    checker = Checker(history)
+    try:
+        history.begin()
+        checker.look()
+        checker.claim()
+        for _ in range(steps):
+            step = history.chance.choices((checker.claim, history.write, history.wait), (5, 4, 2))[0]
+            step()
+            if step != checker.claim:
+                checker.look()
+    except AssertionError as failure:
+        failure.add_note("\n".join([f"TENANTFAIR_MODEL_SEED={seed}", *history.log]))
+        raise
+    if seed % 10 == 9:
+        bench.db.execute(
+            "VACUUM tenantfair_run, tenantfair_partition, tenantfair_schedule, tenantfair_policy"
+        )
+        bench.db.execute("VACUUM tenantfair_nudge, tenantfair_alarm, tenantfair_pending")
+    return checker.met
+
+
+class Checker:
+    """`domain` and `nudges` are the stored ones after the last step."""
+
+    domain: model.Domain
+    nudges: list[model.Nudge]
+
+    def __init__(self, history: History) -> None:
+        self.history, self.bench, self.db = history, history.bench, history.bench.db
+        self.met: Counter[str] = Counter()
+        self.rates: dict[tuple[str, str], tuple[timedelta, int]] = {}
+        self.admissions: dict[tuple[str, str], list[tuple[datetime, int]]] = defaultdict(list)
+
+    def look(self) -> None:
+        self.domain, self.nudges = read_domain(self.db), read_nudges(self.db)
+        self.check_parking()
+        self.check_idle()
+        rates = dict(rates_of(self.domain))
+        for bucket in self.rates:
+            if rates.get(bucket) != self.rates[bucket]:
+                self.admissions.pop(bucket, None)
+        self.rates = rates
+
+    def claim(self) -> None:
+        history, before = self.history, self.domain
+        request, (runs, scopes) = history.request(), history.locks()
+        history.log.append(f"claim {request}, locked runs {runs} and partitions {scopes}")
+        expected = deepcopy(before)
+        set_locks(expected, runs, scopes)
+        alarms = read_due_alarms(self.db, history.now, history.cutoff, before.budget)
+        call = expected.claim(
+            now=history.now, expired_before=history.cutoff, nudges=self.nudges, alarms=alarms, **request
+        )
+        set_locks(expected, [], [])
+
+        # The model does not know of the trace, so a call must match it with the trace and without.
+        trace = history.chance.random() < 0.6
+        with self.held(runs, scopes):
+            found = self.bench.claim(**request, now=history.now, attempts=MAX_ATTEMPTS, trace=trace)
+        assert found.error is None
+        self.look()
+        self.check_limits(before, found)
+        if found.call.disposition == "exhausted" and not runs and not scopes:
+            self.check_nothing_is_left(call, len(found.outcomes))
+        self.check_rows(found, call, trace)
+        assert self.domain.rows == expected.rows
+        assert self.domain.tenants == expected.tenants
+        assert self.domain.cursors == expected.cursors
+        assert set(self.nudges) == set(call.nudges)
+        self.met.update(["claims", call.disposition, *(each.disposition for each in call.inspections)])
+        self.met.update("poison" if each.poison else each.work_class for each in call.outcomes)
+
+    @contextmanager
+    def held(self, runs: list[int], scopes: list[str]) -> Iterator[None]:
+        if not runs and not scopes:
+            yield
+            return
+        with closing(connect()) as holder, holder.transaction():
+            holder.execute("SELECT FROM tenantfair_run WHERE id = ANY (%s) FOR UPDATE", [runs])
+            holder.execute("SELECT FROM tenantfair_partition WHERE scope_key = ANY (%s) FOR UPDATE", [scopes])
+            yield
+
+    def check_rows(self, found: Claimed, call: model.Call, trace: bool) -> None:
+        inspections = [
+            (
+                row.visit_ordinal,
+                row.cursor_before,
+                row.cursor_after,
+                row.scope_key,
+                row.disposition,
+                row.outcome_count,
+            )
+            for row in found.inspections
+        ]
+        assert inspections == (call.inspections if trace else [])
+        outcomes = [
+            model.Outcome(
+                row.visit_ordinal,
+                row.outcome_ordinal,
+                run,
+                row.scope_key,
+                row.work_class,
+                row.claim_token is None,
+                row.claim_attempt,
+                row.eligible_at,
+            )
+            for row, run in zip(found.outcomes, self.bench.ids(found.outcomes), strict=True)
+        ]
+        assert outcomes == call.outcomes
+        assert len({row.claim_token for row in found.leases}) == len(found.leases)
+        assert found.denials == Counter(
+            each.disposition for each in call.inspections if not each.outcome_count
+        )
+        assert (found.call.inspections, found.call.outcome_count) == (len(call.inspections), len(outcomes))
+        assert (found.call.cursor_after, found.call.laps_after) == call.cursor[:2]
+        assert found.call.disposition == call.disposition
+
+    def check_limits(self, before: model.Domain, found: Claimed) -> None:
+        """Recount the caps, the pauses and the rates, without the model's rules."""
+        admitted, earlier = admitted_by_limit(self.domain), admitted_by_limit(before)
+        for (limit, cap), count in admitted.items():
+            assert count <= max(cap, earlier[limit, cap]), limit
+        spent: Counter[tuple[str, str]] = Counter()
+        for row in found.outcomes:
+            parent = before.turn_of(row.scope_key)
+            assert not (
+                before.paused or before.tenants[row.scope_key].paused or before.tenants[parent].paused
+            )
+            assert row.queue_name not in before.paused_queues
+            if row.work_class == "queued_ready" and row.claim_token is not None:
+                spent.update([("tenant", row.scope_key), ("group", parent)])
+        for bucket in spent.keys() & self.rates.keys():
+            interval, burst = self.rates[bucket]
+            self.admissions[bucket].append((self.history.now, spent[bucket]))
+            total = 0
+            for since, count in reversed(self.admissions[bucket]):
+                total += count
+                assert total <= burst + (self.history.now - since) / interval, bucket
+
+    def check_nothing_is_left(self, call: model.Call, outcomes: int) -> None:
+        """After an exhausted call, only the reserve may keep a run from starting, and only a borrower's."""
+        left = {self.domain.turn_of(row.scope) for row in self.startable(self.history.now, call.queues)}
+        for scope in left:
+            position = self.domain.tenants[scope].position
+            assert min(call.demand, model.OUTCOMES) - outcomes <= call.reserve, scope
+            assert call.running(position) >= call.weight(position), scope
+
+    def check_parking(self) -> None:
+        """Work that can start has a nudge for its queue or an alarm that is due."""
+        alarms = self.db.execute("SELECT * FROM tenantfair_alarm").fetchall()
+        awake = {(nudge.position, nudge.queue) for nudge in self.nudges}
+        for seconds in HORIZONS:
+            now = self.history.now + timedelta(seconds=seconds)
+            cutoff = now - timedelta(seconds=LEASE)
+            due = {
+                alarm.ring_position
+                for alarm in alarms
+                if (alarm.due_at and alarm.due_at <= now) or (alarm.claimed_at and alarm.claimed_at < cutoff)
+            }
+            for row in model.Moment(self.domain, now, cutoff).startable():
+                at = self.domain.tenants[self.domain.turn_of(row.scope)].position
+                assert at in due or awake & {(at, ""), (at, row.queue)}, f"lost in {seconds} s: {row}"
+
+    def check_idle(self) -> None:
+        """The idle check is never late, and the sweep finds nothing."""
+        now = self.history.now
+        queues = self.history.pick("queues", None, *([queue] for queue in QUEUES))
+        next_at, lost = self.db.execute(
+            "SELECT tenantfair_next_claim_at(%s, %s::text[]), lost FROM tenantfair_find_lost(%s, 0, 99)",
+            [now, queues, now],
+        ).fetchone()
+        assert lost == []
+        if next_at is None or next_at > now:
+            just_before = now + timedelta(days=1) if next_at is None else next_at - TICK
+            assert self.startable(just_before, queues) == [], f"the idle check says {next_at}"
+
+    def startable(self, now: datetime, queues: Any) -> list[model.Row]:
+        """Return what can start at `now`, if no further lease has expired by then."""
+        rows = model.Moment(self.domain, now, self.history.cutoff).startable()
+        return [row for row in rows if not self.domain.paused and (queues is None or row.queue in queues)]
+
+
+def set_locks(domain: model.Domain, runs: list[int], scopes: list[str]) -> None:
+    for row in domain.rows:
+        row.locked = row.id in runs
+    for scope, tenant in domain.tenants.items():
+        tenant.locked = scope in scopes
+
+
+def admitted_by_limit(domain: model.Domain) -> Counter[tuple[str, int]]:
+    """Count the admitted runs under each cap. A key is the cap's name and its value."""
+    counts: Counter[tuple[str, int]] = Counter()
+    for row in domain.rows:
+        if row.admitted:
+            tenant = domain.tenants[row.scope]
+            counts[f"tenant {row.scope}", tenant.cap or domain.cap] += 1
+            if row.queue in domain.queue_caps:
+                counts[f"queue {row.queue} of {row.scope}", domain.queue_caps[row.queue]] += 1
+            if tenant.group is not None and (cap := domain.tenants[tenant.group].cap):
+                counts[f"group {tenant.group}", cap] += 1
+    return counts
+
+
+def rates_of(domain: model.Domain) -> Iterator[tuple[tuple[str, str], tuple[timedelta, int]]]:
+    """Yield the time per token and the burst of each tenant and each group that has a rate."""
+    for scope, tenant in domain.tenants.items():
+        burst = tenant.burst or domain.burst or 1
+        if interval := tenant.interval or domain.interval:
+            yield ("tenant", scope), (interval, burst)
+        if tenant.group == scope and tenant.interval:
+            yield ("group", scope), (tenant.interval, burst)

@@ -90,3 +90,12 @@ def test_the_database_refuses_a_parent_that_has_a_parent(domain):
         domain.options("b", group_key="a")
     with pytest.raises(errors.ForeignKeyViolation):
         domain.options("parent", group_key="other")
+
+
+def test_the_nudges_of_a_group_that_always_has_work_do_not_pile_up(domain):
+    domain.group("parent", "a", "b")
+    domain.queued("a", 100)
+    domain.queued("b", 100)
+    for _ in range(150):
+        domain.finish(*domain.ids(domain.claim().outcomes))
+    assert domain.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0] <= 66

@@ -487,7 +487,9 @@ class Call(Moment):
     def is_untidy(self, position: int) -> bool:
         """Return whether a visit parks the position whatever it grants, so that its nudges do not pile up."""
         tenant = self.domain.tenants[self.scope_at[position]]
-        return not tenant.locked and tenant.epoch % 32 == 31
+        if tenant.group is None:
+            return not tenant.locked and tenant.epoch % 32 == 31
+        return not tenant.locked and sum(nudge.position == position for nudge in self.nudges) >= 64
 
     def park(self, positions: Collection[int], alarms: Iterable[Nudge] = ()) -> None:
         """Replace the nudges of some positions by those that the work of the tenants they name needs."""

@@ -100,7 +100,7 @@ class Checker:
         assert self.domain.rows == expected.rows
         assert self.domain.tenants == expected.tenants
         assert self.domain.cursors == expected.cursors
-        assert set(self.nudges) == set(call.nudges)
+        assert sorted(self.nudges) == sorted(call.nudges)
         self.met.update(["claims", call.disposition, *(each.disposition for each in call.inspections)])
         self.met.update("poison" if each.poison else each.work_class for each in call.outcomes)
 
@@ -157,8 +157,8 @@ class Checker:
         spent: Counter[tuple[str, str]] = Counter()
         for row in found.outcomes:
             parent = before.turn_of(row.scope_key)
-            assert not (
-                before.paused or before.tenants[row.scope_key].paused or before.tenants[parent].paused
+            assert not any(
+                each.paused for each in (before, before.tenants[row.scope_key], before.tenants[parent])
             )
             assert row.queue_name not in before.paused_queues
             if row.work_class == "queued_ready" and row.claim_token is not None:

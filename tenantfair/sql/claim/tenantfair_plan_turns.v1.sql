@@ -104,8 +104,15 @@ BEGIN
                 -- A tenant that has joined a group may still have nudges at its own position.
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
                 CASE WHEN p_share = 'slots' THEN tenantfair_running(scope_key, p_request) END AS running,
-                -- Nudges pile up on a tenant that is never parked; every 32nd grant clears them.
-                admission_epoch % 32 = 31 AS is_untidy
+                -- Nudges pile up on a tenant that is never parked; every 32nd grant clears them. A group's grants
+                -- raise the epochs of its members, so its nudges are counted instead.
+                CASE
+                    WHEN group_key IS NULL THEN admission_epoch % 32 = 31
+                    ELSE EXISTS (
+                        SELECT FROM tenantfair_nudge AS nudge
+                        WHERE nudge.ring_position > 0 AND nudge.ring_position = ring.ring_position OFFSET 63
+                    )
+                END AS is_untidy
             FROM tenantfair_partition WHERE scope_key = place.scope_key
             FOR NO KEY UPDATE SKIP LOCKED
         ) AS part ON true

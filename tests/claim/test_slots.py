@@ -49,6 +49,20 @@ def test_equal_borrowers_take_the_odd_thread_in_turn(domain):
     assert served == list("abcabc")
 
 
+@pytest.mark.parametrize(("tenants", "demand"), [(3, 2), (9, 5), (5, 4)])
+def test_equal_borrowers_get_equal_loans_when_a_call_lends_to_several(domain, tenants, demand):
+    names = [f"t{number}" for number in range(tenants)]
+    for name in names:
+        domain.claimed(name)
+        domain.queued(name, tenants + 1)
+    served = []
+    for second in range(tenants):
+        found = domain.claim(demand, now=at(second))
+        served += found.scopes
+        domain.finish(*domain.ids(found.outcomes))
+    assert Counter(served) == dict.fromkeys(names, demand)
+
+
 def test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer(domain):
     domain.queued("long", 30)
     assert len(domain.claim(16, reserve=2).outcomes) == 14

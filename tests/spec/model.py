@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta
 from fractions import Fraction
 from itertools import zip_longest
 from typing import Any, NamedTuple
@@ -344,7 +345,7 @@ class Call(Moment):
         # A plan wraps at most once, at its first position outside the lap.
         wraps_at = next((at for at in shares if not self.is_in_lap(at)), None)
         untidy = set(filter(self.is_untidy, shares))
-        for position, share in shares.items():
+        for earlier, (position, share) in enumerate(shares.items()):
             if not self.left:
                 break
             scope, before = self.scope_at[position], self.cursor.position
@@ -352,7 +353,9 @@ class Call(Moment):
             if not is_loan:
                 self.advance(position, granted, share, wraps=position == wraps_at)
             elif granted:
-                self.domain.tenants[scope].lent_at = self.now
+                # The loans of one plan are a microsecond apart, which keeps their order.
+                tick = timedelta(microseconds=1) if isinstance(self.now, datetime) else Fraction(1, 10**6)
+                self.domain.tenants[scope].lent_at = self.now + earlier * tick
             if granted:
                 self.grants_left -= 1
             else:

@@ -385,7 +385,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 bfd36e76ab86aa4a090814cd3670424d
+--     body md5 e7570d7296126d5638ee89666d0d9ee8
 
 -- FUNCTION tenantfair_load_cursor(p_policy tenantfair_policy, p_queues text[])
 --     RETURNS tenantfair_cursor
@@ -638,7 +638,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_request tenantfair_request)
 --     RETURNS tenantfair_visit[]
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 201362b57430f2f3b893eb753479ddd5
+--     body md5 b89e25c86ff66cba1b1ffdd441dd753f
 
 -- FUNCTION tenantfair_schedule_guard()
 --     RETURNS trigger

@@ -129,8 +129,12 @@ BEGIN
         PERFORM tenantfair_charge_groups(p_picked.picks, p_picked.served, v_members, p_policy, p_now);
     END IF;
     IF p_plan.is_loan THEN
-        UPDATE tenantfair_partition SET lent_at = p_now
-        WHERE scope_key = ANY (ARRAY (SELECT (p_plan.visits[pick.visit]).scope_key FROM unnest(p_picked.picks) AS pick));
+        -- The microseconds keep the order of the loans. With equal times the first position would win every tie.
+        FOR i IN 1..cardinality(p_plan.visits) LOOP
+            UPDATE tenantfair_partition SET lent_at = p_now + (i - 1) * interval '1 microsecond'
+            WHERE scope_key = (p_plan.visits[i]).scope_key
+                AND EXISTS (SELECT FROM unnest(p_picked.picks) AS pick WHERE pick.visit = i);
+        END LOOP;
     END IF;
 END
 $tenantfair_lease_runs$;

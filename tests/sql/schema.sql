@@ -334,7 +334,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 b7456d21dbede62fa851183c3c9ba86a
+--     body md5 7593e8dbfdf9ef9d6fd50b9a6f767b80
 
 -- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
 --         p_policy tenantfair_policy,
@@ -352,7 +352,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_share integer)
 --     RETURNS SETOF tenantfair_candidate
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 bb9ec0a054142fcd10f7d57bf12f5549
+--     body md5 b68252f723cbbab38e74728c29c2850e
 
 -- FUNCTION tenantfair_group_work(p_parent tenantfair_partition,
 --         p_member text,
@@ -456,7 +456,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
---     body md5 a62f99fcc73819fc604b88593186aec2
+--     body md5 f4814a169a4cf200eb1037e74da4fb64
 
 -- FUNCTION tenantfair_partition_schedule()
 --     RETURNS trigger

@@ -89,6 +89,7 @@ BEGIN
         ORDER BY member.member_turn, member.scope_key
     LOOP
         -- The lock and the count are two statements: the count needs a snapshot taken after the lock.
+        -- step: lock_member
         SELECT member AS tenant, member.ctid AS partition INTO v_member FROM tenantfair_partition AS member
         WHERE member.scope_key = v_scope FOR NO KEY UPDATE SKIP LOCKED;
         CONTINUE WHEN NOT FOUND;

@@ -54,6 +54,11 @@ BEGIN
     FROM (SELECT NEW.scope_key UNION SELECT OLD.group_key) AS changed (scope_key)
     CROSS JOIN tenantfair_turn_of(changed.scope_key) AS turn
     WHERE TG_OP = 'UPDATE';
+    -- step: note_join
+    IF TG_OP = 'UPDATE' AND NEW.group_key IS NOT NULL AND NEW.group_key IS DISTINCT FROM OLD.group_key THEN
+        -- The fold orders this commit with those of the tenant's finishes, which may free a slot of the group.
+        INSERT INTO tenantfair_pending (scope_key, delta) VALUES (NEW.scope_key, 0);
+    END IF;
     RETURN NULL;
 END
 $tenantfair_partition_changed$;

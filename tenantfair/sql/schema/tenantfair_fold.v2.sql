@@ -73,6 +73,7 @@ BEGIN
     -- scope there is none to hold. The subquery, unlike a join, is looked up by key whatever the plan assumes
     -- about the size of the ring. Looked for first, because ON CONFLICT alone would wait for whoever updates it.
     IF pg_catalog.cardinality(v_scopes) > 1 THEN
+        -- step: new_partitions
         INSERT INTO tenantfair_partition (scope_key)
         SELECT wanted.scope_key
         FROM unnest(v_scopes, v_deltas) AS wanted (scope_key, delta)
@@ -93,6 +94,7 @@ BEGIN
             RETURNING unfinished_count INTO v_left;
             IF NOT FOUND THEN
                 -- New, or deleted while this commit waited for it.
+                -- step: new_partition
                 INSERT INTO tenantfair_partition (scope_key) VALUES (v_scopes[i]) ON CONFLICT DO NOTHING;
                 UPDATE tenantfair_schedule SET unfinished_count = unfinished_count + v_deltas[i]
                 WHERE scope_key = v_scopes[i];
@@ -101,6 +103,12 @@ BEGIN
                         USING ERRCODE = 'foreign_key_violation';
                 END IF;
             END IF;
+        ELSE
+            -- The tenant may have joined a group. Its last finish nudges only a group that it can see, so that
+            -- commit and this one must not overlap.
+            UPDATE tenantfair_schedule SET unfinished_count = unfinished_count
+            WHERE scope_key = v_scopes[i]
+                AND (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) IS NOT NULL;
         END IF;
 
         -- step: nudge
@@ -118,6 +126,7 @@ BEGIN
             SELECT turn.ring_position, v_scopes[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn;
         END IF;
     END LOOP;
+    -- step: folded
     v_marker := set_config(c_folding, '', true);
 END
 $tenantfair_fold$;

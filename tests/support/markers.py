@@ -21,12 +21,16 @@ def functions_by_marker():
     }
 
 
-def with_statement(marker, statement):
-    """Return the definition of the function with `marker`, with a PERFORM statement added there.
+def markers_in(definition):
+    return _MARKER.findall(definition)
+
+
+def with_statement(marker, statement, definition=None):
+    """Return `definition`, by default the shipped function with `marker`, with a statement added there.
 
     At a condition marker, what the statement performs is evaluated for each row; it has to be true.
     """
-    definition = manifest.functions()[functions_by_marker()[marker]].definition
+    definition = definition or manifest.functions()[functions_by_marker()[marker]].definition
     condition = f"AND {statement.removeprefix('PERFORM ').removesuffix(';')}"
     return definition.replace(f"-- step: {marker}\n", f"{statement}\n").replace(
         f"-- condition: {marker}\n", f"{condition}\n"

@@ -1,5 +1,5 @@
-"""Sessions stepped through the real SQL, statement by statement, in every order.
+"""Steps two or three sessions through the real SQL in many orders, and checks every committed state.
 
-`gates` puts stops into the installed functions, `actors` are the sessions, `stage` moves one of them at a
-time, `explore` walks all orders, `specs` say which operations meet and what may come of it.
+`gates` pauses the installed functions at their markers, `actors` are the sessions, `stage` moves one of them
+at a time, `explore` chooses the orders, and `specs` list the operations that race and their allowed outcomes.
 """

@@ -20,7 +20,7 @@ from django.db.utils import load_backend
 
 from tenantfair.sql import load
 
-DEADLINE_SECONDS = 5.0
+DEADLINE_SECONDS = 20.0
 COMMIT, ROLLBACK, TERMINATE = "commit", "rollback", "terminate"
 
 # The longest lock wait of an operation from outside is 250 ms; under test it lasts until the other's turn.

@@ -13,7 +13,7 @@ from django.db import connection, connections
 from django.db.utils import load_backend
 from psycopg import sql
 
-from tests.long.interleavings.gates import GATE, gated_claim, gated_fold
+from tests.long.interleavings.gates import GATE, install
 from tests.support.rows import TABLES
 
 
@@ -53,15 +53,8 @@ def furnish(name: str) -> None:
         install(session)
         # Schedules begin with runs whose ids no identity handed out; those of new runs are above them.
         session.execute("SELECT setval(pg_get_serial_sequence('tenantfair_run', 'id'), 100)")
-        for table in TABLES:
+        for table in (*TABLES, "nudge", "alarm", "cursor"):
             session.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
-
-
-def install(session: psycopg.Connection[Any]) -> None:
-    """Install the shipped functions with their gates."""
-    for gated in (gated_claim(), gated_fold()):
-        # The trigger beside the fold cannot be replaced, and need not be.
-        session.execute(gated.installation.split("CREATE CONSTRAINT TRIGGER")[0])
 
 
 def _in_thread(name: str) -> None:

@@ -1,188 +1,229 @@
-"""Builds that are wrong on purpose: each loses one thing that the schedules must show to be lost.
+"""Broken controls: builds that each lack one lock, fence or nudge, and that the schedules must catch.
 
-A breakage changes the text of a function or of a statement at a place that must be there, or replaces a
-call of Django's; `case` is the meeting whose schedules tell, by a problem that begins with `told_by`.
+A control replaces one SQL function, one statement or one Django call. `case` names the race that catches it,
+and `problem` is how the message begins.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager as Broken
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from unittest.mock import patch
 
 from django.db.models import QuerySet
 
 from tenantfair.runs import finishing, holder
-from tenantfair.sql import load
-from tests.claim.test_races import COUNT_TOO_EARLY
+from tenantfair.sql import load, manifest
 from tests.long.interleavings import gates
-from tests.long.interleavings.bed import install
 from tests.long.interleavings.stage import Stage
+from tests.support import markers
 
-Edit = tuple[str | re.Pattern[str], str]
+Break = Callable[[Stage], AbstractContextManager[object]]
 
 
 @dataclass(frozen=True)
 class Breakage:
     rule: str
     case: str
-    told_by: str
-    broken: Callable[[Stage], Broken[None]]
+    problem: str
+    broken: Break
 
 
-def edited(text: str, edits: Sequence[Edit]) -> str:
-    """Return the text with each edit made wherever its place is; a place that has gone is an error."""
-    for old, new in edits:
-        place = re.compile(re.escape(old)) if isinstance(old, str) else old
-        text, number = place.subn(lambda found, new=new: new.replace("\\0", found[0]), text)
-        if not number:
-            raise LookupError(f"the text has no {place.pattern!r} to break")
-    return text
+def with_body(name: str, body: str) -> str:
+    """Return the definition of a shipped function with another body."""
+    shipped = manifest.functions()[name]
+    return shipped.definition.replace(shipped.body, body)
 
 
-def claim(*edits: Edit) -> Callable[[Stage], Broken[None]]:
-    return lambda stage: _installed(stage, gates.gated_claim(edited(load("tenantfair_claim.v1"), edits)))
+# The shipped statement, under another name, works out the nudges; a second one deletes all others.
+SHIPPED_PARK = manifest.functions()["tenantfair_park"].definition.replace("tenantfair_park", "tests_park")
+SPLIT_PARK = with_body(
+    "tenantfair_park",
+    """
+    DECLARE
+        c_reasons CONSTANT jsonb := tests_park(p_positions, p_policy, p_now, p_expired_before);
+    BEGIN
+        -- step: park
+        DELETE FROM tenantfair_nudge
+        WHERE ring_position = ANY (p_positions) AND xmin <> pg_current_xact_id()::xid;
+        DELETE FROM tenantfair_alarm
+        WHERE ring_position = ANY (p_positions) AND xmin <> pg_current_xact_id()::xid;
+        RETURN c_reasons;
+    END
+    """,
+)
 
 
-def fold(*edits: Edit) -> Callable[[Stage], Broken[None]]:
-    return lambda stage: _installed(stage, gates.gated_fold(edited(load("tenantfair_fold.v1"), edits)))
+def _installed(name: str, *definitions: str) -> Break:
+    @contextmanager
+    def broken(stage: Stage) -> Iterator[None]:
+        try:
+            for definition in definitions:
+                markers.define(stage.control, definition)
+            yield
+        finally:
+            gates.install(stage.control, name)
+
+    return broken
 
 
-@contextmanager
-def _installed(stage: Stage, gated: gates.Gated) -> Iterator[None]:
-    stage.control.execute(gated.installation.split("CREATE CONSTRAINT TRIGGER")[0])
-    try:
-        yield
-    finally:
-        install(stage.control)
+def function(name: str, body: str) -> Break:
+    """Replace the body of a function."""
+    return _installed(name, gates.gated(with_body(name, body)))
 
 
-def statement(module: object, name: str, *edits: Edit) -> Callable[[Stage], Broken[None]]:
-    """Break a statement that a module of the package loads."""
-    text = edited(load(name), edits)
-
-    def loading(wanted: str) -> str:
-        return text if wanted == name else load(wanted)
-
-    return lambda stage: patch.object(module, "load", loading)
+def added(marker: str, statement: str) -> Break:
+    """Add a statement to a function, before the gate at `marker`."""
+    definition = markers.with_statement(marker, f"{statement}\n-- step: {marker}")
+    return _installed(markers.functions_by_marker()[marker], gates.gated(definition))
 
 
-def without_row_locks(stage: Stage) -> Broken[None]:
+def statement(module: object, name: str, old: str, new: str = "") -> Break:
+    """Change a plain statement that a module of the package loads."""
+
+    def broken(stage: Stage) -> AbstractContextManager[object]:
+        assert old in load(name), f"{name} has no {old!r}"
+        text = load(name).replace(old, new)
+        return patch.object(module, "load", lambda wanted: text if wanted == name else load(wanted))
+
+    return broken
+
+
+def without_row_locks(stage: Stage) -> AbstractContextManager[object]:
     return patch.object(QuerySet, "select_for_update", lambda self, **_: self.all())
 
 
-def intact(stage: Stage) -> Broken[None]:
-    return nullcontext()
-
-
-# Two claims at once: the door lets everybody through, and so does the policy row.
-NO_POLICY_LOCK: Sequence[Edit] = (
-    (
-        "IF NOT pg_try_advisory_xact_lock(v_door) THEN",
-        "IF NOT pg_try_advisory_xact_lock(v_door) AND false THEN",
-    ),
-    (
-        "ORDER BY policy.id DESC LIMIT 1 FOR NO KEY UPDATE",
-        "ORDER BY policy.id DESC LIMIT 1 FOR KEY SHARE",
-    ),
+split_park = _installed("tenantfair_park", SHIPPED_PARK, gates.gated(SPLIT_PARK))
+no_policy_lock = function(
+    "tenantfair_lock_policy",
+    """
+    BEGIN
+        SELECT stored.* INTO policy FROM tenantfair_policy AS stored;
+        SELECT ctid INTO version FROM tenantfair_policy;
+    END
+    """,
 )
-NO_HEADS: Edit = ("IF v_heads IS NOT NULL AND", "IF false AND")
+# As if the runs were counted in the snapshot from before the wait: it misses later admissions.
+stale_count = function(
+    "tenantfair_admitted",
+    """
+    SELECT run.queue_name FROM tenantfair_run AS run
+    WHERE run.scope_key = p_scope AND run.tenant_admitted_at IS NOT NULL AND pg_visible_in_snapshot(
+        run.xmin::text::xid8, nullif(current_setting('tests.snapshot', true), '')::pg_snapshot
+    ) IS NOT FALSE
+    """,
+)
+_remember_snapshot = added(
+    "wait_for_claims", "PERFORM set_config('tests.snapshot', pg_current_snapshot()::text, true);"
+)
+
+
+@contextmanager
+def count_before_lock(stage: Stage) -> Iterator[None]:
+    with _remember_snapshot(stage), stale_count(stage):
+        yield
+
+
+def silent(trigger: str) -> Break:
+    return function(trigger, "BEGIN RETURN NULL; END")
+
+
+LOST = "lost wake-up"
 
 BREAKAGES = (
-    Breakage("claims take the policy lock", "S1", "I18", claim(*NO_POLICY_LOCK)),
+    Breakage("claims take the policy lock", "two claims, two tenants", "I18", no_policy_lock),
     Breakage(
-        "the admitted are counted under the partition lock",
-        "S1",
-        "I1 ",
-        claim(*NO_POLICY_LOCK, NO_HEADS, (re.compile(r" *-+\n *-- Partitions:"), f"{COUNT_TOO_EARLY}\\0")),
+        "the cursor moves",
+        "two claims, two tenants",
+        "I18",
+        function("tenantfair_save_cursor", "BEGIN RETURN true; END"),
+    ),
+    Breakage("a cap is counted under the lock", "last slot, cap, enqueue", "I1 ", count_before_lock),
+    Breakage("a group cap is counted under the lock", "last slot, group, enqueue", "I1 ", count_before_lock),
+    Breakage("a queue cap is counted under the lock", "last slot, queue, enqueue", "I1 ", count_before_lock),
+    Breakage(
+        "a grant spends the tenant's token",
+        "last token, tenant, claim",
+        "claims that committed",
+        function("tenantfair_spend", "BEGIN RETURN p_tenant.bucket_empty_at; END"),
     ),
     Breakage(
-        "the heads are looked at again if anybody has committed",
-        "S7",
-        "B had committed before A passed",
-        claim(("pg_current_snapshot()::text = v_snapshot", "pg_current_snapshot() IS NOT NULL")),
+        "a grant spends the group's token",
+        "last token, group, claim",
+        "claims that committed",
+        function("tenantfair_charge_groups", "BEGIN END"),
     ),
-    Breakage("the cursor moves", "S2", "I18", claim(("scan_ring_position = v_cursor,", ""))),
-    Breakage(
-        "a grant steps the epoch",
-        "S2",
-        "I19",
-        claim(("admission_epoch = part.admission_epoch + v_repeat,", "")),
+    *(
+        Breakage(f"parking is one statement, beside {write}", f"parking, {write}", LOST, split_park)
+        for write in ("enqueue", "future enqueue", "completed", "released", "resume", "leave")
     ),
+    Breakage("a release nudges", "parking, released", LOST, silent("tenantfair_run_changed")),
+    Breakage("a cap edit nudges", "parking, cap", LOST, silent("tenantfair_partition_changed")),
+    Breakage("a default cap edit nudges", "parking, default cap", LOST, silent("tenantfair_policy_changed")),
     Breakage(
-        "an expired lease is looked at again under its lock",
-        "S11",
-        "A took r1 over",
-        claim(
-            (
-                re.compile(r"run\.tenant_admitted_at IS NOT NULL\n +AND run\.claimed_at < p_expired_before"),
-                "true",
-            )
-        ),
+        "a claim reads the due alarms",
+        "alarm, timer",
+        "claims that committed",
+        function("tenantfair_due_alarms", "SELECT * FROM tenantfair_alarm WHERE false"),
     ),
     Breakage(
-        "a finish gives its slot back",
-        "S4 completed",
+        "joining a group waits for the tenant's commits",
+        "regrouping, last finish",
+        LOST,
+        added("note_join", "RETURN NULL;"),
+    ),
+    Breakage(
+        "a finish does not wait for a claim",
+        "parking, completed",
+        "B waited",
+        added("lock_policy", "PERFORM FROM tenantfair_schedule FOR UPDATE;"),
+    ),
+    Breakage(
+        "a finish is counted",
+        "finish, completed",
         "I5",
-        fold(("unfinished_count + v_deltas[i]", "unfinished_count + greatest(v_deltas[i], 0)")),
+        added("count", "CONTINUE WHEN v_deltas[i] < 0;"),
     ),
     Breakage(
         "counts are locked in one order",
-        "S18 known",
+        "crossed enqueues, known",
         "I25",
-        fold(
-            (
-                "ORDER BY scope_key), pg_catalog.array_agg(delta ORDER BY scope_key)",
-                "ORDER BY random()), array_agg(delta)",
-            )
+        added(
+            "count",
+            "PERFORM FROM tenantfair_schedule"
+            " WHERE ring_position = 1 + current_setting('tests.session')::integer FOR UPDATE;",
         ),
     ),
     Breakage(
         "a completion is fenced by the claim token",
-        "S10 completed",
+        "takeover, completed",
         "outcome: r1 | accepted",
-        statement(
-            finishing,
-            "complete_runs",
-            (re.compile(r"AND run\.claim_token [A-Z =]+ outcome\.claim_token"), ""),
-        ),
+        statement(finishing, "complete_runs", "outcome.claim_token", "run.claim_token"),
     ),
     Breakage(
         "any outcome is fenced by the claim token",
-        "S10 failed",
+        "takeover, failed",
         "outcome: r1 | accepted",
-        statement(finishing, "finish_runs", ("AND run.claim_token = outcome.claim_token", "")),
+        statement(finishing, "finish_runs", "AND run.claim_token = outcome.claim_token"),
     ),
     Breakage(
         "a heartbeat is fenced by the claim token",
-        "S11",
+        "heartbeat",
         "A had taken r1 over",
-        statement(holder, "heartbeat_leases", ("AND run.claim_token = held.claim_token", "")),
+        statement(holder, "heartbeat_leases", "AND run.claim_token = held.claim_token"),
     ),
     Breakage(
         "a wait looks for its signal under the lock",
-        "S15",
+        "signal",
         "the run waits",
         statement(
-            finishing, "finish_runs", ("jsonb_array_length(run.pending_signals) > outcome.consumed", "false")
+            finishing, "finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"
         ),
     ),
     Breakage(
-        "a snooze gives the place among the admitted back",
-        "S4 snoozed",
-        "I3",
-        statement(
-            finishing,
-            "finish_runs",
-            ("('yielded', 'released', 'returned') THEN run.tenant", "('yielded', 'snoozed') THEN run.tenant"),
-        ),
-    ),
-    Breakage(
-        "a cancel locks the row that it judges",
-        "S14 completed",
+        "a cancel locks the run that it reads",
+        "finish and cancel, completed",
         "outcome: accepted | cancelled",
         without_row_locks,
     ),

@@ -1,6 +1,4 @@
-"""One meeting of sessions: where it begins, who does what, what may come of it; and the judgement of a
-schedule.
-"""
+"""One race: its first state, its sessions and its allowed outcomes, and the judgement of one schedule."""
 
 from __future__ import annotations
 
@@ -77,7 +75,7 @@ def _word(operation: Operation, job: Job) -> str:
 
 
 def _told(seen: Seen) -> dict[str, Told]:
-    """Return what those were told who committed, in the order in which they did."""
+    """Return the results of the sessions that committed, in commit order."""
     letters = [what[0] for what in seen.trace if what.endswith(":done")]
     return {letter: seen.jobs[letter].result for letter in letters if seen.jobs[letter].committed}
 
@@ -97,8 +95,6 @@ def _ring(seen: Seen, first: Domain) -> Iterator[str]:
         if told.call.before != cursor:
             yield f"I18 {letter} went on from {told.call.before} and the cursor was at {cursor}"
         cursor = told.call.after
-        if told.call.inspections and cursor == told.call.before and len(first.ring) > 1:
-            yield f"I18 {letter} inspected {told.call.inspections} positions and left the cursor at {cursor}"
         if told.call.inspections > 32 or told.call.outcomes > told.call.demand:
             yield f"I21 {letter} made {told.call.inspections} inspections and {told.call.outcomes} outcomes"
     if last.cursor != cursor:

@@ -10,7 +10,6 @@ from django.conf import settings
 from django.test import override_settings
 
 from tests.long.interleavings.bed import database
-from tests.long.interleavings.replaying import on
 from tests.long.interleavings.stage import Stage
 
 
@@ -22,6 +21,5 @@ def stage(django_db_setup: None, django_db_blocker: pytest.FixtureRequest) -> It
         override_settings(TENANTFAIR=quiet),
         database(f"interleavings_{os.getpid()}") as name,
         Stage(name) as found,
-        on(found),
     ):
         yield found

@@ -1,13 +1,11 @@
-"""Walks the schedules of a case: all of them, or a seeded sample; and prints a failing one as a test."""
+"""Chooses the schedules of a case, plays them and judges them."""
 
 from __future__ import annotations
 
-import gc
 import random
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice, repeat
-from math import factorial, prod
+from itertools import islice, permutations, repeat
 
 from tests.long.interleavings.actors import COMMIT
 from tests.long.interleavings.case import Case
@@ -18,24 +16,16 @@ from tests.long.interleavings.stage import Stage
 from tests.long.interleavings.state import token as token_of
 from tests.long.interleavings.walk import Failure, Walk
 
-# As many schedules as two sessions with eight steps each have.
-EXHAUSTIVE = 12_870
-# What those are told who found a row locked and passed it by.
+# The results of an operation that skipped a locked row.
 KEPT_AWAY = frozenset({"nothing", "busy", "held", "pruned 0"})
+# More steps than any session has.
+_ALL_STEPS = 40
 
 
 class Explorer:
-    """Plays schedules of one case with given ends on a stage.
+    """Plays schedules of one case on a stage; `ends` names the sessions that do not commit."""
 
-    A claim saves its second look at the heads if nobody on the whole server has committed since the first.
-    With `busy` a stranger always has. Without, a schedule repeats itself only on a server where nothing else
-    commits, not even autovacuum.
-    """
-
-    def __init__(
-        self, stage: Stage, case: Case, ends: Mapping[str, End] | None = None, *, busy: bool = False
-    ) -> None:
-        self.busy = busy
+    def __init__(self, stage: Stage, case: Case, ends: Mapping[str, End] | None = None) -> None:
         self.stage = stage
         self.case = case
         self._works = case.sessions
@@ -44,7 +34,7 @@ class Explorer:
         stage.prepare(case.state.script(), ROW_GATE if rows else NO_ROW_GATE)
         stage.reset()
         self._first = Domain(self._with_owners(stage.look(), Seen()))
-        # How each session stands by itself, for where it may meet one that leaves no trace; see `alone`.
+        # The result and final state of each session when it runs alone.
         self._solo: dict[str, tuple[str, str]] = {}
         # The most steps that each session was seen to have.
         self.steps = dict.fromkeys(case.sessions, 0)
@@ -58,26 +48,19 @@ class Explorer:
         return self
 
     def alone(self) -> Explorer:
-        """See what each session does when it meets nobody, and in how many steps."""
+        """Record what each session does when it runs alone, and in how many steps."""
         if not self._solo:
             for letter, work in self._works.items():
-                seen = self.stage.play(
-                    {letter: work}, {letter: End(COMMIT)}, lambda _, movable: movable, busy=self.busy
-                )
+                seen = self.stage.play({letter: work}, {letter: End(COMMIT)}, lambda _, movable: movable)
                 last = Domain(self._with_owners(seen.texts[-1], seen))
                 self._solo[letter] = seen.word(letter), last.words
                 self.steps[letter] = max(self.steps[letter], len(seen.order))
         return self
 
-    @property
-    def orders(self) -> int:
-        """The number of orders in which the sessions could be moved if none ever waited for another."""
-        return orders(self.alone().steps.values())
-
     def play(self, choose: Callable[[int, str], str]) -> Seen:
         """Play one schedule, `choose` being given the step's number and who can be moved, and judge it."""
         looks_between = self.case.is_ring_judged
-        seen = self.stage.play(self._works, self.ends, choose, looks_between=looks_between, busy=self.busy)
+        seen = self.stage.play(self._works, self.ends, choose, looks_between=looks_between)
         problems = []
         for text in seen.texts:
             domain, broken = self._domain(self._with_owners(text, seen))
@@ -122,21 +105,11 @@ class Explorer:
         return text
 
     def replay(self, order: str) -> Seen:
-        """Play the steps in this order, those of a session that cannot be moved left out, and then what is
-        left.
-        """
-        left = list(order)
-
-        def choose(_: int, movable: str) -> str:
-            while left:
-                if (letter := left.pop(0)) in movable:
-                    return letter
-            return movable[0]
-
-        return self.play(choose)
+        """Play the steps in this order, skipping those of a session that cannot move, and then the rest."""
+        return self.play(_in_order(order))
 
     def follow(self, *moves: str) -> Seen:
-        """Play moves: "A:recheck" moves A until it stands at a gate that this pattern fits, "B" until its
+        """Play moves: "A:pick" moves A until it stands at a gate that this pattern fits, "B" until its
         end.
         """
         left = list(moves)
@@ -153,35 +126,28 @@ class Explorer:
 
         return self.play(choose)
 
-    def all(self, limit: int = EXHAUSTIVE) -> Walk:
-        """Walk every schedule, depth first: after each, the last choice that can be made otherwise is."""
+    def sample(self, number: int, seed: int) -> Walk:
+        """Play until `number` distinct schedules are seen, or new ones have stopped coming."""
         walk = Walk()
-        path: list[list[str]] = []
-        while walk.played < limit:
-            seen = self.play(lambda step, movable: _next(path, step, movable))
-            self._note(walk, seen)
-            del path[len(seen.order) :]
-            while path and len(path[-1]) == 1:
-                path.pop()
-            if not path:
-                walk.is_whole = not walk.has_strayed
+        repeats = 0
+        for choose in self._choices(seed):
+            before = len(walk.keys)
+            self._note(walk, self.play(choose))
+            repeats = repeats + 1 if len(walk.keys) == before else 0
+            if len(walk.keys) >= number or repeats > max(4, number // 4):
                 break
-            path[-1].pop(0)
         return walk
 
-    def sample(self, number: int, seed: int) -> Walk:
-        """Walk until `number` distinct schedules are seen, or as many more have been in vain."""
+    def at_random(self, number: int, seed: int) -> Walk:
+        """Play `number` random schedules."""
         walk = Walk()
-        for choose in self._choices(seed):
-            if len(walk.keys) >= number or walk.played >= 2 * number:
-                return walk
+        choose = self._at_random(f"{self.case.name} {seed}")
+        for _ in range(number):
             self._note(walk, self.play(choose))
         return walk
 
     def first_failure(self, most: int, beginning: str, seed: int = 1) -> Failure | None:
-        """Return the first of at most so many schedules that has a problem which begins so; None if none
-        has.
-        """
+        """Return the first of `most` schedules that has a problem with this beginning, or None."""
         walk = Walk()
         for choose in islice(self._choices(seed), most):
             self._note(walk, self.play(choose))
@@ -191,11 +157,21 @@ class Explorer:
         return None
 
     def _choices(self, seed: int) -> Iterator[Callable[[int, str], str]]:
-        """Yield one way to choose after the other: each session first and to its end, then at random for
-        ever.
+        """Yield the schedules with one interruption, which find most races, and then random ones for ever.
+
+        In the former, one session pauses after some steps while the others run to their ends, in each order.
+        The next session either has not begun, or has done all but its last step.
         """
-        yield lambda _, movable: movable[0]
-        yield lambda _, movable: movable[-1]
+        self.alone()
+        interrupted = [
+            ahead + first * steps + "".join(letter * _ALL_STEPS for letter in others)
+            for first, *others in permutations(self.case.sessions)
+            for ahead in ("", others[0] * (self.steps[others[0]] - 1))
+            for steps in range(1, self.steps[first] + 1)
+        ]
+        # A small sample should not consist of the earliest interruptions alone.
+        random.Random(f"{self.case.name} {seed}").shuffle(interrupted)
+        yield from map(_in_order, interrupted)
         yield from repeat(self._at_random(f"{self.case.name} {seed}"))
 
     def _at_random(self, seed: str) -> Callable[[int, str], str]:
@@ -216,43 +192,24 @@ class Explorer:
         for letter in self.steps:
             self.steps[letter] = max(self.steps[letter], seen.order.count(letter))
         walk.played += 1
-        walk.note(seen)
         aborted = [letter for letter, job in seen.jobs.items() if job.is_aborted]
         if aborted or all(end.how == COMMIT for end in self.ends.values()):
             walk.keys.add(f"{self._arguments(aborted)} {seen.key}")
-        walk.outcomes.setdefault(self.case.outcome(seen), seen.order)
         if seen.problems:
             walk.failures.append(
-                Failure(
-                    self.case.name, seen.order, self._arguments(self.ends), tuple(seen.problems), seen.key
-                )
+                Failure(self.case.name, seen.order, self._arguments(self.ends), tuple(seen.problems))
             )
-        if walk.played % 500 == 0:
-            gc.collect()
 
     def _arguments(self, letters: Iterable[str]) -> str:
-        """Return the ends of these sessions that are no commits, and `busy`, as arguments of `replay`."""
+        """Return the ends of these sessions that do not commit, as keyword arguments."""
         named = {letter: self.ends[letter] for letter in letters if self.ends[letter].how != COMMIT}
         ends = [
             f"{letter}=End({end.how!r}{'' if end.at is None else f', {end.at}'})"
             for letter, end in named.items()
         ]
-        return ", ".join([*ends, "busy=True"] if self.busy else ends)
+        return ", ".join(ends)
 
 
-def _next(path: list[list[str]], step: int, movable: str) -> str:
-    """Return the choice at a step. `path` holds for each step the choices not yet made, the present one
-    first.
-    """
-    if step == len(path):
-        path.append(list(movable))
-    elif path[step][0] not in movable:
-        # The server did not do the same again: go on from here as from a new place.
-        path[step:] = [list(movable)]
-    return path[step][0]
-
-
-def orders(steps: Iterable[int]) -> int:
-    """Return in how many orders sessions with so many steps can be moved if none ever waits."""
-    counts = list(steps)
-    return factorial(sum(counts)) // prod(map(factorial, counts))
+def _in_order(order: str) -> Callable[[int, str], str]:
+    left = iter(order)
+    return lambda _, movable: next((letter for letter in left if letter in movable), movable[0])

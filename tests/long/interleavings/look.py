@@ -1,4 +1,4 @@
-"""The domain as committed, in one statement, and what must always hold of it (invariants I1-I10).
+"""The domain as committed, in one statement, and what must always hold of it (I1-I10, and no lost wake-up).
 
 Committed rows change only where a session ends its transaction, so that is when the stage looks.
 """
@@ -11,20 +11,24 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
+from tests.spec.wakeups import LOST
+
 # Nothing in it changes from one schedule to the next but what the sessions did, so equal texts are equal
 # domains.
-LOOK = b"""
+LOOK = f"""
 SELECT json_build_object(
     'policies', (
         SELECT json_agg(json_build_object(
             'admission_mode', admission_mode, 'max_active', max_active, 'max_attempts', max_attempts,
+            'queue_caps', queue_caps,
             'scan_laps', scan_laps, 'scan_ring_position', scan_ring_position
         ))
         FROM tenantfair_policy
     ),
     'partitions', (
         SELECT json_object_agg(
-            scope_key, json_build_object('max_active', max_active, 'epoch', admission_epoch)
+            scope_key,
+            json_build_object('max_active', max_active, 'epoch', admission_epoch, 'group', group_key)
             ORDER BY scope_key
         )
         FROM tenantfair_partition
@@ -35,12 +39,13 @@ SELECT json_build_object(
         ) ORDER BY scope_key)
         FROM tenantfair_schedule
     ),
+    'lost', ARRAY ({LOST}),
     'pending', (SELECT count(*) FROM tenantfair_pending),
     'runs', (
         SELECT json_object_agg(
             'r' || ltrim(right(run_id::text, 12), '0'),
             json_build_object(
-                'scope', scope_key, 'status', status, 'token', claim_token,
+                'scope', scope_key, 'queue', queue_name, 'status', status, 'token', claim_token,
                 'is_timed', claimed_at IS NOT NULL,
                 'is_live', claimed_at > clock_timestamp() - interval '1 minute',
                 'is_waking', wake_at IS NOT NULL, 'is_due', wake_at <= clock_timestamp(),
@@ -52,7 +57,7 @@ SELECT json_build_object(
         FROM tenantfair_run
     )
 )::text
-"""
+""".encode()
 
 TERMINAL = frozenset({"completed", "failed", "cancelled"})
 
@@ -71,6 +76,7 @@ class Domain:
         self.policies: list[dict[str, Any]] = found["policies"] or []
         self.partitions: dict[str, Any] = found["partitions"] or {}
         self.ring: dict[str, Any] = found["ring"] or {}
+        self.lost: list[str] = found["lost"]
         self.pending: int = found["pending"]
         self.runs: dict[str, Any] = found["runs"] or {}
 
@@ -113,9 +119,23 @@ def violations(now: Domain, first: Domain, *, may_owe: frozenset[str] = frozense
     yield from _runs(now)
     yield from _counts(now)
     yield from _ring(now, first)
-    for scope in {run["scope"] for run in now.runs.values()} - may_owe:
-        if now.policy.get("admission_mode") == "tenant_fair" and len(now.admitted(scope)) > now.cap(scope):
-            yield f"I1 {scope!r} has {now.admitted(scope)} admitted and a cap of {now.cap(scope)}"
+    yield from (f"lost wake-up of {run_name(run_id)}: {now.words}" for run_id in now.lost)
+    if now.policy.get("admission_mode") == "tenant_fair":
+        yield from _caps(now, may_owe)
+
+
+def _caps(now: Domain, may_owe: frozenset[str]) -> Iterator[str]:
+    for scope in now.partitions.keys() - may_owe:
+        admitted = now.admitted(scope)
+        if len(admitted) > now.cap(scope):
+            yield f"I1 {scope!r} has {admitted} admitted and a cap of {now.cap(scope)}"
+        for queue, cap in now.policy["queue_caps"].items():
+            if sum(now.runs[name]["queue"] == queue for name in admitted) > cap:
+                yield f"I1 {scope!r} has {admitted} admitted and a cap of {cap} in queue {queue}"
+        members = [member for member, row in now.partitions.items() if row["group"] == scope]
+        together = [name for member in members for name in now.admitted(member)]
+        if (cap := now.partitions[scope]["max_active"]) and len(together) > cap:
+            yield f"I1 group {scope!r} has {together} admitted and a cap of {cap}"
 
 
 def _runs(now: Domain) -> Iterator[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from functools import cache
+from typing import Any
 
 from django.db import connection
 
@@ -14,7 +14,7 @@ from tenantfair.claim.base import Call, Lease
 from tenantfair.exceptions import ClaimUnavailable, TenantFairError
 from tenantfair.models import Partition
 from tests.long.interleavings.actors import stop_here
-from tests.long.interleavings.gates import gated_claim, gated_fold
+from tests.long.interleavings.gates import CLAIM, FOLD
 from tests.long.interleavings.look import run_name
 from tests.long.interleavings.state import run_id, token
 from tests.support.tasks import add
@@ -26,8 +26,8 @@ ERROR = {"exception_class_path": "builtins.ValueError", "traceback": "ValueError
 
 @dataclass(frozen=True)
 class Told:
-    """What an operation returned: a word, and of a claim its leases (name, token, due or claimed since) and
-    call.
+    """What an operation returned: a word, and of a claim its leases (name, token, due or claimed since) and,
+    if it moves the cursor of all queues, its call.
     """
 
     word: str
@@ -39,9 +39,8 @@ class Told:
 
 @dataclass(frozen=True)
 class Operation:
-    """`skips` are sections of the claim function without stops, None for all of it; of `only`, if any, all
-    others are without. `fold` is for stops in the fold, `row` for the one between the lock and the write of
-    a row.
+    """`gates` are the markers of the claim at which it pauses. With `fold` it also pauses in its commit, and
+    with `row` between the lock and the write of a run.
 
     `errors` are the exceptions of Django or the driver that it may end with; the package's own are always
     told. With `autocommit` its statements commit by themselves, so it cannot be rolled back as a whole.
@@ -49,8 +48,7 @@ class Operation:
 
     name: str
     work: Callable[[], Told]
-    skips: tuple[str, ...] | None = None
-    only: tuple[str, ...] = ()
+    gates: tuple[str, ...] = ()
     fold: bool = True
     row: bool = False
     errors: tuple[str, ...] = ()
@@ -58,9 +56,11 @@ class Operation:
 
     @property
     def points(self) -> str:
-        points = [] if self.skips is None else list(_claim_points(self.skips, self.only))
-        points += _fold_points() if self.fold else ()
-        return ",".join([*points, *(["row"] if self.row else [])])
+        return ",".join([*self.gates, *(FOLD if self.fold else ()), *(["row"] if self.row else [])])
+
+    @property
+    def is_claim(self) -> bool:
+        return bool(self.gates)
 
     def perform(self) -> Told:
         try:
@@ -69,29 +69,10 @@ class Operation:
             return Told(type(error).__name__)
 
 
-@cache
-def _claim_points(skips: tuple[str, ...], only: tuple[str, ...]) -> tuple[str, ...]:
-    gated = gated_claim()
-    skipped = gated.of(*skips)
-    return tuple(point for point in gated.of(*only) or gated.points if point not in skipped)
-
-
-@cache
-def _fold_points() -> tuple[str, ...]:
-    return gated_fold().of("fold_partition", "fold_schedule")
-
-
-# Sections that the way of due work does not go through, and sections in which that of expired or worn-out
-# work touches nothing. Before the door nothing is read that others write but the values of the policy.
-# The epoch is stepped in a row that is locked already, right before the stop of the write.
-SIMPLE = ("door", "careful", "epoch")
-CAREFUL = ("door", "guess", "simple", "recheck", "epoch")
-
-
-def claims(demand: int = 1, skips: tuple[str, ...] = SIMPLE, *, only: tuple[str, ...] = ()) -> Operation:
+def claims(demand: int = 1, *, only: tuple[str, ...] = CLAIM, queues: list[str] | None = None) -> Operation:
     def work() -> Told:
         try:
-            batch = claim.claim_due(demand, allow_in_transaction=True)
+            batch = claim.claim_due(demand, allow_in_transaction=True, queues=queues)
         except ClaimUnavailable as error:
             return Told(f"refused: {error.reason}")
         leases = tuple(
@@ -100,9 +81,9 @@ def claims(demand: int = 1, skips: tuple[str, ...] = SIMPLE, *, only: tuple[str,
         poisoned = [f"!{run_name(str(one.run_id))}" for one in batch.poisoned]
         word = "+".join([*(name for name, *_ in leases), *poisoned]) or "nothing"
         granted = tuple(one.tenant_id or "" for one in (*batch.leases, *batch.poisoned))
-        return Told(word, leases=leases, scopes=granted, call=batch.call)
+        return Told(word, leases=leases, scopes=granted, call=None if queues else batch.call)
 
-    return Operation(f"claim {demand}", work, skips=skips, only=only, fold=False)
+    return Operation(f"claim {demand}", work, gates=only, fold=False)
 
 
 def lease(name: str, scope: str = "a") -> Lease:
@@ -242,6 +223,18 @@ def puts_default(cap: int) -> Operation:
 
 def puts_budget(budget: int) -> Operation:
     return Operation("budget", lambda: Told(f"budget {policy.put_scan_budget(budget).scan_budget}"))
+
+
+def edits(name: str, edit: Callable[[], object]) -> Operation:
+    def work() -> Told:
+        edit()
+        return Told("edited")
+
+    return Operation(name, work)
+
+
+def configures(scope: str, **options: Any) -> Operation:
+    return edits("configure", lambda: policy.configure(scope, **options))
 
 
 def deletes_partition(scope: str) -> Operation:

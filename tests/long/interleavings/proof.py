@@ -1,75 +1,68 @@
-"""The schedules of S1-S22 as a part of the proof, in two processes that have a server each.
-
-Any commit on a server, in whichever database, changes the steps of a claim (see `Explorer`).
-"""
+"""The part "schedules" of the proof: each case with commits, with rollbacks and with terminated sessions."""
 
 from __future__ import annotations
 
-import gc
-import multiprocessing
 import os
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack
-from queue import Empty
-from typing import Any
+from typing import TYPE_CHECKING
 
-from example_project.devserver.postgres import PrivateServer
+import django
+from django.conf import settings
+
+from tests.long.proof.record import Row, is_thorough
+
+if TYPE_CHECKING:
+    from tests.long.interleavings.explore import Explorer
+    from tests.long.interleavings.walk import Walk
 
 PART = "schedules"
-PROCESSES = 2
+SEED = 1
 
-_stage: Any = None
-
-
-def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Any]:
-    """Yield a row for each unit that is not done yet."""
-    _set_up()
-    from tests.long.interleavings.units import units
-
-    left = [unit for unit in units() if unit.name not in done]
-    if not left:
-        return
-    spawning = multiprocessing.get_context("spawn")
-    urls = spawning.Queue()
-    with ExitStack() as stack:
-        for _ in range(PROCESSES):
-            urls.put(stack.enter_context(PrivateServer(options={"autovacuum": "off"})).url())
-        with spawning.Pool(PROCESSES, _begin, [urls]) as pool:
-            yield from pool.imap_unordered(_run, [(unit, quick) for unit in left])
-            # The sessions of the workers end before their servers go.
-            pool.close()
-            pool.join()
+# How many schedules of a case are played with commits, and with each other ending.
+QUICK, FULL, THOROUGH = (8, 0), (60, 1), (3_000, 20)
 
 
-def _set_up() -> None:
-    """Load Django with its tables but without wake-ups, whose thread would be a session of its own."""
-    os.environ.setdefault("DJANGO_SETTINGS_MODULE", "tests.settings")
-    import django
-    from django.conf import settings
-
+def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
+    """Yield a row for each case that is not done yet."""
     django.setup()
+    # The thread that sends wake-ups would be one more session.
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LISTEN": False}
-
-
-def _begin(urls: Any) -> None:
-    global _stage  # noqa: PLW0603 - what a worker of the pool has
-    try:
-        os.environ["DATABASE_URL"] = urls.get(timeout=60)
-    except Empty:
-        raise RuntimeError("there is no server for this worker") from None
-    _set_up()
-    from tests.long.interleavings.bed import furnish
+    from tests.long.interleavings.bed import database
+    from tests.long.interleavings.explore import Explorer
+    from tests.long.interleavings.specs import CASES, race_of
     from tests.long.interleavings.stage import Stage
 
-    furnish("postgres")
-    # Its cycles cost a tenth of the time when collected as usual; a walk collects them now and then.
-    gc.freeze()
-    gc.disable()
-    _stage = Stage("postgres")
+    sizes = QUICK if quick else THOROUGH if is_thorough() else FULL
+    with database(f"schedules_{os.getpid()}") as name, Stage(name) as stage:
+        for case in CASES.values():
+            if case.name in done:
+                continue
+            began = time.monotonic()
+            walk = explore(Explorer(stage, case), *sizes)
+            note = walk.failures[0].as_test() if walk.failures else ""
+            seconds = time.monotonic() - began
+            what = f"race: {race_of(case.name)}"
+            yield Row(
+                PART, case.name, what, len(walk.keys), None, str(SEED), len(walk.failures), seconds, note
+            )
 
 
-def _run(task: tuple[Any, bool]) -> Any:
-    from tests.long.interleavings.units import run
+def explore(explorer: Explorer, committed: int, aborted: int) -> Walk:
+    """Play a sample with commits, then each session rolled back or terminated at its end and at its gates."""
+    from tests.long.interleavings.actors import ROLLBACK, TERMINATE
+    from tests.long.interleavings.seen import End
 
-    unit, quick = task
-    return run(unit, _stage, quick=quick)
+    walk = explorer.sample(committed, SEED)
+    if not aborted:
+        return walk
+    for letter, operation in explorer.case.sessions.items():
+        if operation.autocommit:
+            continue
+        steps = explorer.steps[letter]
+        ends = [End(ROLLBACK), End(TERMINATE), *(End(ROLLBACK, at) for at in range(1, steps))]
+        if aborted > 1:
+            ends += (End(TERMINATE, at) for at in range(steps))
+        for seed, end in enumerate(ends):
+            walk += explorer.end({letter: end}).at_random(aborted, seed)
+    return walk

@@ -40,7 +40,8 @@ class Seen:
 
     order: str = ""
     trace: list[str] = field(default_factory=list)
-    enabled: list[str] = field(default_factory=list)
+    # The sessions that waited for a lock of another.
+    waited: set[str] = field(default_factory=set)
     jobs: dict[str, Job] = field(default_factory=dict)
     texts: list[str] = field(default_factory=list)
     looks: list[Domain] = field(default_factory=list)
@@ -60,7 +61,7 @@ class Seen:
         return str(self.jobs[letter].result.word) if self.jobs[letter].committed else "-"
 
     def before(self, first: str, second: str) -> bool:
-        """Return whether one session had committed ("B") before another passed a gate ("A:recheck").
+        """Return whether one session had committed ("B") before another passed a gate ("A:pick").
 
         `second` is a pattern; of gates passed more than once the first time counts.
         """

@@ -32,7 +32,7 @@ _BLOCKED = b"SELECT pid FROM unnest($1::int[]) AS pid WHERE pg_blocking_pids(pid
 
 
 class Stuck(Exception):
-    """A step was not over after five seconds; the message holds the locks of the server."""
+    """A step was not over before the deadline; the message holds the locks of the server."""
 
 
 class Stage:
@@ -41,6 +41,8 @@ class Stage:
         self.control = connect(database)
         self.control.execute("SET session_replication_role = replica")
         self.control.execute(f"SET lock_timeout = '{DEADLINE_SECONDS}s'")
+        self.control.execute("SET jit = off")
+        self.control.execute("SET plan_cache_mode = force_generic_plan")
         for name, statement in (
             ("open", _OPEN),
             ("close", _CLOSE),
@@ -71,21 +73,18 @@ class Stage:
         choose: Callable[[int, str], str],
         *,
         looks_between: bool = True,
-        busy: bool = False,
     ) -> Seen:
         """Bring the domain to its first state, run the sessions to their ends in the order chosen, and
         look.
 
         `choose` is given the number of the step and the letters of the sessions that can be moved. The
         domain is looked at whenever a session has ended, or only after the last where one may have a whole
-        table locked. With `busy` a stranger commits before every step.
+        table locked.
         """
         self.reset()
         play = _Play(self, works, ends, looks_between)
         self.trace = play.seen.trace
         while movable := play.movable():
-            if busy:
-                self._checked(self.control.pgconn.exec_(b"SELECT pg_current_xact_id()"))
             play.step(choose(len(play.seen.order), movable))
         return play.seen
 
@@ -149,7 +148,8 @@ class Stage:
         self._played += 1
         if self._played % _VACUUM_EVERY == 0:
             self.control.execute(
-                "VACUUM tenantfair_run, tenantfair_partition, tenantfair_schedule, tenantfair_policy"
+                "VACUUM tenantfair_run, tenantfair_partition, tenantfair_schedule, tenantfair_policy,"
+                " tenantfair_nudge, tenantfair_alarm, tenantfair_cursor"
             )
         self._checked(self.control.pgconn.exec_(b"CALL tests_reset()"))
 
@@ -198,7 +198,6 @@ class _Play:
         return "".join(letter for letter in self._letters if letter in self._at)
 
     def step(self, letter: str) -> None:
-        self.seen.enabled.append(self.movable())
         self.seen.order += letter
         stop = self._at.pop(letter)
         end, here = self._ends[letter], self._stops[letter] - 1
@@ -233,6 +232,7 @@ class _Play:
                     )
                     self._moving -= waiting
                     self._blocked |= waiting
+                    self.seen.waited |= waiting
                     if time.monotonic() > deadline:
                         raise Stuck(f"{self.seen.order}: {self._moving}\n{self.stage.locks()}") from None
                 else:

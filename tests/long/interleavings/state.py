@@ -14,6 +14,9 @@ from uuid import UUID
 _FINISHED = ("completed", "failed", "cancelled")
 _LONG_AGO = "'2020-01-01 00:00:0{second}+00'"
 
+HOURLY = {"(rate, rate_micros)": "('1/h', 3600000000)"}
+EMPTY_BUCKET = HOURLY | {"bucket_empty_at": "now()"}
+
 # The columns beside the names; {old} is a time long ago that follows the run's number.
 _SHAPES: Mapping[str, Mapping[str, str]] = {
     "queued": {"wake_at": "{old}"},
@@ -76,15 +79,19 @@ class RunRow:
 
 @dataclass(frozen=True)
 class State:
-    """`runs` in FIFO order; `scopes` in ring order with their overrides, those of runs included by
-    themselves. After `fruitless` inspections a claim probes at once, without a guess.
+    """`runs` in FIFO order, and `scopes` with their caps; the scopes of the runs need not be listed.
+
+    `options` are further columns of partitions and `policy` those of the policy, as SQL. Every tenant with
+    unfinished runs has a nudge, unless it was parked at the time `parked_at`.
     """
 
     runs: Sequence[RunRow] = ()
     cap: int = 1
     scopes: Mapping[str, int | None] = field(default_factory=dict)
     cursor: int = 0
-    fruitless: int = 0
+    options: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    policy: Mapping[str, str] = field(default_factory=dict)
+    parked_at: str = ""
 
     @property
     def names(self) -> list[str]:
@@ -96,11 +103,11 @@ class State:
         lines = [
             *(
                 f"DELETE FROM tenantfair_{table}"
-                for table in ("run", "schedule", "partition", "policy", "pending")
+                for table in ("run", "schedule", "partition", "policy", "pending", "nudge", "alarm", "cursor")
             ),
             "INSERT INTO tenantfair_policy (id, admission_mode, max_active, configured_max_active,"
-            " policy_version, initialized_at, scan_ring_position, scan_fruitless)"
-            f" VALUES (1, 'tenant_fair', {self.cap}, {self.cap}, 1, now(), {self.cursor}, {self.fruitless})",
+            " policy_version, initialized_at, scan_ring_position)"
+            f" VALUES (1, 'tenant_fair', {self.cap}, {self.cap}, 1, now(), {self.cursor})",
         ]
         for place, (scope, cap) in enumerate(scopes.items(), start=1):
             lines += [
@@ -114,15 +121,34 @@ class State:
             lines.append(
                 f"INSERT INTO tenantfair_run ({', '.join(values)}) VALUES ({', '.join(values.values())})"
             )
+        for column, value in self.policy.items():
+            lines.append(f"UPDATE tenantfair_policy SET {column} = {value}")
+        for scope, columns in self.options.items():
+            for column, value in columns.items():
+                lines.append(
+                    f"UPDATE tenantfair_partition SET {column} = {value} WHERE scope_key = '{scope}'"
+                )
+        lines.append(
+            "INSERT INTO tenantfair_nudge (ring_position, scope_key)"
+            " SELECT turn.ring_position, ring.scope_key"
+            " FROM tenantfair_schedule AS ring, tenantfair_turn_of(ring.scope_key) AS turn WHERE ring.in_ring"
+        )
+        if self.parked_at:
+            lines.append(
+                "PERFORM tenantfair_park(ARRAY (SELECT ring_position FROM tenantfair_schedule), policy,"
+                f" {self.parked_at}, {self.parked_at}) FROM tenantfair_policy AS policy"
+            )
         # No identity handed out the positions above: those of new scopes must be beyond them all.
         lines.append("PERFORM setval(pg_get_serial_sequence('tenantfair_schedule', 'ring_position'), 100)")
         return "".join(f"{line};\n" for line in lines)
 
 
 def runs(**states: str) -> list[RunRow]:
-    """Return runs by name: `runs(r1="a queued", r2="b claimed")`; a scope of `-` is the tenantless one."""
+    """Return runs by name: `runs(r1="a queued", r2="b claimed mail")`; a third word is the queue, and a
+    scope of `-` is the tenantless one."""
     found = []
     for name, words in states.items():
-        scope, state = words.split()
-        found.append(RunRow(name, "" if scope == "-" else scope, state))
+        scope, state, *queue = words.split()
+        changes = {"queue_name": f"'{queue[0]}'"} if queue else {}
+        found.append(RunRow(name, "" if scope == "-" else scope, state, changes))
     return found

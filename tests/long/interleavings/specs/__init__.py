@@ -1,11 +1,12 @@
-"""The meetings S1-S22, each in one or more cases. S22 is every other one with a rollback at each stop."""
+"""The races, each in one or more cases named "race" or "race, variant"."""
 
 from tests.long.interleavings.case import Case
-from tests.long.interleavings.specs import claims, holders, lives
+from tests.long.interleavings.specs import claims, holders, limits, lives, parking
 
-CASES: dict[str, Case] = {case.name: case for case in (*claims.CASES, *holders.CASES, *lives.CASES)}
+CASES: dict[str, Case] = {
+    case.name: case for module in (claims, holders, lives, parking, limits) for case in module.CASES
+}
 
 
-def spec_of(case: Case) -> str:
-    """Return the number of a case's specification: S1, S2, ..."""
-    return case.name.split()[0]
+def race_of(name: str) -> str:
+    return name.partition(",")[0]

@@ -1,4 +1,4 @@
-"""S4, S9-S14: claims that meet the holder of a run, or somebody who ends it."""
+"""Claims beside the holder of a run, and beside cancels and retries."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from tests.long.interleavings.case import Case
 from tests.long.interleavings.operations import (
     AFTER,
-    CAREFUL,
     OUTCOMES,
     Operation,
     beats,
@@ -28,19 +27,19 @@ STOLEN = runs(r1="a expired", r2="a queued")
 # Started as often as a run may be, so that a claim sets it aside.
 WORN = [RunRow("r1", "a", "expired", {"claim_attempts": "5"}), *runs(r2="a queued")]
 
-KEEPS_ITS_PLACE = ("yielded", "released")
+KEEPS_ITS_SLOT = ("yielded", "released")
 ENDS = ("completed", "failed")
 
 
 def finish_beside_claim(kind: str) -> Case:
     """The only slot is r1's; what its holder does with it decides what a claim may take."""
     after = AFTER[kind]
-    if kind in KEEPS_ITS_PLACE:
+    if kind in KEEPS_ITS_SLOT:
         granted, rule = "r1 | accepted | r1 claimed@A, r2 queued", None
     else:
-        granted, rule = f"r2 | accepted | r1 {after}, r2 claimed@A", seen_from("probe", "r2", unless=("r2",))
+        granted, rule = f"r2 | accepted | r1 {after}, r2 claimed@A", seen_from("plan", "r2", unless=("r2",))
     return Case(
-        f"S4 {kind}",
+        f"finish, {kind}",
         State(HALF),
         {"A": claims(), "B": settles(kind, "r1")},
         of(f"nothing | accepted | r1 {after}, r2 queued", granted),
@@ -55,9 +54,9 @@ def finish_beside_steal(kind: str) -> Case:
     outcomes = of(
         f"nothing | accepted | r1 {AFTER[kind]}", "r1 | busy | r1 claimed@A", "r1 | lost | r1 claimed@A"
     )
-    if kind in KEEPS_ITS_PLACE:
+    if kind in KEEPS_ITS_SLOT:
         outcomes |= of("r1 | accepted | r1 claimed@A")
-    return Case(f"S10 {kind}", State(EXPIRED), {"A": claims(1, CAREFUL), "B": settles(kind, "r1")}, outcomes)
+    return Case(f"takeover, {kind}", State(EXPIRED), {"A": claims(), "B": settles(kind, "r1")}, outcomes)
 
 
 def finish_beside_cancel(kind: str) -> Case:
@@ -66,23 +65,23 @@ def finish_beside_cancel(kind: str) -> Case:
     else:
         first = of("accepted | cancelled | r1 cancelled")
     return Case(
-        f"S14 {kind}",
+        f"finish and cancel, {kind}",
         State(HELD),
         {"A": settles(kind, "r1"), "B": cancels("r1", row=True)},
         first | of("busy | cancelled | r1 cancelled", "lost | cancelled | r1 cancelled"),
     )
 
 
-def worn(name: str, other: Operation, *outcomes: str, row: bool = False) -> Case:
+def worn(name: str, other: Operation, *outcomes: str) -> Case:
     """A claim of two, which sets r1 aside and gives its slot to r2, beside something else that befalls r1."""
-    return Case(f"S13 {name}", State(WORN), {"A": claims(2, CAREFUL), "B": other}, of(*outcomes))
+    return Case(f"poison, {name}", State(WORN), {"A": claims(2), "B": other}, of(*outcomes))
 
 
 def _cases() -> Iterator[Case]:
     yield from map(finish_beside_claim, OUTCOMES)
-    freed = seen_from("probe", "r2", unless=("r2",))
+    freed = seen_from("plan", "r2", unless=("r2",))
     yield Case(
-        "S9",
+        "cancel",
         State(runs(r1="a queued", r2="a queued")),
         {"A": claims(), "B": cancels("r1")},
         of(
@@ -93,14 +92,14 @@ def _cases() -> Iterator[Case]:
         freed,
     )
     yield Case(
-        "S9 holder",
+        "cancel, holder",
         State(HALF),
         {"A": claims(), "B": cancels("r1", row=True)},
         of("nothing | cancelled | r1 cancelled, r2 queued", "r2 | cancelled | r1 cancelled, r2 claimed@A"),
         freed,
     )
     yield Case(
-        "S9 interrupt",
+        "cancel, interrupt",
         State(HALF),
         {"A": claims(), "B": interrupts("r1", row=True)},
         of("nothing | queued | r1 queued, r2 queued", "r2 | queued | r1 queued, r2 claimed@A"),
@@ -108,9 +107,9 @@ def _cases() -> Iterator[Case]:
     )
     yield from map(finish_beside_steal, OUTCOMES)
     yield Case(
-        "S10 cancel",
+        "takeover, cancel",
         State(STOLEN),
-        {"A": claims(1, CAREFUL), "B": cancels("r1")},
+        {"A": claims(), "B": cancels("r1")},
         of(
             "nothing | cancelled | r1 cancelled, r2 queued",
             "r1 | cancelled | r1 cancelled, r2 queued",
@@ -119,35 +118,35 @@ def _cases() -> Iterator[Case]:
     )
     # A heartbeat passes a locked row by and says what is committed: the old holder still has it.
     yield Case(
-        "S11",
+        "heartbeat",
         State(EXPIRED),
-        {"A": claims(1, CAREFUL), "B": beats("r1")},
+        {"A": claims(), "B": beats("r1")},
         of("nothing | held | r1 claimed@old", "r1 | held | r1 claimed@A", "r1 | lost | r1 claimed@A"),
         stolen_only_when_expired,
     )
     yield Case(
-        "S11 checkpoint",
+        "heartbeat, checkpoint",
         State(EXPIRED),
-        {"A": claims(1, CAREFUL), "B": checkpoints("r1")},
+        {"A": claims(), "B": checkpoints("r1")},
         of("nothing | 1 | r1 claimed@old", "r1 | StaleClaim | r1 claimed@A"),
         stolen_only_when_expired,
     )
     yield Case(
-        "S12",
+        "two takeovers",
         State(EXPIRED),
-        {"A": claims(1, CAREFUL), "B": claims(1, CAREFUL)},
+        {"A": claims(), "B": claims()},
         of("r1 | nothing | r1 claimed@A", "nothing | r1 | r1 claimed@B"),
     )
     yield Case(
-        "S12 two",
+        "two takeovers, two",
         State(STOLEN, cap=2),
-        {"A": claims(2, CAREFUL), "B": claims(1, CAREFUL)},
+        {"A": claims(2), "B": claims()},
         of("r1+r2 | nothing | r1 claimed@A, r2 claimed@A", "r2 | r1 | r1 claimed@B, r2 claimed@A"),
     )
     yield Case(
-        "S13",
+        "poison",
         State(WORN),
-        {"A": claims(1, CAREFUL), "B": claims(1, CAREFUL)},
+        {"A": claims(), "B": claims()},
         of("!r1 | r2 | r1 poisoned, r2 claimed@B", "r2 | !r1 | r1 poisoned, r2 claimed@A"),
     )
     yield worn(
@@ -183,7 +182,7 @@ def _cases() -> Iterator[Case]:
     )
     yield from map(finish_beside_cancel, OUTCOMES)
     yield Case(
-        "S14 interrupt",
+        "finish and cancel, interrupt",
         State(HELD),
         {"A": settles("completed", "r1"), "B": interrupts("r1", row=True)},
         of(

@@ -1,4 +1,4 @@
-"""S15-S19, S21: signals, pruning, partitions, counters of several tenants at once, a flush."""
+"""Signals, pruning, partitions, counters of several tenants at once, a flush."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ALL_FOUR = of("enqueued | enqueued | r6 queued, r7 queued, r8 queued, r9 queued"
 CASES = [
     # A wait that meets its signal while the row is locked is not recorded; the holder comes again.
     Case(
-        "S15",
+        "signal",
         State(HELD),
         {"A": settles("waiting", "r1"), "B": signals("r1", row=True)},
         of(
@@ -38,19 +38,19 @@ CASES = [
         no_signal_lost,
     ),
     Case(
-        "S15 claim",
+        "signal, claim",
         State(runs(r1="a waiting")),
         {"A": claims(), "B": signals("r1", row=True)},
         of("nothing | told queued | r1 queued", "r1 | told queued | r1 claimed@A"),
         no_signal_lost,
     ),
     Case(
-        "S15 three",
+        "signal, three",
         State(HELD),
         {
             "A": settles("waiting", "r1", row=False),
             "B": signals("r1"),
-            "C": claims(only=("policy", "partitions", "recheck")),
+            "C": claims(only=("lock_policy", "plan", "pick")),
         },
         of(
             "accepted | told claimed | nothing | r1 queued",
@@ -62,49 +62,49 @@ CASES = [
         no_signal_lost,
     ),
     Case(
-        "S16",
+        "prune",
         State(runs(r1="a failed")),
         {"A": prunes(), "B": retries("r1", row=True)},
         of("pruned 0 | queued | r1 queued", "pruned 1 | RunNotFound | "),
     ),
     Case(
-        "S16 claim",
+        "prune, claim",
         State(runs(r1="a failed")),
         {"A": claims(), "B": retries("r1", row=True)},
         of("nothing | queued | r1 queued", "r1 | queued | r1 claimed@A"),
     ),
     Case(
-        "S17",
+        "partition deleted",
         State(scopes={"a": None}),
         {"A": deletes_partition("a"), "B": enqueues("r9", scopes="a")},
         of("IntegrityError | enqueued | r9 queued", "deleted | enqueued | r9 queued"),
     ),
     Case(
-        "S17 two",
+        "partition deleted, two",
         State(scopes={"a": None, "b": None}),
         {"A": deletes_partition("a"), "B": enqueues("r8", "r9", scopes="ab")},
         of("IntegrityError | enqueued | r8 queued, r9 queued", "deleted | enqueued | r8 queued, r9 queued"),
     ),
     Case(
-        "S18",
+        "crossed enqueues",
         State(),
         {"A": enqueues("r6", "r7", scopes="ab"), "B": enqueues("r8", "r9", scopes="ba")},
         ALL_FOUR,
     ),
     Case(
-        "S18 known",
+        "crossed enqueues, known",
         State(scopes={"a": None, "b": None}),
         {"A": enqueues("r6", "r7", scopes="ab"), "B": enqueues("r8", "r9", scopes="ba")},
         ALL_FOUR,
     ),
     Case(
-        "S18 three",
+        "crossed enqueues, three",
         State(scopes={"b": None}),
         {"A": enqueues("r4", "r5", "r6", scopes="abc"), "B": enqueues("r7", "r8", "r9", scopes="cba")},
         of(f"enqueued | enqueued | {', '.join(f'r{number} queued' for number in range(4, 10))}"),
     ),
     Case(
-        "S19",
+        "bulk writes",
         State(BOTH_HELD),
         {
             "A": settles("completed", "r1", "r2", scopes="ab"),
@@ -113,7 +113,7 @@ CASES = [
         of("accepted | enqueued | r1 completed, r2 completed, r8 queued, r9 queued"),
     ),
     Case(
-        "S19 new",
+        "bulk writes, new",
         State(BOTH_HELD),
         {
             "A": settles("completed", "r2", "r1", scopes="ba"),
@@ -123,14 +123,14 @@ CASES = [
     ),
     # TRUNCATE waits for whoever has touched a table, and everybody for it.
     Case(
-        "S21",
+        "flush",
         State(runs(r1="a queued")),
         {"A": claims(), "B": flushes(TABLES)},
         of("r1 | flushed | ", "refused: not_initialized | flushed | "),
         is_ring_judged=False,
     ),
     Case(
-        "S21 apart",
+        "flush, apart",
         State(runs(r1="a queued")),
         {"A": claims(), "B": flushes(TABLES, autocommit=True)},
         of(
@@ -143,7 +143,7 @@ CASES = [
     # Two that lock several tables in orders of their own may deadlock; the server ends one, and all is as
     # it was.
     Case(
-        "S21 enqueue",
+        "flush, enqueue",
         State(runs(r1="a queued")),
         {
             "A": replace(enqueues("r9", scopes="a"), errors=("DeadlockDetected",)),

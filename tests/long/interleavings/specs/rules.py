@@ -24,9 +24,7 @@ def seen_from(gate: str, *words: str, unless: tuple[str, ...] = ()) -> Rule:
     def rule(case: Case, seen: Seen) -> Iterator[str]:
         if seen.done != "AB":
             return
-        # A guess that holds stands for the probe.
-        gates = (gate, "guess") if gate == "probe" else (gate,)
-        if any(seen.before("B", f"A:{each}") for each in gates) and seen.word("A") not in words:
+        if seen.before("B", f"A:{gate}") and seen.word("A") not in words:
             yield f"B had committed before A passed {gate}, and A was told {seen.word('A')}"
         if seen.trace.index("A:done") < _written(seen, "B") and seen.word("A") in unless:
             yield f"A was done before B had written, and was told {seen.word('A')}"
@@ -51,6 +49,23 @@ def fifo(names: tuple[str, ...]) -> Rule:
             yield f"claims that committed in the order {order} got {got}"
 
     return rule
+
+
+def first_claim_only(case: Case, seen: Seen) -> Iterator[str]:
+    """One slot or token is left: the claims that commit get one run between them.
+
+    They may get none if a session that is not a claim holds the partition.
+    """
+    letters = [letter for letter in seen.done if case.sessions[letter].is_claim]
+    got = [lease[0] for letter in letters for lease in seen.jobs[letter].result.leases]
+    if len(got) > 1 or (letters and not got and all(each.is_claim for each in case.sessions.values())):
+        yield f"claims that committed got {got}"
+
+
+def never_waits(case: Case, seen: Seen) -> Iterator[str]:
+    """B does not wait for the claim A, wherever A is paused."""
+    if "B" in seen.waited:
+        yield "B waited for the claim"
 
 
 def no_signal_lost(case: Case, seen: Seen) -> Iterator[str]:

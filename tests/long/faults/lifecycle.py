@@ -1,4 +1,4 @@
-"""A worker is killed, or told to stop, at each named point of its life (F1, F2), and another goes on."""
+"""A worker is killed, or told to stop, at each named point of its life, and another goes on."""
 
 from __future__ import annotations
 
@@ -126,9 +126,9 @@ def _enter(point: str, blow: str, fault: str) -> None:
         return times
 
     what = f"a worker is {verb} at one of thirteen points of its life"
-    enter(Scenario(f"{fault} {blow} {point}", what, (fault,), struck, times=10))
+    enter(Scenario(f"{fault}: {point}", what, (fault,), struck, times=10))
 
 
 for _point in POINTS:
-    _enter(_point, "kill", "F1")
-    _enter(_point, "term", "F2")
+    _enter(_point, "kill", "kill")
+    _enter(_point, "term", "sigterm")

@@ -88,7 +88,7 @@ def _bouncer(world: World, size: int) -> Iterator[_Bouncer]:
         bouncer.stop()
 
 
-@scenario("F28", own_server=True)
+@scenario("pooler", own_server=True)
 def pgbouncer_with_one_session(world: World, times: int) -> int:
     """Every operation is made through PgBouncer in transaction mode with a pool of one session."""
     stage = world.stage(DEFAULT_MAX_ACTIVE_RUNS=1000, LISTEN=False)
@@ -99,7 +99,7 @@ def pgbouncer_with_one_session(world: World, times: int) -> int:
     return times
 
 
-@scenario("F28", own_server=True)
+@scenario("pooler", own_server=True)
 def pgbouncer_killed_under_workers(world: World, times: int) -> int:
     """Two workers behind PgBouncer, which is killed and comes back again and again: all runs complete."""
     stage = world.stage(DEFAULT_MAX_ACTIVE_RUNS=3, LEASE_SECONDS=5)
@@ -149,7 +149,7 @@ def _worker_in_time(stage: FaultStage, library: str, offset: str) -> WorkerProce
     return worker
 
 
-@scenario("F30")
+@scenario("clock_skew")
 def worker_clocks_apart(world: World, times: int) -> int:
     """Two workers whose clocks are an hour ahead and an hour behind: nothing is stolen, nothing waits."""
     library = _faketime()
@@ -184,7 +184,7 @@ def worker_clocks_apart(world: World, times: int) -> int:
     return times
 
 
-@scenario("F31", own_server=True, quick=False, times=1)
+@scenario("clock_step", own_server=True, quick=False, times=1)
 def server_clock_steps_back(world: World, times: int) -> int:
     """The server's clock steps back ten minutes: held runs stay their worker's, new ones are claimed."""
     clock = world.folder / "clock"

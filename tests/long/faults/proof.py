@@ -11,7 +11,7 @@ from tests.long.faults import matrix
 from tests.long.faults.scenario import NotRun, Scenario
 from tests.long.faults.server import World
 from tests.long.proof import pytests
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 
 PART = "faults"
 # They wait for leases most of the time.
@@ -25,26 +25,26 @@ def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
         each for each in matrix.scenarios().values() if each.unit not in done and (each.quick or not quick)
     ]
     with World() as world:
-        yield from _together(world, [each for each in wanted if not each.own_server], quick)
-    # These bring a server down, stop it or fill its disk: nobody else may be on it, nor wait for the clock.
+        yield from _together(world, [each for each in wanted if not each.own_server])
+    # These stop a server or fill its disk, so each needs a server of its own.
     for each in wanted:
         if each.own_server:
             with World() as world:
-                yield strike(each, world, quick=quick)
+                yield strike(each, world)
     if "by tests" not in done and not quick:
         yield pytests.run(PART, "by tests", "tests that show a fault elsewhere", *matrix.tests())
 
 
-def _together(world: World, wanted: list[Scenario], quick: bool) -> Iterator[Row]:
+def _together(world: World, wanted: list[Scenario]) -> Iterator[Row]:
     with ThreadPoolExecutor(_AT_ONCE) as pool:
-        jobs = [pool.submit(strike, each, world, quick=quick) for each in wanted]
+        jobs = [pool.submit(strike, each, world) for each in wanted]
         for job in as_completed(jobs):
             yield job.result()
 
 
-def strike(each: Scenario, world: World, *, quick: bool) -> Row:
+def strike(each: Scenario, world: World) -> Row:
     """Run one scenario; whatever it raises is its violation, unless it could not be run at all."""
-    times = 1 if quick else each.times
+    times = each.times if is_thorough() else 1
     began = time.monotonic()
     done, failures, note, not_run = 0, 0, "", False
     try:

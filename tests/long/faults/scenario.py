@@ -22,7 +22,7 @@ class NotRun(Exception):
 
 @dataclass(frozen=True)
 class Scenario:
-    """`faults` are those it covers; `quick` ones belong to the short run, once, `times` to the long one.
+    """`faults` names its faults. `quick` ones are in the quick proof; `--thorough` strikes `times` times.
 
     An `own_server` scenario brings the server down, or needs it changed.
     """
@@ -52,7 +52,7 @@ def scenario(
 
     def put(strike: Strike) -> Strike:
         assert strike.__doc__
-        unit = f"{faults[0]} {strike.__name__.replace('_', ' ')}"
+        unit = f"{faults[0]}: {strike.__name__.replace('_', ' ')}"
         what = strike.__doc__.splitlines()[0].rstrip(".")
         enter(Scenario(unit, what, faults, strike, quick, times, own_server))
         return strike

@@ -66,13 +66,13 @@ def _full_disk(world: World, part: str, times: int) -> int:
         return struck
 
 
-@scenario("F21", own_server=True, quick=False, times=2)
+@scenario("full_disk", own_server=True, quick=False, times=2)
 def log_disk_full(world: World, times: int) -> int:
     """The disk of the server's log is full under load: the server goes down and comes back."""
     return _full_disk(world, "pg_wal", times)
 
 
-@scenario("F21", own_server=True, quick=False, times=2)
+@scenario("full_disk", own_server=True, quick=False, times=2)
 def data_disk_full(world: World, times: int) -> int:
     """The disk of the server's tables is full under load: statements fail until there is room."""
     return _full_disk(world, "base", times)
@@ -108,7 +108,7 @@ def _socket(server: PrivateServer) -> Path:
     return server.socket_dir / f".s.PGSQL.{server.port}"
 
 
-@scenario("F24", own_server=True, times=1)
+@scenario("read_only", own_server=True, times=1)
 def hot_standby(world: World, times: int) -> int:
     """Every operation is made on a standby: what writes is refused (25006), and nothing has changed."""
     stage = world.stage(DEFAULT_MAX_ACTIVE_RUNS=1000, LISTEN=False)
@@ -121,7 +121,7 @@ def hot_standby(world: World, times: int) -> int:
     return times
 
 
-@scenario("F23", own_server=True, quick=False, times=2)
+@scenario("failover", own_server=True, quick=False, times=2)
 def standby_promoted(world: World, times: int) -> int:
     """A standby that has missed the last moments takes over: no double outcome, no cap broken."""
     soak = Soak(world, _CLAIMS, seed=1, faults={}, backlog=300)

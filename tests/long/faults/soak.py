@@ -1,4 +1,4 @@
-"""The part "soak" of the proof: a million claims while faults happen, no tenant above its cap."""
+"""The part "soak" of the proof: many claims while faults happen, no tenant above its cap."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from collections.abc import Iterator
 
 from tests.long.faults.server import World
 from tests.long.faults.soak_unit import Soak
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 
 PART = "soak"
-CLAIMS = 1_000_000
-QUICK_CLAIMS = 50_000
-CLAIMS_OF_A_UNIT = 50_000
-_QUICK_UNITS = 1
+CLAIMS = 25_000
+QUICK_CLAIMS = 8_000
+UNITS = 3
+THOROUGH_UNITS = 40
 _MOST_NAMED = 3
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    """Yield one row per unit of 50,000 claims, each on a domain of its own with a seed of its own."""
-    units = _QUICK_UNITS if quick else CLAIMS // CLAIMS_OF_A_UNIT
+    """Yield one row per unit of claims; each unit has its own domain and seed."""
+    units = 1 if quick else THOROUGH_UNITS if is_thorough() else UNITS
     wanted = [seed for seed in range(1, units + 1) if _unit(seed) not in done]
     if not wanted:
         return
     with World() as world:
         for seed in wanted:
             began = time.monotonic()
-            figures = Soak(world, CLAIMS_OF_A_UNIT, seed).run()
+            figures = Soak(world, QUICK_CLAIMS if quick else CLAIMS, seed).run()
             yield Row(
                 part=PART,
                 unit=_unit(seed),

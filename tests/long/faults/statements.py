@@ -1,4 +1,4 @@
-"""Statements that are cut off, requests and replies that are lost: F11, F12, F27."""
+"""Statements that are cut off, requests and replies that are lost."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ def _sweep(world: World, setting: str, values: tuple[str, ...]) -> int:
     return len(values)
 
 
-@scenario("F11", times=2)
+@scenario("statement_timeout", times=2)
 def statement_timeout(world: World, times: int) -> int:
     """Every operation is made under a statement_timeout of 1 ms to 1 s, beside a rival for the rows."""
     values = _QUICK_SWEEP if times == 1 else _SWEEP
     return sum(_sweep(world, "statement_timeout", values) for _ in range(times))
 
 
-@scenario("F12", times=4)
+@scenario("lock_timeout", times=4)
 def lock_timeout(world: World, times: int) -> int:
     """Every operation is made under a lock_timeout of 0, 1 and 250 ms, beside a rival for the rows."""
     return sum(_sweep(world, "lock_timeout", ("0", "1", "250")) for _ in range(times))
@@ -43,31 +43,31 @@ def _lose(world: World, action: str, times: int) -> int:
     return times
 
 
-@scenario("F27", times=5)
+@scenario("network", times=5)
 def reply_lost(world: World, times: int) -> int:
     """The reply to the commit of each operation is lost, so its caller cannot know; it asks again."""
     return _lose(world, "drop reply", times)
 
 
-@scenario("F27", times=5)
+@scenario("network", times=5)
 def reset(world: World, times: int) -> int:
     """The connection is reset after the commit of each operation."""
     return _lose(world, "reset", times)
 
 
-@scenario("F27", times=5)
+@scenario("network", times=5)
 def request_lost(world: World, times: int) -> int:
     """The request of each operation is lost with its connection."""
     return _lose(world, "drop request", times)
 
 
-@scenario("F27", times=5)
+@scenario("network", times=5)
 def request_delayed(world: World, times: int) -> int:
     """The request of each operation comes late."""
     return _lose(world, "delay", times)
 
 
-@scenario("F27", times=5)
+@scenario("network", times=5)
 def reply_split(world: World, times: int) -> int:
     """The reply to each operation comes byte by byte."""
     return _lose(world, "split", times)

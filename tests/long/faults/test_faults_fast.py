@@ -12,17 +12,17 @@ from tests.long.faults.proxy import Proxy
 from tests.long.faults.server import World
 
 FAST = [
-    "F1 kill claim sent",
-    "F1 kill in task",
-    "F2 term before finish",
-    "F1 kill after commit",
-    "F5 cloned seeds",
-    "F9 terminated in claim",
-    "F10 cancelled in finish",
-    "F13 idle in transaction",
-    "F15 serializable",
-    "F27 reply lost",
-    "F29 name not found",
+    "kill: claim sent",
+    "kill: in task",
+    "sigterm: before finish",
+    "kill: after commit",
+    "clones: cloned seeds",
+    "terminated_session: in claim",
+    "cancelled_statement: in finish",
+    "idle_transaction: idle in transaction",
+    "transaction_mode: serializable",
+    "network: reply lost",
+    "dns: name not found",
 ]
 
 

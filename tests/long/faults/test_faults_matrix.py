@@ -10,8 +10,8 @@ from tests.support.docs_pages import ROOT
 
 
 def test_each_fault_is_shown_or_explained() -> None:
-    for number, fault in matrix.FAULTS.items():
-        assert matrix.scenarios_of(number) or fault.tests or fault.missing, number
+    for name, fault in matrix.FAULTS.items():
+        assert matrix.scenarios_of(name) or fault.tests or fault.missing, name
 
 
 def test_every_scenario_shows_a_fault_of_the_list() -> None:
@@ -21,8 +21,8 @@ def test_every_scenario_shows_a_fault_of_the_list() -> None:
 
 
 def test_every_point_is_struck_in_both_ways() -> None:
-    assert {f"F1 kill {point}" for point in POINTS} == set(matrix.scenarios_of("F1"))
-    assert {f"F2 term {point}" for point in POINTS} == set(matrix.scenarios_of("F2"))
+    assert {f"kill: {point}" for point in POINTS} == set(matrix.scenarios_of("kill"))
+    assert {f"sigterm: {point}" for point in POINTS} == set(matrix.scenarios_of("sigterm"))
 
 
 def test_the_tests_it_names_are_there() -> None:

@@ -10,37 +10,37 @@ _CLAIMS = 1_500
 _BACKLOG = 300
 _CLAIMS_PER_FAULT = 250
 
-# By the fault's number and the names that `soak_faults.Meddler` knows them by.
+# Each scenario with its faults in the matrix, and its name in `soak_faults.Meddler`.
 _ALONE = {
-    "F3 claimer stopped past its leases": (("F3",), "stop"),
-    "F9 sessions terminated": (("F9",), "terminate"),
-    "F10 statements cancelled": (("F10",), "cancel"),
-    "F14 rows locked crosswise": (("F14", "F17"), "cross"),
-    "F17 policy held": (("F17",), "hold policy"),
-    "F17 runs held": (("F17",), "hold runs"),
-    "F17 table locked": (("F17",), "hold table"),
-    "F17 table rewritten": (("F17",), "rewrite table"),
-    "F25 old snapshot held": (("F25",), "hold snapshot"),
-    "F27 replies lost": (("F27",), "lose reply"),
-    "F27 connections cut": (("F27",), "cut"),
-    "F34 caps flipped": (("F34",), "flip cap"),
-    "F34 overrides reset": (("F34",), "reset cap"),
-    "F35 tenants come and go": (("F35",), "come and go"),
-    "F38 function replaced": (("F38",), "replace function"),
+    "sigstop: claimer stopped past its leases": (("sigstop",), "stop"),
+    "terminated_session: sessions terminated": (("terminated_session",), "terminate"),
+    "cancelled_statement: statements cancelled": (("cancelled_statement",), "cancel"),
+    "deadlock: rows locked crosswise": (("deadlock", "foreign_locks"), "cross"),
+    "foreign_locks: policy held": (("foreign_locks",), "hold policy"),
+    "foreign_locks: runs held": (("foreign_locks",), "hold runs"),
+    "foreign_locks: table locked": (("foreign_locks",), "hold table"),
+    "foreign_locks: table rewritten": (("foreign_locks",), "rewrite table"),
+    "old_snapshot: old snapshot held": (("old_snapshot",), "hold snapshot"),
+    "network: replies lost": (("network",), "lose reply"),
+    "network: connections cut": (("network",), "cut"),
+    "cap_edits: caps flipped": (("cap_edits",), "flip cap"),
+    "cap_edits: overrides reset": (("cap_edits",), "reset cap"),
+    "tenant_churn: tenants come and go": (("tenant_churn",), "come and go"),
+    "replaced_function: function replaced": (("replaced_function",), "replace function"),
 }
 # They reach every domain of the server.
 _OWN_SERVER = {
-    "F18 server restarted at once": (("F18",), "restart"),
-    "F19 server process killed": (("F19",), "kill backend"),
-    "F20 server frozen": (("F20",), "freeze server"),
-    "F22 sessions used up": (("F22",), "take all sessions"),
+    "server_restart: server restarted at once": (("server_restart",), "restart"),
+    "backend_crash: server process killed": (("backend_crash",), "kill backend"),
+    "server_freeze: server frozen": (("server_freeze",), "freeze server"),
+    "server_limits: sessions used up": (("server_limits",), "take all sessions"),
 }
 _QUICK = {
-    "F14 rows locked crosswise",
-    "F17 table locked",
-    "F34 caps flipped",
-    "F38 function replaced",
-    "F18 server restarted at once",
+    "deadlock: rows locked crosswise",
+    "foreign_locks: table locked",
+    "cap_edits: caps flipped",
+    "replaced_function: function replaced",
+    "server_restart: server restarted at once",
 }
 
 

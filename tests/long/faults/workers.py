@@ -36,7 +36,7 @@ _AT_GATE_SQL = """
     FROM pg_stat_activity
     WHERE datname = current_database() AND wait_event_type = 'Lock' AND wait_event = 'advisory'
 """
-_MARKERS = {"claim": "tenantfair_claim(", "heartbeat": ") AS lease (run_id", "finish": ") AS outcome ("}
+_STATEMENTS = {"claim": "tenantfair_claim(", "heartbeat": ") AS lease (run_id", "finish": ") AS outcome ("}
 
 
 @contextmanager
@@ -75,7 +75,7 @@ def _struck_inside(world: World, where: str, function: str) -> None:
     runs = stage.add("hold", str(gate)) if where == "heartbeat" else []
     if runs:
         stage.until_started(runs[0])
-    with _held_inside(stage, _MARKERS[where]) as caught:
+    with _held_inside(stage, _STATEMENTS[where]) as caught:
         runs += stage.add(count=3, tenant="globex") if where != "heartbeat" else []
         pid = caught()
         # Who comes next, or again, is not held.
@@ -92,7 +92,7 @@ def _struck_inside(world: World, where: str, function: str) -> None:
 
 
 def _enter(fault: str, verb: str, function: str) -> None:
-    for where in _MARKERS:
+    for where in _STATEMENTS:
 
         def strike(world: World, times: int, where: str = where) -> int:
             for _ in range(times):
@@ -100,14 +100,14 @@ def _enter(fault: str, verb: str, function: str) -> None:
             return times
 
         what = f"a worker's session is {verb} in the middle of a claim, a heartbeat, a finish"
-        enter(Scenario(f"{fault} {verb} in {where}", what, (fault,), strike, times=10))
+        enter(Scenario(f"{fault}: in {where}", what, (fault,), strike, times=10))
 
 
-_enter("F9", "terminated", "pg_terminate_backend")
-_enter("F10", "cancelled", "pg_cancel_backend")
+_enter("terminated_session", "terminated", "pg_terminate_backend")
+_enter("cancelled_statement", "cancelled", "pg_cancel_backend")
 
 
-@scenario("F9", times=5)
+@scenario("terminated_session", times=5)
 def listener_terminated(world: World, times: int) -> int:
     """The listener's session is terminated; it comes back, and polling has carried on."""
     stage = world.stage(DEFAULT_MAX_ACTIVE_RUNS=2)
@@ -125,7 +125,7 @@ def listener_terminated(world: World, times: int) -> int:
     return times
 
 
-@scenario("F27", times=5)
+@scenario("network", times=5)
 def silent_connection(world: World, times: int) -> int:
     """A claim's connection falls silent for ever: what runs completes, and the worker can be stopped."""
     for _ in range(times):
@@ -149,7 +149,7 @@ def silent_connection(world: World, times: int) -> int:
     return times
 
 
-@scenario("F29")
+@scenario("dns")
 def name_not_found(world: World, times: int) -> int:
     """The server's name cannot be resolved: the worker waits, says so, and can be stopped."""
     for _ in range(times):
@@ -163,7 +163,7 @@ def name_not_found(world: World, times: int) -> int:
     return times
 
 
-@scenario("F36")
+@scenario("flush")
 def flush_under_load(world: World, times: int) -> int:
     """All tables are emptied under working workers, by flush; what is enqueued afterwards is worked off."""
     stage = world.stage(DEFAULT_MAX_ACTIVE_RUNS=3, LEASE_SECONDS=_LEASE_SECONDS)
@@ -181,7 +181,7 @@ def flush_under_load(world: World, times: int) -> int:
     return times
 
 
-@scenario("F39")
+@scenario("unknown_task")
 def unknown_task_on_half_the_fleet(world: World, times: int) -> int:
     """One worker cannot import the task: it abandons the run, which another completes; none is poisoned."""
     for _ in range(times):
@@ -208,7 +208,7 @@ def unknown_task_on_half_the_fleet(world: World, times: int) -> int:
     return times
 
 
-@scenario("F4")
+@scenario("out_of_memory")
 def out_of_memory(world: World, times: int) -> int:
     """The kernel kills a worker whose task eats its memory; the run is set aside in the end."""
     with _memory_group() as group:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from uuid import uuid4
 
 import psycopg
 import pytest
 
 from example_project.devserver.postgres import PrivateServer
-from tenantfair.claim import flush_statement
+from tenantfair.sql import load
 from tests.long.processes.stage import Stage, until
 from tests.support.rows import in_background
 
@@ -25,7 +26,7 @@ _MOST_CRASHES = 5
 
 @pytest.fixture
 def slow_stage(tmp_path: Path) -> Iterator[Callable[[str], Stage]]:
-    """Make a stage with one place to a worker and no heartbeats, on a server that is slow to write."""
+    """Make a stage with one thread to a worker and no heartbeats, on a server that is slow to write."""
     with PrivateServer(options=_SLOW_TO_WRITE) as server:
         stages: list[Stage] = []
 
@@ -105,7 +106,7 @@ def test_a_synchronous_claim_outlives_the_crash(slow_stage: Callable[[str], Stag
 
 
 def test_a_claim_waits_for_standbys_where_commits_do() -> None:
-    """Also one that has let go of the policy row before it waits. Here the standby never comes."""
+    """A claim that committed without waiting does so in its confirmation. The standby never comes."""
     options: dict[str, str | int] = {"synchronous_commit": "on", "synchronous_standby_names": "nobody"}
     with (
         PrivateServer(options=options) as server,
@@ -113,7 +114,12 @@ def test_a_claim_waits_for_standbys_where_commits_do() -> None:
         psycopg.connect(server.dsn, autocommit=True) as observer,
     ):
         pid = waiting.info.backend_pid
-        flushed = in_background(waiting.execute, flush_statement(waiting.info.server_version))
+        lease = uuid4()
+        observer.execute("SET synchronous_commit = local")
+        observer.execute("CREATE TABLE tenantfair_run (run_id uuid, claim_token uuid)")
+        observer.execute("INSERT INTO tenantfair_run VALUES (%s, %s)", [lease, lease])
+        leases = {"run_ids": [lease], "tokens": [lease]}
+        flushed = in_background(waiting.execute, load("confirm_claim"), leases)
 
         def wait_event() -> bool:
             query = "SELECT wait_event = 'SyncRep' FROM pg_stat_activity WHERE pid = %s"

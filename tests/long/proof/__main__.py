@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import signal
 import sys
 import time
@@ -12,10 +13,10 @@ import psycopg
 from psycopg import sql
 
 from example_project.devserver.postgres import PrivateServer
-from tests.long.proof import build, evidence, table
+from tests.long.proof import build, table
 from tests.long.proof.build import ROOT
 from tests.long.proof.parts import PARTS
-from tests.long.proof.record import Row
+from tests.long.proof.record import THOROUGH, Row
 from tests.long.proof.runner import Runner
 
 FOLDER = ROOT / ".proof"
@@ -26,18 +27,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Return the process's exit code."""
     options = _parser().parse_args(arguments)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    if options.write_evidence:
-        print(f"written: {evidence.write(FOLDER)}")
-        return 0
+    if options.thorough:
+        os.environ[THOROUGH] = "1"
     chosen = [PARTS[name] for name in options.part or PARTS if options.part or _belongs(name, options.quick)]
     started = time.monotonic()
     is_cut = False
     digest = build.digest()
     with PrivateServer(options=OPTIONS) as server:
         runner = Runner(
-            FOLDER / "quick" if options.quick else FOLDER,
+            FOLDER / ("quick" if options.quick else "thorough" if options.thorough else ""),
             build.name(server.version),
-            build.facts(server.version),
             lambda part: _database(server, part),
             options.quick,
             _say,
@@ -82,13 +81,12 @@ def _say(row: Row) -> None:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m tests.long.proof", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a sample of each part but the mutants")
+    size = parser.add_mutually_exclusive_group()
+    size.add_argument("--quick", action="store_true", help="a small sample of each part but the mutants")
+    size.add_argument("--thorough", action="store_true", help="much larger samples; takes hours")
     parser.add_argument("--part", nargs="+", choices=PARTS, help="run these parts only")
     parser.add_argument("--fresh", action="store_true", help="forget earlier results of the chosen parts")
     parser.add_argument("--retry", action="store_true", help="run again what failed")
-    parser.add_argument(
-        "--write-evidence", action="store_true", help="write the figures of docs/evidence.md, run nothing"
-    )
     return parser
 
 

@@ -18,13 +18,14 @@ class Part:
 PARTS = {
     part.name: part
     for part in (
+        # The longest of those that run two at a time come first.
+        Part("schedules", "tests.long.interleavings.proof", alone=False),
+        Part("faults", "tests.long.faults.proof", alone=False),
         Part("oracle", "tests.long.proof.oracle", alone=False),
         Part("cases", "tests.long.proof.cases", alone=False),
         Part("certificate", "tests.certify.proof", alone=False),
         Part("model", "tests.long.proof.model"),
         Part("machine", "tests.long.proof.machine"),
-        Part("schedules", "tests.long.interleavings.proof"),
-        Part("faults", "tests.long.faults.proof"),
         Part("soak", "tests.long.faults.soak"),
         Part("mutants", "tests.long.mutants.proof", in_quick=False),
     )

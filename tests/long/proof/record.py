@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+THOROUGH = "TENANTFAIR_PROOF_THOROUGH"
+
+
+def is_thorough() -> bool:
+    """Return whether `--thorough` asks the parts for their large samples."""
+    return THOROUGH in os.environ
+
 
 @dataclass(frozen=True)
 class Row:
     """What came of one unit of a part.
 
-    `unit` is its stable name ("S1", "states 4000-4999"); rows with the same `what` are added up in the table.
+    `unit` is its stable name, such as "seed 1"; rows with the same `what` are added up in the table.
     `done` of `of` were tried, `of` is None where there is no whole; `seeds` is "4000-4999" or empty.
     `failures` counts violations. With `not_run`, `note` says what was missing and nothing counts.
     """
@@ -55,17 +63,9 @@ class Store:
         """Return the units that need not be run again; what was not run is tried each time."""
         return frozenset(row.unit for row in self.rows() if not row.not_run)
 
-    def facts(self) -> dict[str, Any]:
-        """Return what is known of the latest run, whether it went through the part or not."""
-        runs = [line["begin"] for line in self._lines() if "begin" in line]
-        return runs[-1] if runs else {}
-
     def is_whole(self) -> bool:
         """Return whether a run went through the whole part."""
         return any("end" in line for line in self._lines())
-
-    def begin(self, facts: dict[str, Any]) -> None:
-        self._write({"begin": facts})
 
     def add(self, row: Row) -> None:
         self._write({"row": asdict(row)})

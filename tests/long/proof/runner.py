@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ from tests.long.proof.parts import Part
 from tests.long.proof.record import Row, Store
 
 # A part that reports nothing for so long hangs.
-SILENCE_SECONDS = 1500.0
+SILENCE_SECONDS = 900.0
 _GRACE_SECONDS = 20.0
 
 
@@ -43,7 +43,6 @@ class Runner:
 
     folder: Path
     build: str
-    facts: Mapping[str, str]
     database: Callable[[str], str]
     quick: bool = False
     say: Callable[[Row], None] = lambda row: None
@@ -92,7 +91,6 @@ class Runner:
         if not _exists(part.module):
             return [_nothing(part, f"not run: there is no {part.module}")]
         store = self.store(part)
-        store.begin(dict(self.facts))
         reading, writing = os.pipe()
         log = self.folder / f"{part.name}.log"
         log.parent.mkdir(parents=True, exist_ok=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -11,21 +10,12 @@ from textwrap import dedent
 
 import pytest
 
-from tests.long.proof import build, evidence, pytests, table
+from tests.long.proof import build, pytests, table
 from tests.long.proof.__main__ import main
 from tests.long.proof.parts import PARTS, Part
 from tests.long.proof.record import Row, Store
 from tests.long.proof.runner import Result, Runner
 
-FACTS = {
-    "commit": "abc",
-    "package": "def",
-    "machine": "2 cores, a processor, Linux",
-    "postgresql": "18",
-    "python": "3.13",
-    "django": "6.1",
-    "psycopg": "3.3",
-}
 HEAD = """
 import os, signal, sys, time
 from tests.long.proof.record import Row
@@ -56,7 +46,7 @@ def make(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Make:
 @pytest.fixture
 def run(tmp_path: Path) -> Run:
     def run_one(part: Part, name: str = "this build", **options: object) -> Result:
-        runner = Runner(tmp_path / "kept", name, FACTS, lambda part: "postgresql:///none", **options)
+        runner = Runner(tmp_path / "kept", name, lambda part: "postgresql:///none", **options)
         return runner.run([part])[0]
 
     return run_one
@@ -217,38 +207,6 @@ def test_command_exits_with_one_when_anything_failed(
     finally:
         signal.signal(signal.SIGTERM, before)
     assert "violations;" in capsys.readouterr().out
-
-
-def test_evidence_is_written_from_what_was_kept(tmp_path: Path) -> None:
-    page = tmp_path / "evidence.md"
-    page.write_text(f"Before\n{evidence.BEGIN}\nold\n{evidence.END}\nafter\n")
-    store = Store(tmp_path, "model", "this build")
-    store.add(Row("model", "1", "random states", 1000, None, "0-999", 0, 60))
-    store.add(Row("model", "2", "random states", 1000, None, "1000-1999", 0, 60))
-    store.end()
-
-    evidence.write(tmp_path, page)
-
-    text = page.read_text()
-    assert text.startswith("Before\n")
-    assert text.endswith("after\n")
-    assert "old" not in text
-    assert "| model | random states | 2,000 | 0-1999 | 0 | 2:00 |" in text
-    assert re.search(r"\| machine \|.*not run", text)
-
-
-def test_evidence_of_a_part_that_did_not_end_says_so(tmp_path: Path) -> None:
-    page = tmp_path / "evidence.md"
-    page.write_text(f"{evidence.BEGIN}\n{evidence.END}\n")
-    store = Store(tmp_path, "model", "this build")
-    store.begin({**FACTS})
-    store.add(Row("model", "1", "random states", 1000, None, "", 0, 60))
-
-    evidence.write(tmp_path, page)
-
-    text = page.read_text()
-    assert "incomplete" in text
-    assert f"| {FACTS['commit']} |" in text
 
 
 def test_rows_are_kept_as_they_came(tmp_path: Path) -> None:

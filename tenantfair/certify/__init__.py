@@ -1,18 +1,15 @@
-"""A certificate: how often scopes were passed over in reality, against the bound.
+"""A certificate: how long tenants really waited, against the bound.
 
-`certify` records what the running workers claim for a while, goes through the record by rules of its own, and
-removes all of it. What the record cannot tell makes a window ineligible, never good.
+`certify` records what the running workers claim for a while, removes the recording, and checks it by rules of
+its own. A wait that the record does not cover from beginning to end is counted, and never passed.
 """
 
 from __future__ import annotations
 
-from hashlib import sha256
-
-from tenantfair import schema
 from tenantfair.certify import recorder, triggers
 from tenantfair.certify.bound import Counts
 from tenantfair.certify.errors import RecordingFailed, RecordingLeft, RecordingNotAllowed
-from tenantfair.certify.recorder import Limits, Recording
+from tenantfair.certify.recorder import Limits
 from tenantfair.certify.replay import replay
 from tenantfair.certify.report import Certificate
 from tenantfair.certify.triggers import Left, Stop, Unstoppable
@@ -39,16 +36,30 @@ __all__ = [
 def certify(
     using: str | None = None, *, limits: Limits | None = None, failures: int = 0, stop: Stop | None = None
 ) -> Certificate:
-    """Record claims and judge every window among them.
+    """Record claims and judge every wait among them.
 
-    `failures` is L: how many inspections of a scope in a row may be in vain because somebody outside of
-    tenantfair holds locks on its rows. Raises what `recorder.make` raises.
+    `failures` is how often in a row a waiting tenant may be passed because code outside of tenantfair holds
+    locks on its rows. Raises what `recorder.make` raises.
     """
     alias = using or get_settings().database
     recording = recorder.make(alias, limits or Limits(), stop or Unstoppable())
-    sources = schema.function_sources(alias)
-    source = "".join(sources.get(name, "") for name in ("tenantfair_claim", *schema.CLAIM_STEPS))
-    return _certificate(alias, recording, failures, sha256(source.encode()).hexdigest())
+    verdict = replay(recording.record, failures=failures)
+    if recording.is_function_replaced:
+        verdict.refuse(Reason.FUNCTION)
+    return Certificate(
+        database=alias,
+        started_at=recording.started_at,
+        seconds=recording.seconds,
+        ended_by=recording.ended_by,
+        calls=verdict.calls,
+        rows=len(recording.record.rows),
+        failures=failures,
+        claim_function=recording.claim_function,
+        windows=verdict.windows,
+        ineligible=verdict.ineligible,
+        violations=verdict.violations,
+        peaks=verdict.peaks,
+    )
 
 
 def clean(using: str | None = None) -> Left | None:
@@ -62,21 +73,3 @@ def clean(using: str | None = None) -> Left | None:
         triggers.require_rights(alias)
         triggers.take_off(alias, Unstoppable())
     return found
-
-
-def _certificate(alias: str, recording: Recording, failures: int, claim_function: str) -> Certificate:
-    replayed = replay(recording.record, failures=failures)
-    return Certificate(
-        database=alias,
-        started_at=recording.started_at,
-        seconds=recording.seconds,
-        ended_by=recording.ended_by,
-        calls=replayed.judge.calls,
-        rows=len(recording.record.rows),
-        failures=failures,
-        claim_function=claim_function,
-        windows=replayed.judge.windows,
-        ineligible=replayed.judge.ineligible,
-        violations=replayed.judge.violations,
-        peaks=replayed.peaks,
-    )

@@ -1,31 +1,30 @@
-"""How often a scope may be passed over, and how often it was."""
+"""The formulas of the bound (docs/explanation/fairness.md)."""
 
 from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+# The most rounds that one turn serves while another tenant waits.
 QUANTUM: Final = 8
+# The most grants and runs of one call.
 GRANTS: Final = 32
+OUTCOMES: Final = 256
+# A lap ends so many positions after the highest one.
+LAP_MARGIN: Final = 32
 
 
 class Counts(NamedTuple):
-    """What went before a scope's grant; `calls` include the one with the grant."""
+    """The turns and runs of others during a wait, and its calls, the last one included."""
 
     grants: int
     outcomes: int
     calls: int
 
 
-def bound(*, cohort: int, ring: int, failures: int, budget: int, quantum: int = QUANTUM) -> Counts:
-    """Return the most that may go before a grant.
-
-    `cohort` are the scopes granted something until then, this one included (A), `ring` those with unfinished
-    runs (H), `failures` the inspections of this one that failed in a row (L), `budget` the inspections of a
-    call (S), `quantum` the outcomes of a grant (Q).
-    """
-    rounds = failures + 1
-    grants = rounds * (cohort - 1)
-    return Counts(grants, quantum * grants, grants + rounds * -(-(ring - cohort + 1) // budget))
+def bound(*, rounds: int, cohort: int, weights: int, ring: int, budget: int) -> Counts:
+    """Return the most that may go before a start, for N, A, W, H and S in this order."""
+    idle_calls = -(-(ring - cohort + 1) // budget)
+    return Counts(rounds * (cohort - 1), QUANTUM * rounds * weights, rounds * (weights + idle_calls))
 
 
 def shares(seen: Counts, limit: Counts) -> tuple[float, ...]:

@@ -1,16 +1,19 @@
-"""What a recording hands over: plain values, no connection. Times are microseconds since 1970."""
+"""The rows of a recording as plain values. Times are microseconds since 1970."""
 
 from __future__ import annotations
 
+import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple, Self
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, NamedTuple, Self
 
-from tenantfair.certify.ring import Cursor
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+NEVER: Final = 1 << 62
 
 
 class Snapshot(NamedTuple):
-    """What the database saw as committed at one moment."""
+    """The transactions that had committed at one moment."""
 
     xmax: int
     running: frozenset[int]
@@ -25,80 +28,176 @@ class Snapshot(NamedTuple):
         return xid < self.xmax and xid not in self.running
 
 
-class Held(NamedTuple):
-    """A state of runs since, or due at, a time; `at` is None for what was due before the recording."""
+class Runs(NamedTuple):
+    """`n` more runs (fewer, if negative) are `queued` or `ready` from `at` on, or `claimed` since `at`."""
 
     scope: str
     state: str
-    at: int | None
+    queue: str
+    at: int
+    n: int
 
 
-class State(NamedTuple):
-    """The domain in one snapshot: `runs` counts what is queued, ready and claimed."""
+class Grant(NamedTuple):
+    """Runs of one tenant and queue that were leased or poisoned; `admitted` of them took a free slot."""
 
-    cap: int
-    budget: int
-    lease: int
-    cursor: Cursor
-    ring: Mapping[int, str]
-    caps: Mapping[str, int]
-    runs: Counter[Held]
-    functions: Sequence[str]
+    scope: str
+    queue: str
+    runs: int
+    admitted: int
+
+
+class Grants(NamedTuple):
+    """The grants of one statement, in the order of its visits."""
+
+    grants: Sequence[Grant]
+
+
+class Loan(NamedTuple):
+    """The last grants were loans."""
+
+
+class Options(NamedTuple):
+    """A tenant's partition row as it was written."""
+
+    scope: str
+    cap: int | None = None
+    weight: int = 1
+    micros: int | None = None
+    burst: int | None = None
+    paused: bool = False
+    group: str | None = None
+    member_turn: int = 0
+    epoch: int = 0
+    bucket: int = -NEVER
+
+
+class Position(NamedTuple):
+    """A tenant got its position on the ring."""
+
+    scope: str
+    position: int
+
+
+class Nudges(NamedTuple):
+    """A position has `n` more nudges for a queue, or for all if that is ''."""
+
+    position: int
+    queue: str
+    n: int
+
+
+class Alarm(NamedTuple):
+    """A claim took a due alarm."""
+
+    position: int
+
+
+class Policy(NamedTuple):
+    """The domain's limits as they were written."""
+
+    cap: int = 0
+    budget: int = 0
+    share: str = "starts"
+    micros: int | None = None
+    burst: int | None = None
+    queue_caps: Mapping[str, int] = {}
+    paused: bool = False
+    paused_queues: Sequence[str] = ()
+
+
+class Cursor(NamedTuple):
+    """The cursor of one set of queues."""
+
+    laps: int
+    position: int
+    lap_end: int | None
+    turn_used: int
+
+
+class Claim(NamedTuple):
+    """The last row of a call. It saw all that `first` sees, and nothing that `last` does not see."""
+
+    first: Snapshot
+    last: Snapshot
+    ended: int
+    now: int
+    cutoff: int
+    demand: int
+    queues: frozenset[str] | None
+    before: Cursor
+    after: Cursor
+
+    def serves(self, queue: str) -> bool:
+        return self.queues is None or queue in self.queues
+
+
+Change = Runs | Grants | Loan | Options | Position | Nudges | Alarm | Policy | Claim
 
 
 class Row(NamedTuple):
-    """One row of the journal, with the columns that its kind has."""
+    """One row of the journal, with its transaction and when that began."""
 
-    step: int
     xid: int
-    kind: str
-    scope_key: str | None
-    state: str | None
-    at: int | None
-    n: int | None
-    call: int | None
-    snapshot: str | None
-    laps_before: int | None
-    cursor_before: int | None
-    laps_after: int | None
-    cursor_after: int | None
-    cap: int | None
-    budget: int | None
-    lease: int | None
+    began: int
+    change: Change
 
 
 class Record(NamedTuple):
-    """A whole recording. What was due by `due` is due at None; what is due after `until` is left out."""
+    """A whole recording: the domain at its beginning, the journal, and the runs at its end."""
 
-    opening: State
-    closing: State
+    opening: Sequence[Change]
     rows: Sequence[Row]
-    due: int
-    until: int
+    closing: Sequence[Change]
 
     def adds_up(self) -> bool:
-        """Return whether the opening and the journal make the closing: whether nothing escaped them."""
-        found = Counter(self.opening.runs)
-        ring = {scope: place for place, scope in self.opening.ring.items()}
-        for row in self.rows:
-            if row.kind == "run" and row.state in ("queued", "ready", "claimed"):
-                if (held := self.held(row)) is not None:
-                    found[held] += row.n or 0
-            elif row.kind == "joined":
-                ring[row.scope_key or ""] = row.n or 0
-        left = {row.scope_key for row in self.rows if row.kind == "left"}
-        closing = {scope: place for place, scope in self.closing.ring.items()}
-        return (
-            {held: n for held, n in found.items() if n} == dict(self.closing.runs)
-            and closing.items() <= ring.items()
-            and (ring.keys() - closing.keys()) <= left
-        )
+        """Return whether the opening and the journal make the closing, so that no write escaped them."""
+        return _runs((*self.opening, *(row.change for row in self.rows))) == _runs(self.closing)
 
-    def held(self, row: Row) -> Held | None:
-        """Return where a `run` row puts its runs; None for what is not due before the recording ends."""
-        at = row.at
-        if row.state != "claimed" and at is not None and at <= self.due:
-            at = None
-        elif row.state == "queued" and at is not None and at > self.until:
-            return None
-        return Held(row.scope_key or "", row.state or "", at)
+
+def decode(kind: str, data: str) -> Change:
+    """Return the change that a row of the journal describes."""
+    return _DECODERS[kind](*json.loads(data))
+
+
+def microseconds(text: str | None) -> int:
+    """Read a time from JSON. Null is as early as can be."""
+    if text is None or text.endswith("infinity"):
+        return NEVER if text == "infinity" else -NEVER
+    return (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1)
+
+
+def _claim(call: Any, last: str, ended: str, before: Any, after: Any) -> Claim:
+    first, request = call
+    return Claim(
+        first=Snapshot.parse(first),
+        last=Snapshot.parse(last),
+        ended=microseconds(ended),
+        now=microseconds(request["now"]),
+        cutoff=microseconds(request["expired_before"]),
+        demand=request["demand"],
+        queues=request["queues"] and frozenset(request["queues"]),
+        before=Cursor(*before),
+        after=Cursor(*after),
+    )
+
+
+def _runs(changes: Iterable[Change]) -> Counter[tuple[object, ...]]:
+    found: Counter[tuple[object, ...]] = Counter()
+    for change in changes:
+        if isinstance(change, Runs):
+            found[change[:-1]] += change.n
+    return found
+
+
+_DECODERS: Final[dict[str, Callable[..., Change]]] = {
+    "runs": lambda scope, state, queue, at, n: Runs(scope, state, queue, microseconds(at), n),
+    "grants": lambda *grants: Grants([Grant(*grant) for grant in grants]),
+    "loan": Loan,
+    "options": lambda *values: Options._make([*values[:-1], microseconds(values[-1])]),
+    "position": Position,
+    "nudges": Nudges,
+    "alarm": Alarm,
+    "policy": Policy,
+    "claim": _claim,
+}

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from hashlib import sha256
 from typing import Final
 
 from django.db import ProgrammingError, connections, transaction
@@ -15,15 +15,12 @@ from psycopg.errors import UndefinedFunction, UndefinedTable
 
 from tenantfair.certify import triggers
 from tenantfair.certify.errors import RecordingFailed
-from tenantfair.certify.record import Held, Record, Row, State
-from tenantfair.certify.ring import Cursor
+from tenantfair.certify.record import Change, Record, Row, decode, microseconds
 from tenantfair.certify.triggers import PATIENCE_SECONDS, Stop, execute
-from tenantfair.sql import load
+from tenantfair.sql import load, manifest
 
 # How long the triggers go on, if nobody takes them off: until this much after the recording's latest end.
 _GRACE_SECONDS: Final = 10.0
-# A claim's time is taken before it waits for its turn, which it does for at most 250 ms.
-_SLACK: Final = timedelta(seconds=1)
 _LOOK_SECONDS: Final = 0.1
 
 
@@ -44,6 +41,8 @@ class Recording:
     started_at: datetime
     seconds: float
     ended_by: str
+    claim_function: str
+    is_function_replaced: bool
 
 
 def make(alias: str, limits: Limits, stop: Stop) -> Recording:
@@ -79,22 +78,31 @@ def make(alias: str, limits: Limits, stop: Stop) -> Recording:
 
 
 def _recorded(alias: str, limits: Limits, stop: Stop, until: datetime) -> Recording:
-    with _snapshot(alias):
+    with _snapshot(alias) as seen:
         started_at = _now(alias)
-        due = started_at - _SLACK
-        opening, seen = _state(alias, due, until)
+        opening = _changes(alias, "certify_domain") + _changes(alias, "certify_runs")
+        functions = _functions(alias)
     began = time.monotonic()
     ended_by = _wait(alias, limits, stop, began)
     seconds = time.monotonic() - began
     with _snapshot(alias):
-        closing, _ = _state(alias, due, until)
-        rows = [Row(*row) for row in execute(alias, load("certify_journal"), {"seen": seen})]
+        closing = _changes(alias, "certify_runs")
+        journal = execute(alias, load("certify_journal"), {"seen": seen})
         ((_, _, lost),) = execute(alias, load("certify_progress"))
-        late = _now(alias) >= until
-    record = Record(opening, closing, rows, _microseconds(due), _microseconds(until))
+        is_function_replaced = _functions(alias) != functions
+        (late,) = execute(alias, "SELECT clock_timestamp() >= %s::timestamptz", [until.isoformat()])[0]
+    rows = [Row(xid, microseconds(at), decode(kind, data)) for xid, at, kind, data in journal]
+    record = Record(opening, rows, closing)
     if lost or late or not record.adds_up():
         raise RecordingFailed("some of what happened is missing from the recording, so it proves nothing")
-    return Recording(record=record, started_at=started_at, seconds=seconds, ended_by=ended_by)
+    return Recording(
+        record=record,
+        started_at=started_at,
+        seconds=seconds,
+        ended_by=ended_by,
+        claim_function=sha256("".join(body for _, body in functions).encode()).hexdigest(),
+        is_function_replaced=is_function_replaced,
+    )
 
 
 def _wait(alias: str, limits: Limits, stop: Stop, began: float) -> str:
@@ -116,39 +124,26 @@ def _wait(alias: str, limits: Limits, stop: Stop, began: float) -> str:
 
 
 @contextmanager
-def _snapshot(alias: str) -> Iterator[None]:
+def _snapshot(alias: str) -> Iterator[str]:
+    """Read in one snapshot, and yield it."""
     with transaction.atomic(using=alias, durable=True):
         execute(alias, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")
-        yield
+        found = execute(alias, load("certify_snapshot"))
+        if not found:
+            raise RecordingFailed("only a domain in mode tenant_fair has a bound; start a worker first")
+        yield found[0][0]
 
 
-def _state(alias: str, due: datetime, until: datetime) -> tuple[State, str]:
-    """Return the domain as the transaction's snapshot shows it, and that snapshot."""
-    policy = execute(alias, load("certify_policy"))
-    if not policy or policy[0][1] != "tenant_fair":
-        raise RecordingFailed("only a domain in mode tenant_fair has a bound; start a worker first")
-    ((seen, _, cap, budget, lease, laps, place),) = policy
-    places = execute(alias, load("certify_ring"))
-    runs: Counter[Held] = Counter()
-    for scope, state, at, n in execute(alias, load("certify_runs"), {"due": due, "until": until}):
-        runs[Held(scope, state, at)] = n
-    return State(
-        cap=cap,
-        budget=budget,
-        lease=lease,
-        cursor=Cursor(laps, place),
-        ring={position: scope for position, scope, on_ring, _ in places if on_ring},
-        caps={scope: own for _, scope, _, own in places if own is not None},
-        runs=runs,
-        functions=[identity for (identity,) in execute(alias, load("certify_functions"))],
-    ), seen
+def _changes(alias: str, statement: str) -> list[Change]:
+    return [decode(kind, data) for kind, data in execute(alias, load(statement))]
+
+
+def _functions(alias: str) -> list[tuple[str, str]]:
+    """Return the identity and body of each installed function of the manifest."""
+    return execute(alias, load("certify_functions"), {"names": list(manifest.functions())})
 
 
 def _now(alias: str) -> datetime:
     # Not as a time: without USE_TZ a connection hands out times without a zone.
     ((seconds,),) = execute(alias, "SELECT extract(epoch FROM clock_timestamp())::double precision")
     return datetime.fromtimestamp(seconds, UTC)
-
-
-def _microseconds(at: datetime) -> int:
-    return (at - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1)

@@ -8,13 +8,12 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from tenantfair.certify.bound import Counts, shares
-from tenantfair.certify.replay import Peak
-from tenantfair.certify.verdict import Reason, Violation, Window
+from tenantfair.certify.verdict import Peak, Reason, Violation, Window
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Certificate:
-    """The verdict on one recording. `ended_by` is `seconds`, `calls`, `rows` or `asked`."""
+    """The verdict on one recording. `ended_by` is `seconds`, `calls`, `rows` or `signal`."""
 
     database: str
     started_at: datetime
@@ -30,8 +29,18 @@ class Certificate:
     peaks: Mapping[str, Peak]
 
     @property
+    def judged(self) -> int:
+        """How many waits were held against the bound from their beginning to their end."""
+        return len(self.windows)
+
+    @property
+    def waits(self) -> int:
+        """How many waits there were, judged or not."""
+        return self.judged + sum(self.ineligible.values())
+
+    @property
     def contended(self) -> list[Window]:
-        """The eligible windows of scopes that were not alone on the ring: only these prove anything."""
+        """The judged waits of scopes that were not alone on the walk: only these prove anything."""
         return [window for window in self.windows if window.ring > 1]
 
     @property

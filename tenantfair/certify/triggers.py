@@ -19,7 +19,9 @@ from tenantfair.certify.errors import RecordingFailed, RecordingLeft, RecordingN
 from tenantfair.sql import install, load
 
 # The most contested first: a try that fails has changed nothing yet.
-TABLES: Final = ("tenantfair_run", "tenantfair_schedule", "tenantfair_partition", "tenantfair_policy")
+TABLES: Final = tuple(
+    f"tenantfair_{name}" for name in ("run", "schedule", "partition", "policy", "nudge", "alarm", "cursor")
+)
 # Below the 250 ms that a claim waits for a lock, so that no claim fails by it.
 LOCK_TIMEOUT_MS: Final = 100
 PATIENCE_SECONDS: Final = 20.0
@@ -85,7 +87,7 @@ def begin(alias: str, until: datetime) -> None:
 
 
 def put_on(alias: str, stop: Stop, *, until: datetime, most: int) -> None:
-    """Put the triggers on all tables; they write nothing after `until`, nor after `most` statements.
+    """Put the triggers on all tables; they write nothing after `until`, nor after `most` rows.
 
     Raises `RecordingFailed` when a table stays locked.
     """

@@ -1,45 +1,49 @@
-"""What the judge is told, and what it says."""
+"""What the judge says about waits and calls."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections import Counter
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
 from tenantfair.certify.bound import Counts, shares
-from tenantfair.certify.ring import Cursor
 
 
 class Reason(StrEnum):
-    """Why a window is not eligible."""
+    """Why a wait was not judged."""
 
+    BEGAN = "it may have begun before the recording"
+    OPEN = "the recording ended first"
+    MISSING = "the cursor was moved by something other than a recorded claim"
+    FUNCTION = "a function was replaced"
+    VIOLATED = "a rule was broken in it"
+    # Reasons of 0.1.0. Such waits are judged now; the names remain for programs that use them.
     RING = "a scope joined or left the ring"
     CAP = "a cap changed"
     POLICY = "the policy changed"
-    FUNCTION = "a function was replaced"
-    MISSING = "a claim is missing from the record"
     ROLLED_BACK = "a claim was rolled back"
-    NOT_ADMISSIBLE = "the scope could, or might, not be granted anything for a time"
-    DISTURBED = "somebody was changing the scope's runs or partition when it was inspected in vain"
+    NOT_ADMISSIBLE = "the scope could not be granted anything for a time"
+    DISTURBED = "another transaction was changing the scope's runs or partition"
     LATE = "the scope became grantable only during the call that served it"
-    BEGAN = "it had begun before the recording"
-    OPEN = "the recording ended first"
     DAWN = "the bound depends on whether it began with one claim or the next"
-    VIOLATED = "a rule was broken in it"
 
 
 class Rule(StrEnum):
-    """What a claim must never do."""
+    """What every claim must keep."""
 
-    BOUND = "a scope is passed over no more often than the bound allows"
+    BOUND = "no wait is longer than the bound allows"
     CURSOR = "a claim moves the cursor in the transaction of its grants"
-    WALK = "the cursor moves from place to place and grants only where it comes by"
-    BUDGET = "a call makes no more visits than the scan budget, nor more than 32 grants"
-    STOPPED = "a call that was not filled makes all its visits"
-    QUANTUM = "a grant has 1..8 outcomes"
+    WALK = "turns follow the cursor, in the claim's queues and within the lap's end"
+    BUDGET = "a call makes at most 32 grants and stays within its demand"
+    STOPPED = "while a tenant waits, a call ends only when it is filled or its budget is used"
+    QUANTUM = "a turn is no larger than the tenant's weight allows"
     EPOCH = "each grant moves the scope's epoch by one"
-    FAILURES = "a scope that can be granted something is not inspected in vain"
-    CAP = "no more runs are admitted than the cap allows"
+    FAILURES = "the cursor does not pass a waiting tenant"
+    LOAN = "nothing is lent while a tenant below its share waits"
+    CAP = "no more runs are admitted than the cap of the tenant, its group and the queue allow"
+    RATE = "each admission spends one token that the tenant and its group have"
+    PAUSE = "nothing starts while its tenant, group, queue or domain is paused"
 
 
 class Violation(NamedTuple):
@@ -51,29 +55,8 @@ class Violation(NamedTuple):
     detail: str
 
 
-class Grant(NamedTuple):
-    """What one call gave to one scope in one go; more than one epoch are as many visits in a row."""
-
-    scope: str
-    epochs: int
-    outcomes: int
-
-
-class Call(NamedTuple):
-    """One committed claim. `admissible` are the scopes that could be granted something during all of it,
-    `dawning` those that came to it since the last call, before this one or during it, and `disturbed` those
-    whose runs others were changing."""
-
-    before: Cursor
-    after: Cursor
-    grants: Sequence[Grant]
-    admissible: Set[str]
-    dawning: Set[str] = frozenset()
-    disturbed: Set[str] = frozenset()
-
-
 class Window(NamedTuple):
-    """An eligible window that has closed, or that had used up its calls."""
+    """A wait that was judged, with its A, H, L and S."""
 
     scope: str
     cohort: int
@@ -90,3 +73,31 @@ class Window(NamedTuple):
     @property
     def holds(self) -> bool:
         return all(seen <= limit for seen, limit in zip(self.seen, self.limit, strict=True))
+
+
+@dataclass(frozen=True, slots=True)
+class Peak:
+    """The most runs of a scope that were admitted after a claim admitted one, and the cap then."""
+
+    admitted: int
+    cap: int
+
+
+@dataclass
+class Verdict:
+    """What has been found in the first `calls` calls of a recording."""
+
+    calls: int = 0
+    windows: list[Window] = field(default_factory=list)
+    ineligible: Counter[Reason] = field(default_factory=Counter)
+    violations: list[Violation] = field(default_factory=list)
+    peaks: dict[str, Peak] = field(default_factory=dict)
+
+    def broken(self, rule: Rule, detail: str, scope: str | None = None) -> None:
+        """Note a rule that the current call broke."""
+        self.violations.append(Violation(rule, scope, self.calls or None, detail))
+
+    def refuse(self, reason: Reason) -> None:
+        """Take back the judgement of every wait."""
+        self.ineligible[reason] += len(self.windows)
+        self.windows.clear()

@@ -1,13 +1,12 @@
-"""A recording whose stage manager is the test: what it does happens between opening and closing."""
+"""Makes a recording of what a test does."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tenantfair.certify import Certificate, certify
-from tests.support.claim_support import LEASE, Bench, Claimed, Session
+from tests.support.claim_support import Bench, Claimed
 
 
 class Scene:
@@ -27,11 +26,6 @@ def certified(play: Callable[[], Any], **options: Any) -> Certificate:
     return certify(stop=Scene(play), **options)
 
 
-def claim(
-    domain: Bench, demand: int = 1, function: str = "tenantfair_claim", by: Session | None = None
-) -> Claimed:
-    """A call as a worker makes it: at the clock's time, without a trace, committed at once."""
-    now = datetime.now(UTC)
-    return domain.claim(
-        demand, by=by, now=now, cutoff=now - timedelta(seconds=LEASE), trace=False, function=function
-    )
+def claim(domain: Bench, demand: int = 1, **options: Any) -> Claimed:
+    """A call as a worker makes it: without a trace, and committed at once."""
+    return domain.claim(demand, trace=False, **options)

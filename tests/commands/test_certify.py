@@ -13,7 +13,7 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 
 from tenantfair.certify import recorder
-from tests.certify.demo_load import forgetful
+from tests.certify.builds import FORGETFUL
 from tests.certify.scene import claim
 from tests.support.claim_support import Bench, bench
 
@@ -41,16 +41,14 @@ def run(*arguments: str, expected: int = 0) -> str:
     return out.getvalue()
 
 
-def beside(
-    domain: Bench, *arguments: str, function: str = "tenantfair_claim", calls: int = 30, expected: int = 0
-) -> str:
+def beside(domain: Bench, *arguments: str, calls: int = 30, expected: int = 0) -> str:
     """The command while somebody claims."""
     wait = recorder._wait
 
     def claim_and_wait(*given: Any) -> str:
         session = domain.session()
         for _ in range(calls):
-            claim(domain, function=function, by=session)
+            claim(domain, by=session)
         return wait(*given)
 
     with patch.object(recorder, "_wait", claim_and_wait):
@@ -89,6 +87,7 @@ def test_the_json_document_carries_every_figure(domain: Bench) -> None:
     assert found["violation_count"] == 0
     assert found["windows"]["with_competitors"] == found["windows"]["eligible"] > 5
     assert found["windows"]["ineligible"].keys() == {"began", "open"}
+    assert (found["judged"], found["waits"]) == (28, 31)
     one = found["scopes"][0]
     assert one["seen"] == {"grants": 1, "outcomes": 1, "calls": 2}
     assert one["bound"] == {"grants": 1, "outcomes": 8, "calls": 2}
@@ -97,10 +96,10 @@ def test_the_json_document_carries_every_figure(domain: Bench) -> None:
 
 
 def test_a_build_that_breaks_a_rule_exits_1(domain: Bench) -> None:
-    function = domain.function("tests_altered", forgetful())
-    printed = beside(domain, function=function, calls=5, expected=1)
+    domain.replace(FORGETFUL)
+    printed = beside(domain, calls=5, expected=1)
     assert (
-        "BROKEN: a claim moves the cursor in the transaction of its grants: 1 outcomes, 1 epochs, hot"
+        "BROKEN: a claim moves the cursor in the transaction of its grants: 1 runs leased without it, hot"
         in printed
     )
     assert printed.splitlines()[-1].startswith("NOT certified: ")

@@ -35,7 +35,7 @@ count: Final = integer(1, 999_999_999)
 
 class Command(DomainCommand):
     help = (
-        "Record what the running workers claim for a while, hold every window against the bound, and remove"
+        "Record what the running workers claim for a while, hold every wait against the bound, and remove"
         " the recording. Needs the role that owns the tables. Exit codes: 0 nothing is above the bound and"
         " something was proven, 1 a rule was broken, 2 nothing could be proven, or wrong usage, 78 for"
         " settings, rights or a schema that do not fit."
@@ -134,9 +134,9 @@ def _summary(found: Certificate) -> str:
     if found.violations:
         return f"NOT certified: {len(found.violations)} times a rule was broken"
     if not found.holds:
-        return "nothing to certify: no eligible window of a scope with competitors"
+        return "nothing to certify: no judged wait of a scope with competitors"
     shares = ", ".join(f"{what} {share:.2f}" for what, share in found.ratios.items())
-    return f"certified: {len(found.contended)} eligible windows, of the bound at most {shares}"
+    return f"certified: {found.judged} of {found.waits} waits judged, of the bound at most {shares}"
 
 
 def _lines(found: Certificate, label: Callable[[str], str], limit: int) -> Iterator[str]:
@@ -151,9 +151,9 @@ def _lines(found: Certificate, label: Callable[[str], str], limit: int) -> Itera
         yield f"and {len(worst) - limit} more scopes, each further from its bound"
     alone = len(found.windows) - len(found.contended)
     if alone:
-        yield f"not counted: {alone} windows of a scope alone on the ring"
+        yield f"judged and not shown: {alone} waits of a scope alone on the walk"
     for reason, number in sorted(found.ineligible.items(), key=lambda item: -item[1]):
-        yield f"not eligible: {number}, {reason}"
+        yield f"not judged: {number}, {reason}"
     for scope, peak in _peaks(found, limit):
         yield f"most admitted at a time: {peak.admitted} of {peak.cap}, {label(scope)}"
     for violation in found.violations[:limit]:
@@ -193,6 +193,8 @@ def _document(found: Certificate, label: Callable[[str], str], limit: int) -> di
         "certified": found.holds,
         "ratio": round(found.ratio, 4),
         "ratios": {what: round(share, 4) for what, share in found.ratios.items()},
+        "waits": found.waits,
+        "judged": found.judged,
         "windows": {
             "eligible": len(found.windows),
             "with_competitors": len(found.contended),

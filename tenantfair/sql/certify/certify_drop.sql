@@ -1,4 +1,9 @@
--- Takes away what certify_install made. No trigger uses it any more, so nobody waits for these locks.
+-- Removes what certify_install made. No trigger uses it any more, so no writer waits for these locks.
+DROP FUNCTION IF EXISTS tenantfair_certify_note(), tenantfair_certify_state(uuid, timestamptz);
+DROP TABLE IF EXISTS tenantfair_certify_journal;
+DROP SEQUENCE IF EXISTS tenantfair_certify_rows, tenantfair_certify_calls, tenantfair_certify_lost;
+
+-- What a killed recording of 0.1.0 may have left.
 DROP FUNCTION IF EXISTS
     tenantfair_certify_inserted(),
     tenantfair_certify_updated(),
@@ -9,9 +14,4 @@ DROP FUNCTION IF EXISTS
     tenantfair_certify_policy(),
     tenantfair_certify_lose(),
     tenantfair_certify_state(text, timestamptz, uuid, timestamptz);
-DROP TABLE IF EXISTS tenantfair_certify_journal;
-DROP SEQUENCE IF EXISTS
-    tenantfair_certify_rows,
-    tenantfair_certify_steps,
-    tenantfair_certify_calls,
-    tenantfair_certify_lost;
+DROP SEQUENCE IF EXISTS tenantfair_certify_steps;

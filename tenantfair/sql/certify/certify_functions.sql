@@ -1,7 +1,7 @@
--- The identity of each function of ours: replaced, even by itself, it has another.
-SELECT found.oid::text || ' ' || found.xmin::text || ' ' || found.proname AS identity
+-- The identity and body of each function of the manifest. A function that is replaced, even by itself, gets another
+-- identity.
+SELECT found.oid::text || ' ' || found.xmin::text AS identity, found.prosrc AS body
 FROM pg_proc AS found
 WHERE found.pronamespace = (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('tenantfair_run'))
-    AND starts_with(found.proname, 'tenantfair_')
-    AND NOT starts_with(found.proname, 'tenantfair_certify_')
-ORDER BY 1
+    AND found.proname = ANY (%(names)s::name[])
+ORDER BY found.proname, found.oid

@@ -13,7 +13,10 @@ WHERE to_regclass('tenantfair_certify_journal') IS NOT NULL
             to_regclass('tenantfair_run'),
             to_regclass('tenantfair_schedule'),
             to_regclass('tenantfair_partition'),
-            to_regclass('tenantfair_policy')
+            to_regclass('tenantfair_policy'),
+            to_regclass('tenantfair_nudge'),
+            to_regclass('tenantfair_alarm'),
+            to_regclass('tenantfair_cursor')
         )
             AND starts_with(found.tgname, 'tenantfair_certify_')
     )

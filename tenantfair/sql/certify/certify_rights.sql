@@ -7,5 +7,8 @@ WHERE relation.oid IN (
     to_regclass('tenantfair_run'),
     to_regclass('tenantfair_schedule'),
     to_regclass('tenantfair_partition'),
-    to_regclass('tenantfair_policy')
+    to_regclass('tenantfair_policy'),
+    to_regclass('tenantfair_nudge'),
+    to_regclass('tenantfair_alarm'),
+    to_regclass('tenantfair_cursor')
 )

@@ -1,82 +1,38 @@
--- Has one table tell the journal what changes, until the given time and statement count. Each table in a
--- transaction of its own: CREATE TRIGGER keeps writers out to the end of the transaction, so it must never
--- wait for one table while it holds another. The definitions are made from a setting, as DDL takes no parameters.
+-- Puts the triggers of a recording on one table. Each table has a transaction of its own: CREATE TRIGGER keeps
+-- writers out until the commit, so it must never wait for one table while it holds another. The arguments are
+-- settings, because DDL takes no parameters.
 DO $certify_trigger$
 DECLARE
-    v_table  CONSTANT text := current_setting('tenantfair.certify_table');
-    v_until  CONSTANT text := pg_catalog.format(
-        'clock_timestamp() < %L::timestamptz',
-        current_setting('tenantfair.certify_until')
-    );
-    v_most   CONSTANT text := quote_literal(current_setting('tenantfair.certify_most'));
+    v_trigger record;
 BEGIN
-    EXECUTE CASE v_table
-        WHEN 'tenantfair_run' THEN pg_catalog.format(
-            '
-            CREATE TRIGGER tenantfair_certify_inserted
-                AFTER INSERT ON tenantfair_run
-                REFERENCING NEW TABLE AS new_runs
-                FOR EACH STATEMENT
-                WHEN (%1$s)
-                EXECUTE FUNCTION tenantfair_certify_inserted(%2$s);
-            CREATE TRIGGER tenantfair_certify_updated
-                AFTER UPDATE ON tenantfair_run
-                REFERENCING OLD TABLE AS old_runs NEW TABLE AS new_runs
-                FOR EACH STATEMENT
-                WHEN (%1$s)
-                EXECUTE FUNCTION tenantfair_certify_updated(%2$s);
-            CREATE TRIGGER tenantfair_certify_deleted
-                AFTER DELETE ON tenantfair_run
-                REFERENCING OLD TABLE AS old_runs
-                FOR EACH STATEMENT
-                WHEN (%1$s)
-                EXECUTE FUNCTION tenantfair_certify_deleted(%2$s);
-            ',
-            v_until,
-            v_most
-        )
-        WHEN 'tenantfair_schedule' THEN pg_catalog.format(
-            '
-            CREATE TRIGGER tenantfair_certify_ring
-                AFTER UPDATE ON tenantfair_schedule
-                FOR EACH ROW
-                WHEN ((OLD.unfinished_count > 0) <> (NEW.unfinished_count > 0) AND %1$s)
-                EXECUTE FUNCTION tenantfair_certify_ring();
-            ',
-            v_until
-        )
-        WHEN 'tenantfair_partition' THEN pg_catalog.format(
-            '
-            CREATE TRIGGER tenantfair_certify_epochs
-                AFTER UPDATE ON tenantfair_partition
-                REFERENCING OLD TABLE AS old_partitions NEW TABLE AS new_partitions
-                FOR EACH STATEMENT
-                WHEN (%1$s)
-                EXECUTE FUNCTION tenantfair_certify_epochs(%2$s);
-            CREATE TRIGGER tenantfair_certify_cap
-                AFTER UPDATE ON tenantfair_partition
-                FOR EACH ROW
-                WHEN (OLD.max_active IS DISTINCT FROM NEW.max_active AND %1$s)
-                EXECUTE FUNCTION tenantfair_certify_cap();
-            CREATE TRIGGER tenantfair_certify_cap_given
-                AFTER INSERT ON tenantfair_partition
-                FOR EACH ROW
-                WHEN (NEW.max_active IS NOT NULL AND %1$s)
-                EXECUTE FUNCTION tenantfair_certify_cap();
-            ',
-            v_until,
-            v_most
-        )
-        WHEN 'tenantfair_policy' THEN pg_catalog.format(
-            '
-            CREATE TRIGGER tenantfair_certify_policy
-                AFTER UPDATE ON tenantfair_policy
-                FOR EACH ROW
-                WHEN (%1$s)
-                EXECUTE FUNCTION tenantfair_certify_policy();
-            ',
-            v_until
-        )
-    END;
+    FOR v_trigger IN
+        SELECT * FROM (VALUES
+            ('run', 'inserted', 'runs', 'INSERT', 'REFERENCING NEW TABLE new_rows'),
+            ('run', 'updated', 'runs', 'UPDATE', 'REFERENCING OLD TABLE old_rows NEW TABLE new_rows'),
+            ('run', 'deleted', 'runs', 'DELETE', 'REFERENCING OLD TABLE old_rows'),
+            ('schedule', 'inserted', 'position', 'INSERT', 'REFERENCING NEW TABLE new_rows'),
+            ('partition', 'inserted', 'options', 'INSERT', 'REFERENCING NEW TABLE new_rows'),
+            ('partition', 'updated', 'options', 'UPDATE', 'REFERENCING NEW TABLE new_rows'),
+            ('partition', 'lent', 'loan', 'UPDATE OF lent_at', ''),
+            ('nudge', 'inserted', 'nudges', 'INSERT', 'REFERENCING NEW TABLE changed_rows'),
+            ('nudge', 'deleted', 'nudges', 'DELETE', 'REFERENCING OLD TABLE changed_rows'),
+            ('alarm', 'deleted', 'alarm', 'DELETE', 'REFERENCING OLD TABLE old_rows'),
+            ('cursor', 'moved', 'claim', 'INSERT OR UPDATE', 'FOR EACH ROW'),
+            ('policy', 'moved', 'claim', 'UPDATE OF scan_ring_position', 'FOR EACH ROW'),
+            (
+                'policy', 'updated', 'policy',
+                'UPDATE OF max_active, scan_budget, share, rate_micros, burst, queue_caps, paused, paused_queues',
+                'FOR EACH ROW'
+            )
+        ) AS wanted (relation, name, kind, event, clause)
+        WHERE 'tenantfair_' || wanted.relation = current_setting('tenantfair.certify_table')
+    LOOP
+        EXECUTE pg_catalog.format(
+            'CREATE TRIGGER tenantfair_certify_%s AFTER %s ON tenantfair_%s %s'
+            ' WHEN (clock_timestamp() < %L::timestamptz) EXECUTE FUNCTION tenantfair_certify_note(%L, %L)',
+            v_trigger.name, v_trigger.event, v_trigger.relation, v_trigger.clause,
+            current_setting('tenantfair.certify_until'), v_trigger.kind, current_setting('tenantfair.certify_most')
+        );
+    END LOOP;
 END
 $certify_trigger$

@@ -144,6 +144,8 @@ DECLARE
     v_count   integer;
     v_done    boolean;
 BEGIN
+    -- For the triggers of a certificate: what this call was asked for, and which commits it is sure to see.
+    v_done := set_config('tenantfair.claim', json_build_array(pg_current_snapshot(), p_request)::text, true) IS NULL;
     v_call.laps_before := v_cursor.laps;
     v_call.cursor_before := v_cursor.ring_position;
     v_call.cursor_after := v_cursor.ring_position;

@@ -25,6 +25,7 @@ from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.db.query_caches import cached_by_cacheops
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
+from tenantfair.queue_names import queue_problem
 from tenantfair.tenant_schemas import in_public_schema
 
 __all__ = ["CHECKS", "Check", "register_checks"]
@@ -124,6 +125,11 @@ CHECKS: Final = {
             "tenantfair.W005",
             "LISTEN_DATABASE leads to another database than DATABASE, so no wake-up would arrive.",
             "Let both aliases name the same database on the same server, and not a replica.",
+        ),
+        Check(
+            "tenantfair.W006",
+            "QUEUE_CAPS names a queue that no backend accepts runs for, so that cap limits nothing.",
+            "Correct the name, or add it to QUEUES of the entry of TASKS.",
         ),
     )
 }
@@ -271,10 +277,12 @@ def _router_messages(alias: str) -> Iterator[CheckMessage]:
 
 
 def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """W001: the framework's front door leads to tenantfair."""
-    if any(_our_entries()):
-        return []
-    return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
+    """W001, W006: an entry of TASKS uses tenantfair, and the entries have the queues that are capped."""
+    if not any(_our_entries()):
+        return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
+    settings = _settings()
+    problems = map(queue_problem, () if settings is None else settings.queue_caps)
+    return [_warning("tenantfair.W006", problem) for problem in problems if problem]
 
 
 def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:

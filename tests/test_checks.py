@@ -361,3 +361,13 @@ def test_w002_a_router_that_asks_elsewhere(settings: Any) -> None:
     settings.DATABASE_ROUTERS = [Router("elsewhere")]
 
     assert "'elsewhere'" in found()["tenantfair.W002"]
+
+
+def test_w006_names_a_capped_queue_that_no_backend_has(settings: Any) -> None:
+    backend = {"BACKEND": "tenantfair.backend.TenantFairBackend"}
+    settings.TENANTFAIR = {**FAIR, "QUEUE_CAPS": {"imports": 3}}
+    settings.TASKS = {"default": backend}
+    assert "'imports'" in found()["tenantfair.W006"]
+    for queues in (["imports"], []):
+        settings.TASKS = {"default": backend, "other": {**backend, "QUEUES": queues}}
+        assert found() == {}

@@ -134,3 +134,27 @@ def test_a_change_is_seen_at_once_also_inside_the_same_dictionary() -> None:
 def test_anything_but_a_dictionary_is_refused() -> None:
     with pytest.raises(ConfigurationError, match="dictionary"):
         get_settings()
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("SHARE", "turns"),
+        *(("DEFAULT_RATE", value) for value in ("fast", "", 100)),
+        *(("DEFAULT_BURST", value) for value in (0, 100_001, True, "5")),
+        *(("QUEUE_CAPS", value) for value in ([], "mail", {"": 1}, {1: 1}, {"mail": 0}, {"mail": True})),
+    ],
+)
+def test_a_wrong_scheduling_setting_is_named(key: str, value: Any) -> None:
+    with pytest.raises(ConfigurationError, match=key):
+        reading(**{key: value})
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("SHARE", "slots"), ("DEFAULT_RATE", "1/s"), ("DEFAULT_BURST", 2), ("QUEUE_CAPS", {"mail": 1})],
+)
+def test_the_legacy_engine_refuses_scheduling_settings(key: str, value: Any) -> None:
+    assert getattr(reading(TENANT_MODE="none", ENGINE="tenant_fair", **{key: value}), key.lower()) == value
+    with pytest.raises(ConfigurationError, match=f"{key}.*legacy engine"):
+        reading(TENANT_MODE="none", **{key: value})

@@ -1,4 +1,4 @@
-"""Form fields that read a number or a tenant id as people type it, or refuse it in plain words."""
+"""Form fields that read a number, a rate or a name as people type it, or refuse it in plain words."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from django.utils.formats import get_format
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair.admin.theme import text_input
+from tenantfair.admin.theme import checkbox, text_area, text_input
 from tenantfair.conf import MAX_CAP
-from tenantfair.exceptions import InvalidTenant
+from tenantfair.exceptions import InvalidOption, InvalidTenant
+from tenantfair.rates import parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
 
@@ -59,6 +60,44 @@ class TenantField(forms.CharField):
             else:
                 message = _("This contains a character that no tenant id can have, such as a tab.")
             raise ValidationError(message, code="invalid_tenant") from error
+
+
+class RateField(forms.CharField):
+    """A rate, cleaned to its normal form; None if it is empty."""
+
+    def __init__(self, **kwargs: Any) -> None:
+        super().__init__(widget=text_input(), empty_value=None, **kwargs)
+
+    def to_python(self, value: Any) -> str | None:
+        text = super().to_python(value)
+        try:
+            return text and parse_rate(text).text
+        except InvalidOption as error:
+            message = _("Enter a whole number per s, m, h or d, such as 100/m.")
+            raise ValidationError(message, code="invalid_rate") from error
+
+
+class QueuesField(forms.CharField):
+    """Names of queues, one on each line, cleaned to a sorted list."""
+
+    def __init__(self, **kwargs: Any) -> None:
+        super().__init__(widget=text_area(rows="3"), required=False, **kwargs)
+
+    def prepare_value(self, value: Any) -> Any:
+        return "\n".join(value) if isinstance(value, list) else value
+
+    def to_python(self, value: Any) -> Any:
+        text = super().to_python(self.prepare_value(value)) or ""
+        return sorted({line.strip() for line in text.splitlines()} - {""})
+
+    def has_changed(self, initial: Any, data: Any) -> bool:
+        return not self.disabled and self.to_python(initial) != self.to_python(data)
+
+
+def switch_field(label: Any) -> forms.BooleanField:
+    """Return the checkbox for a pause."""
+    help_text = gettext_lazy("Nothing new starts. Running runs end, and enqueues go on.")
+    return forms.BooleanField(label=label, help_text=help_text, required=False, widget=checkbox())
 
 
 def typed_tenant(text: str) -> str:

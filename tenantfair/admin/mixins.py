@@ -21,9 +21,10 @@ from django.urls import NoReverseMatch, reverse
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.paginator import BoundedPaginator
+from tenantfair.admin.pause_notes import pause_notes
 from tenantfair.admin.theme import STYLE_SHEETS
 from tenantfair.conf import get_settings
-from tenantfair.exceptions import StaleVersion
+from tenantfair.exceptions import InvalidOption, StaleVersion
 
 M = TypeVar("M", bound=Model)
 
@@ -76,6 +77,18 @@ class BoundedAdminMixin(ModelAdmin[M]):
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         _require_tables()
         return super().get_changelist_instance(request)
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        return super().changelist_view(request, {"pause_notes": pause_notes, **(extra_context or {})})
+
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
+    ) -> Any:
+        scope_key = getattr(context["adminform"].form.instance, "scope_key", None)
+        context["pause_notes"] = pause_notes(None if context.get("object_id") is None else scope_key)
+        return super().render_change_form(request, context, *args, **kwargs)
 
     def has_module_permission(self, request: HttpRequest) -> bool:
         return _has_tables() and super().has_module_permission(request)
@@ -204,8 +217,8 @@ class CompareAndSetMixin(ModelAdmin[M]):
     """A change form whose write can lose against another person's."""
 
     def changeform_view(self, *args: Any, **kwargs: Any) -> Any:
-        """Show a lost race as the form's own error: asked again, the form finds the newer version."""
+        """Show a lost race as the form's own error: asked again, the form finds what has changed."""
         try:
             return super().changeform_view(*args, **kwargs)
-        except StaleVersion:
+        except (InvalidOption, StaleVersion):
             return super().changeform_view(*args, **kwargs)

@@ -13,6 +13,7 @@ from tenantfair.admin.markup import duration
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.partition_list import attach_inspections, full_scopes, inspection_of, queued_text
+from tenantfair.admin.pause_notes import pause_notes
 from tenantfair.conf import get_settings
 from tenantfair.models import Partition, Policy
 
@@ -29,6 +30,7 @@ def overview(page: BoundedAdminMixin[Partition], request: HttpRequest) -> Templa
         unfinished=Sum("schedule__unfinished_count", default=0),
         on_ring=Count("scope_key", filter=Q(schedule__in_ring=True)),
         overrides=Count("max_active"),
+        paused_scopes=Count("scope_key", filter=Q(paused=True)),
         grants=Sum("admission_epoch", default=0),
     )
     on_ring = visible.filter(schedule__in_ring=True)
@@ -49,6 +51,7 @@ def overview(page: BoundedAdminMixin[Partition], request: HttpRequest) -> Templa
             "opts": page.opts,
             "media": page.media,
             "policy": stored,
+            "pause_notes": pause_notes(),
             "totals": totals,
             "full": len(fullest),
             "in_debt": sum(full[partition.scope_key] for partition in fullest),

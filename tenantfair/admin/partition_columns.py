@@ -12,7 +12,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair.admin.markup import duration
+from tenantfair.admin.markup import duration, moment
 from tenantfair.admin.object_ids import scope_label, to_object_id
 from tenantfair.admin.partition_list import inspection_of, queued_text
 from tenantfair.models import Partition
@@ -28,7 +28,15 @@ COLUMNS: Final = (
     "oldest_wait",
     "ring_position",
     "grants",
+    "scheduling",
+    "held_by",
 )
+
+_LIMITS: Final = {
+    "paused": gettext_lazy("a pause"),
+    "at_cap": gettext_lazy("a cap"),
+    "rate_limited": gettext_lazy("a rate"),
+}
 
 
 class PartitionColumns:
@@ -43,7 +51,10 @@ class PartitionColumns:
 
     @admin.display(description=gettext_lazy("scope"))
     def scope(self, obj: Partition) -> SafeString:
-        return format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
+        label = format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
+        if not inspection_of(obj).paused:
+            return label
+        return format_html('{} <strong class="tenantfair-alert">{}</strong>', label, _("paused"))
 
     @admin.display(description=gettext_lazy("cap"))
     def cap(self, obj: Partition) -> SafeString:
@@ -84,3 +95,28 @@ class PartitionColumns:
     @admin.display(description=gettext_lazy("grants so far"))
     def grants(self, obj: Partition) -> int:
         return obj.admission_epoch
+
+    @admin.display(description=gettext_lazy("options in force"))
+    def scheduling(self, obj: Partition) -> str:
+        """The parent is not named: staff who see this scope may not be allowed to see that one."""
+        found = inspection_of(obj)
+        parts = [
+            (found.weight > 1 and found.parent is None, _("weight %d") % found.weight),
+            (found.rate, _("%(rate)s, burst %(burst)s") % {"rate": found.rate, "burst": found.burst}),
+            (found.is_parent, _("parent")),
+            (found.parent, _("member of a group")),
+        ]
+        return "; ".join(text for applies, text in parts if applies) or "-"
+
+    @admin.display(description=gettext_lazy("held back by"))
+    def held_by(self, obj: Partition) -> str | SafeString:
+        found = inspection_of(obj)
+        if found.held_by is None:
+            return "-"
+        if found.held_until is None:
+            return str(_LIMITS[found.held_by])
+        return format_html("{} ({})", _LIMITS[found.held_by], moment(found.held_until))
+
+    @admin.display(description=gettext_lazy("parked"))
+    def parked(self, obj: Partition) -> str:
+        return _("yes") if inspection_of(obj).parked else _("no")

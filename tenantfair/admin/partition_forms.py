@@ -1,4 +1,4 @@
-"""Forms that set a scope's override by compare-and-set."""
+"""Forms that set a scope's override and options by compare-and-set."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from django.utils.translation import gettext_lazy
 from tenantfair import policy
 from tenantfair.admin.fields import TenantField, cap_field, version_field
 from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.option_forms import OptionFields, require_options_hold, values_text
 from tenantfair.conf import get_settings
 from tenantfair.models import Partition
 from tenantfair.tenants import TENANTLESS_SCOPE
@@ -61,8 +62,8 @@ def change_text(before: int | None, partition: Partition) -> str:
     return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
 
 
-class OverrideForm(_PartitionForm):
-    """One scope's override; an empty one inherits the default."""
+class OverrideForm(OptionFields, _PartitionForm):
+    """One scope's override and options; an empty override inherits the default."""
 
     max_active = cap_field(
         gettext_lazy("Cap override"),
@@ -78,17 +79,28 @@ class OverrideForm(_PartitionForm):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.initial["expected_version"] = self.instance.partition_version
+        self.load_options()
 
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
         require_initialized()
+        if self.changed_options:
+            require_options_hold()
         if cleaned.get("expected_version") != self.instance.partition_version and not self.errors:
             raise conflict(
-                stored=override_text(self.initial["max_active"]),
-                wanted=override_text(cleaned["max_active"]),
+                stored=self._values(self.initial),
+                wanted=self._values(cleaned),
                 version=self.instance.partition_version,
             )
         return cleaned
+
+    def _values(self, of: dict[str, Any]) -> str:
+        cap = override_text(of["max_active"])
+        if not self.changed_options:
+            return cap
+        return ", ".join(
+            [f"{self.fields['max_active'].label}: {cap}", *values_text(self, self.changed_options, of)]
+        )
 
 
 class NewOverrideForm(_PartitionForm):

@@ -78,6 +78,7 @@ class LoadFilter(admin.SimpleListFilter):
             ("unfinished", _("with unfinished runs")),
             ("full", _("at or over the cap")),
             ("debt", _("in debt")),
+            ("paused", _("paused")),
         ]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Partition]) -> QuerySet[Partition]:
@@ -91,6 +92,8 @@ class LoadFilter(admin.SimpleListFilter):
             case "debt":
                 in_debt = [scope_key for scope_key, debt in full_scopes().items() if debt]
                 return queryset.filter(pk__in=in_debt)
+            case "paused":
+                return queryset.filter(paused=True)
             case _:
                 raise IncorrectLookupParameters
 

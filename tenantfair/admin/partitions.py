@@ -1,9 +1,9 @@
-"""Partitions: every scope's cap, counts and place on the ring, and its override."""
+"""Partitions: every scope's cap, counts and place on the ring, its override and its options."""
 
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import Any, Final
 
 from django.contrib import admin, messages
 from django.contrib.admin.models import LogEntry
@@ -25,6 +25,7 @@ from tenantfair import policy
 from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.object_ids import Named, quoted_id, scope_label, to_object_id, to_scope_key, to_tenant
+from tenantfair.admin.option_forms import OPTIONS
 from tenantfair.admin.overview import overview
 from tenantfair.admin.partition_columns import COLUMNS, PartitionColumns
 from tenantfair.admin.partition_forms import NewOverrideForm, OverrideForm, change_text, override_text
@@ -35,6 +36,7 @@ from tenantfair.admin.partition_list import (
     attach_inspections,
     inspection_of,
 )
+from tenantfair.admin.pauses import set_paused
 from tenantfair.admin.resets import confirm_reset, reset_scopes
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
@@ -43,9 +45,11 @@ from tenantfair.models import Partition, Run
 from tenantfair.policy import Inspection
 from tenantfair.policy.similar import is_known, similar_tenants
 
+MEMBERS_SHOWN: Final = 50
+
 
 class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], BoundedAdminMixin[Partition]):
-    """Scopes to look at, and overrides to set with the permission `override_cap`.
+    """Scopes to look at, and their overrides and options to set with the permission `override_cap`.
 
     Nothing is deleted here, and a partition is added only by setting an override for its scope.
     """
@@ -60,10 +64,10 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
     search_help_text = gettext_lazy(
         "The beginning of a tenant id. If none matches exactly, similar ids are shown."
     )
-    actions = ("reset_overrides",)
+    actions = ("reset_overrides", "pause_scopes", "resume_scopes")
     change_list_template = "tenantfair/admin/partition_list.html"
     change_form_template = "tenantfair/admin/partition_form.html"
-    readonly_fields = COLUMNS
+    readonly_fields = (*COLUMNS, "parked")
 
     # Permissions
 
@@ -119,19 +123,46 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         if obj is None:
             return [(None, {"fields": ("tenant", "tenantless", "max_active")})]
         editable = ("max_active", "expected_version") if self.has_change_permission(request, obj) else ()
+        options = [
+            name for name in OPTIONS if editable and (name != "parent" or self._sees_group(request, obj))
+        ]
         return [
             (None, {"fields": ("scope", "cap", *editable)}),
+            (_("Scheduling"), {"fields": (*options, "scheduling", "held_by", "parked")}),
             (_("Admission"), {"fields": ("queued", "admitted_ready", "admitted_claimed", "debt")}),
             (_("Work"), {"fields": ("unfinished", "oldest_wait", "ring_position", "grants")}),
         ]
+
+    def _sees_group(self, request: HttpRequest, obj: Partition) -> bool:
+        return obj.group_key is None or self.get_queryset(request).filter(pk=obj.group_key).exists()
+
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
+    ) -> Any:
+        """Add links to the scope's parent or to its first members, as far as this person may see them."""
+        obj = context["adminform"].form.instance
+        keys = self.get_queryset(request).order_by("scope_key").values_list("scope_key", flat=True)
+        if obj.group_key == obj.scope_key:
+            members = list(
+                keys.filter(group_key=obj.scope_key).exclude(pk=obj.scope_key)[: MEMBERS_SHOWN + 1]
+            )
+            context["members"] = [self._link(key) for key in members[:MEMBERS_SHOWN]]
+            context["has_more_members"] = len(members) > MEMBERS_SHOWN
+        elif obj.group_key is not None and self._sees_group(request, obj):
+            context["group_parent"] = self._link(obj.group_key)
+        return super().render_change_form(request, context, *args, **kwargs)
+
+    def _link(self, scope_key: str) -> dict[str, str]:
+        return {"label": scope_label(scope_key), "url": self.url("change", quoted_id(scope_key))}
 
     def get_form(
         self, request: HttpRequest, obj: Partition | None = None, change: bool = False, **kwargs: Any
     ) -> type[ModelForm[Partition]]:
         kwargs["form"] = NewOverrideForm if obj is None else OverrideForm
         form: type[ModelForm[Partition]] = super().get_form(request, obj, change, **kwargs)
-        if issubclass(form, NewOverrideForm):
+        if issubclass(form, (NewOverrideForm, OverrideForm)):
             form.visible = self.get_queryset(request)
+        if issubclass(form, NewOverrideForm):
             form.change_url = lambda scope_key: self.url("change", quoted_id(scope_key))
         return form
 
@@ -166,20 +197,23 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
     # Writes
 
     def save_model(self, request: HttpRequest, obj: Partition, form: Any, change: bool) -> None:
-        """Write the override through the facade; never the row itself."""
-        if change and "max_active" not in form.changed_data:
-            return
+        """Write what was changed through the facade; never the row itself."""
         tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
-        expected = form.cleaned_data["expected_version"]
+        version = form.cleaned_data["expected_version"]
         with transaction.atomic(using=get_settings().database):
-            if cap is None:
-                written = policy.reset_override(tenant, expected_version=expected)
-            else:
-                written = policy.put_override(tenant, cap, expected_version=expected)
+            if change:
+                # First, because a change of the parent locks several partitions in the order of their keys.
+                version = form.save_options(version)
+            if "max_active" in form.changed_data and cap is None:
+                version = policy.reset_override(tenant, expected_version=version).version
+            elif "max_active" in form.changed_data:
+                version = policy.put_override(tenant, cap, expected_version=version).version
             if not self.get_queryset(request).filter(pk=obj.scope_key).exists():
                 raise PermissionDenied
-        obj.max_active, obj.partition_version = written.cap, written.version
+        obj.max_active, obj.partition_version = cap, version
         attach_inspections([obj])
+        if change and form.changed_options:
+            self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
 
     def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
         """Say what a cap below the admitted count does and does not do."""
@@ -213,11 +247,16 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
     ) -> Any:
-        """Return the line for the log: the override before and after, and its version."""
-        before = None if add else form.initial["max_active"]
-        if not add and "max_active" not in form.changed_data:
-            return "No change."
-        return change_text(before, form.instance)
+        """Return the line for the log: every changed value before and after, and the version."""
+        if add:
+            return change_text(None, form.instance)
+        options = ", ".join(
+            f"{name.capitalize()}: {form.initial[name]} -> {form.cleaned_data[name]}"
+            for name in form.changed_options
+        )
+        if "max_active" in form.changed_data:
+            return ", ".join(filter(None, [options, change_text(form.initial["max_active"], form.instance)]))
+        return f"{options} (version {form.instance.partition_version})" if options else "No change."
 
     def log_addition(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
         return self.log_scope(request, obj, message, added=True)
@@ -303,6 +342,14 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
             return confirm_reset(self, request, queryset)
         reset_scopes(self, request, queryset)
         return None
+
+    @admin.action(permissions=["override"], description=gettext_lazy("Pause the chosen scopes"))
+    def pause_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
+        set_paused(self, request, queryset, paused=True)
+
+    @admin.action(permissions=["override"], description=gettext_lazy("Resume the chosen scopes"))
+    def resume_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
+        set_paused(self, request, queryset, paused=False)
 
 
 class PartitionAdmin(PartitionAdminMixin, ThemedModelAdmin):

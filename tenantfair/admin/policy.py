@@ -1,4 +1,4 @@
-"""The policy: one page for the domain's default cap and what goes with it."""
+"""The policy: one page for the domain's default cap, its pauses and what goes with them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,16 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
-from tenantfair.admin.fields import WholeNumberField, cap_field, version_field
+from tenantfair.admin.fields import QueuesField, WholeNumberField, cap_field, switch_field, version_field
 from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
+from tenantfair.admin.option_forms import require_options_hold, values_text
 from tenantfair.admin.partition_forms import conflict
 from tenantfair.admin.partition_list import full_scopes
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
+from tenantfair.display import quoted
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy
+from tenantfair.queue_names import queue_problem
 
 if TYPE_CHECKING:
     _PolicyForm = forms.ModelForm[Policy]
@@ -28,10 +31,22 @@ else:
     _PolicyForm = forms.ModelForm
 
 POLICY_ID = "1"
+PAUSES = ("paused", "paused_queues")
+FROM_SETTINGS = (
+    "admission_mode",
+    "configured_max_active",
+    "share",
+    "rate",
+    "burst",
+    "queue_caps",
+    "lease_seconds",
+    "max_attempts",
+)
+STATE = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")
 
 
 class PolicyForm(_PolicyForm):
-    """The two values that people set at run time."""
+    """The values that people set at run time."""
 
     max_active = cap_field(
         gettext_lazy("Default cap"),
@@ -48,30 +63,60 @@ class PolicyForm(_PolicyForm):
         min_value=MIN_SCAN_BUDGET,
         max_value=MAX_SCAN_BUDGET,
     )
+    paused = switch_field(gettext_lazy("Pause the domain"))
+    paused_queues = QueuesField(
+        label=gettext_lazy("Paused queues"),
+        help_text=gettext_lazy("One name on each line. Remove a name to resume that queue."),
+    )
     expected_version = version_field()
 
     class Meta:
         model = Policy
-        fields = ("max_active", "scan_budget")
+        fields = ("max_active", "scan_budget", *PAUSES)
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.initial["expected_version"] = self.instance.policy_version
+        # A request that carries neither field leaves the pauses alone; a browser always sends the second.
+        if self.is_bound and "paused_queues" not in self.data:
+            self.fields["paused_queues"].disabled = True
+            self.fields["paused"].disabled = "paused" not in self.data
+
+    @property
+    def changed_pauses(self) -> list[str]:
+        return [name for name in PAUSES if name in self.changed_data]
 
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
+        # Saving a default cap initialises the policy, so only the legacy engine refuses a pause here.
+        if self.changed_pauses and get_settings().engine == "legacy":
+            require_options_hold()
         if not self.errors and cleaned["expected_version"] != self.instance.policy_version:
             raise conflict(
-                stored=_values(self.initial), wanted=_values(cleaned), version=self.instance.policy_version
+                stored=self._values(self.initial),
+                wanted=self._values(cleaned),
+                version=self.instance.policy_version,
             )
         return cleaned
 
+    def _values(self, of: Mapping[str, Any]) -> str:
+        caps = _("default cap %(cap)s, scan budget %(budget)s") % {
+            "cap": of["max_active"] or "-",
+            "budget": of["scan_budget"],
+        }
+        return ", ".join([caps, *values_text(self, self.changed_pauses, of)])
 
-def _values(of: Mapping[str, Any]) -> str:
-    return _("default cap %(cap)s, scan budget %(budget)s") % {
-        "cap": of["max_active"] or "-",
-        "budget": of["scan_budget"],
-    }
+    def save_pauses(self, version: int) -> int:
+        """Write the changed pauses if `version` is the stored one, and return the new version."""
+        if "paused" in self.changed_data:
+            write = policy.pause_domain if self.cleaned_data["paused"] else policy.resume_domain
+            version = write(expected_version=version).version
+        if "paused_queues" in self.changed_data:
+            before, after = set(self.initial["paused_queues"]), set(self.cleaned_data["paused_queues"])
+            for name in sorted(before ^ after):
+                write_queue = policy.pause_queue if name in after else policy.resume_queue
+                version = write_queue(name, expected_version=version).version
+        return version
 
 
 class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
@@ -79,18 +124,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
 
     form = PolicyForm
     change_form_template = "tenantfair/admin/policy_form.html"
-    readonly_fields = (
-        "admission_mode",
-        "configured_max_active",
-        "lease_seconds",
-        "max_attempts",
-        "scan_ring_position",
-        "scan_laps",
-        "scan_fruitless",
-        "policy_version",
-        "initialized_at",
-        "updated_at",
-    )
+    readonly_fields = (*FROM_SETTINGS, *STATE)
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
@@ -102,26 +136,15 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         editable = ("expected_version",) if self.has_change_permission(request, obj) else ()
         return [
             (None, {"fields": ("max_active", "scan_budget", *editable)}),
+            (_("Pause"), {"fields": PAUSES}),
             (
                 _("From the settings"),
                 {
-                    "fields": ("admission_mode", "configured_max_active", "lease_seconds", "max_attempts"),
+                    "fields": FROM_SETTINGS,
                     "description": _("A worker start brings these into line with the settings."),
                 },
             ),
-            (
-                _("As it stands"),
-                {
-                    "fields": (
-                        "scan_ring_position",
-                        "scan_laps",
-                        "scan_fruitless",
-                        "policy_version",
-                        "initialized_at",
-                        "updated_at",
-                    )
-                },
-            ),
+            (_("As it stands"), {"fields": STATE}),
         ]
 
     def changelist_view(
@@ -160,7 +183,12 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                 ).version
             if "scan_budget" in form.changed_data:
                 version = policy.put_scan_budget(obj.scan_budget, expected_version=version).version
+            version = form.save_pauses(version)
         obj.policy_version = version
+        for name in form.cleaned_data["paused_queues"]:
+            if name not in form.initial["paused_queues"] and queue_problem(name):
+                text = _("No backend in TASKS has the queue %s, so its pause may hold nothing back.")
+                self.message_user(request, text % quoted(name), messages.WARNING)
         if "max_active" in form.changed_data and (number := sum(full_scopes().values())):
             text = ngettext(
                 "%d scope is in debt: its admitted runs keep running, and nothing more is admitted until it"
@@ -175,7 +203,12 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
     ) -> Any:
         """Return the line for the log: every changed value before and after, and the version."""
-        names = {"max_active": "Default cap", "scan_budget": "Scan budget"}
+        names = {
+            "max_active": "Default cap",
+            "scan_budget": "Scan budget",
+            "paused": "Paused",
+            "paused_queues": "Paused queues",
+        }
         changes = [
             f"{names[field]}: {form.initial[field]} -> {form.cleaned_data[field]}"
             for field in names

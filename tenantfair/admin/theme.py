@@ -34,3 +34,15 @@ def text_input(**attrs: str) -> forms.Widget:
     """Return a text input in the theme's style."""
     widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminTextInputWidget", forms.TextInput)(attrs)
     return widget
+
+
+def text_area(**attrs: str) -> forms.Widget:
+    """Return a text area in the theme's style."""
+    widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminTextareaWidget", forms.Textarea)(attrs)
+    return widget
+
+
+def checkbox() -> forms.Widget:
+    """Return a checkbox in the theme's style."""
+    widget: forms.Widget = _themed("unfold.widgets.UnfoldBooleanWidget", forms.CheckboxInput)()
+    return widget

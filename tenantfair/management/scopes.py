@@ -27,6 +27,13 @@ def unknown_tenant_warning(tenant_id: str | None, alias: str) -> str | None:
     return f"Warning: no run has named the tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}"
 
 
+def new_parent_warning(parent: str | None, alias: str) -> str | None:
+    """Return a warning if this parent has neither members nor runs, with what may have been meant."""
+    if parent is None or is_known(parent, using=alias):
+        return None
+    return f"Warning: the parent {quoted(parent)} starts a new group.{suggestion(parent, alias)}"
+
+
 def suggestion(tenant_id: str, alias: str) -> str:
     """Return a sentence to append to a message, with what `tenant_id` may have been meant for, or ""."""
     if instead := _MEANT_INSTEAD.get(tenant_id.strip("()").lower()):

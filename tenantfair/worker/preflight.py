@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import logging
-from contextlib import suppress
 from typing import Any, Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from tenantfair.compat import task_backends
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
+from tenantfair.queue_names import queue_problem
 from tenantfair.sql import load
 from tenantfair.worker.config import WorkerConfig
 
@@ -62,15 +61,9 @@ def check_queues(config: WorkerConfig) -> None:
             'the legacy engine serves all queues: set TENANTFAIR["ENGINE"] = "tenant_fair",'
             " or leave out --queue"
         )
-    allowed = []
-    for alias in task_backends:
-        with suppress(ImproperlyConfigured):  # the system checks report a backend that cannot be loaded
-            allowed.append(task_backends[alias].queues)
     for name in config.queues:
-        # An empty QUEUES allows every name.
-        if not any(name in queues or not queues for queues in allowed):
-            known = ", ".join(sorted(map(str, set().union(*allowed))))
-            _warn(config, f"queue {name!r} is not in the QUEUES of any backend in TASKS, which have: {known}")
+        if problem := queue_problem(name):
+            _warn(config, problem)
 
 
 def check_reserve(config: WorkerConfig) -> None:
@@ -79,7 +72,7 @@ def check_reserve(config: WorkerConfig) -> None:
         return
     if config.settings.engine != "tenant_fair" or config.settings.share != "slots":
         raise ConfigurationError(
-            '--reserve keeps threads from tenants above their share, so it needs'
+            "--reserve keeps threads from tenants above their share, so it needs"
             ' TENANTFAIR["SHARE"] = "slots" and the engine "tenant_fair"'
         )
     if config.reserve >= config.concurrency:

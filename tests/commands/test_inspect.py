@@ -80,6 +80,15 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "unfinished": 3,
         "admission_epoch": 0,
         "mode": "tenant_fair",
+        "weight": 1,
+        "rate": None,
+        "burst": None,
+        "parent": None,
+        "is_parent": False,
+        "paused": False,
+        "held_by": None,
+        "held_until": None,
+        "parked": False,
     }
     assert wait > 0
     assert position > 0

@@ -1,11 +1,12 @@
-"""`manage.py tenantfair_caps`: list, set and reset caps, the default cap and the scan budget."""
+"""`manage.py tenantfair_caps`: show and change caps, scheduling options, pauses and the scan budget."""
 
 from __future__ import annotations
 
 from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError
 from contextlib import suppress
 from dataclasses import asdict
-from typing import Any
+from functools import partial
+from typing import Any, Final, NamedTuple
 
 from django.core.management.base import CommandError, CommandParser
 from django.db import transaction
@@ -24,23 +25,39 @@ from tenantfair.management.base import (
     exit_codes,
     row_limit,
 )
-from tenantfair.management.scopes import suggestion, typed_tenant, unknown_tenant_warning
+from tenantfair.management.options import OPTION_HEADER, domain_lines, option_cells, table_of_used
+from tenantfair.management.scopes import new_parent_warning, suggestion, typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import integer
 from tenantfair.models import Partition
-from tenantfair.policy import DefaultPolicy, Override
+from tenantfair.policy import DefaultPolicy, Override, TenantOptions
+from tenantfair.policy.options import CONFIGURED, options_of
+from tenantfair.queue_names import queue_problem
+
+OPTIONS: Final = ("weight", "rate", "burst", "parent")
+OVERRIDE_HEADER: Final = ("SCOPE", "CAP", "VERSION")
+DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
+
+
+class Answer(NamedTuple):
+    """What an action prints in each format."""
+
+    text: str
+    document: dict[str, Any]
 
 
 class Command(DomainCommand):
     help = (
-        "Show or change caps. Each change is compare-and-set with --expected-version. Exit codes: 0, 1 for a"
-        " stale version or an unknown tenant to reset, 2 for wrong usage, 78 for settings or a"
-        " schema that do not fit."
+        "Show or change caps, weights, rates, groups and pauses. Each change is compare-and-set with"
+        " --expected-version. Exit codes: 0, 1 for a stale version or an unknown tenant to reset or resume,"
+        " 2 for wrong usage, 78 for settings or a schema that do not fit."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
 
-        listing = actions.add_parser("list", help="the default cap and all overrides")
+        listing = actions.add_parser(
+            "list", help="the defaults, and every scope with a cap or another option"
+        )
         listing.add_argument(
             "--limit", type=row_limit, default=1000, metavar="N", help="at most this many (default: 1000)"
         )
@@ -76,33 +93,48 @@ class Command(DomainCommand):
         )
         _add_write_arguments(budget)
 
+        _add_option_arguments(
+            actions.add_parser(
+                "configure",
+                help="set one scope's weight, rate, burst or parent",
+                usage="%(prog)s (SCOPE | --tenantless) [options]",
+            )
+        )
+        for name, purpose in (("pause", "start no more runs of"), ("resume", "end the pause of")):
+            _add_pause_arguments(
+                actions.add_parser(
+                    name,
+                    help=f"{purpose} one scope, one queue or the domain",
+                    usage="%(prog)s (SCOPE | --tenantless | --queue NAME | --domain) [options]",
+                )
+            )
+
         for action in actions.choices.values():
             _add_django_arguments(action)
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes():
             alias = checked_alias(options["database"])
-            header, rows, document = getattr(self, f"_{options['action']}")(alias, options)
-        if options["format"] == "json":
-            self.stdout.write(as_json(document))
-        else:
-            self.stdout.write(as_table(header, rows))
+            answer = getattr(self, f"_{options['action']}")(alias, options)
+        self.stdout.write(as_json(answer.document) if options["format"] == "json" else answer.text)
 
     def _list(self, alias: str, options: dict[str, Any]) -> Answer:
         default = policy.get_default(using=alias)
-        overrides = (
-            Partition.objects.using(alias)
-            .filter(max_active__isnull=False)
-            .order_by("scope_key")[: options["limit"]]
-        )
-        entries = [
-            Override(scope_key=row.scope_key, cap=row.max_active, version=row.partition_version)
-            for row in overrides
-        ]
-        rows: list[list[object]] = [["(default)", default.cap, default.version]]
-        rows += (_override_row(entry) for entry in entries)
-        document = {"default": _default_document(default), "overrides": [asdict(entry) for entry in entries]}
-        return OVERRIDE_HEADER, rows, document
+        partitions, limit = Partition.objects.using(alias).order_by("scope_key"), options["limit"]
+        entries = [options_of(row) for row in partitions.filter(CONFIGURED)[:limit]]
+        rows: list[list[object]] = [["(default)", default.cap, default.version, *[None] * len(OPTION_HEADER)]]
+        rows += ([*_override_row(entry), *option_cells(entry)] for entry in entries)
+        table = table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), rows, always=len(OVERRIDE_HEADER))
+        document = {
+            "default": _default_document(default),
+            "overrides": [
+                asdict(Override(scope_key=row.scope_key, cap=row.max_active, version=row.partition_version))
+                for row in partitions.filter(max_active__isnull=False)[:limit]
+            ],
+            "domain": _domain_document(default),
+            "options": [asdict(entry) for entry in entries],
+        }
+        return Answer("\n".join([table, *domain_lines(default)]), document)
 
     def _set(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id, cap = _tenant_and_cap(options)
@@ -114,20 +146,17 @@ class Command(DomainCommand):
                 tenant_id, cap, expected_version=options["expected_version"], using=alias
             )
         self.warn(warning)
-        return OVERRIDE_HEADER, [_override_row(entry)], asdict(entry)
+        return _override_answer(entry)
 
     def _reset(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id = _tenant(options["values"], options)
-        if not Partition.objects.using(alias).filter(scope_key=tenant_id or "").exists():
-            if tenant_id is None:
-                raise CommandError("the tenantless scope has no override")
-            raise CommandError(f"there is no tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}")
+        _require_partition(tenant_id, alias, tenantless="has no override")
         with transaction.atomic(using=alias):
             _initialize(alias)
             entry = policy.reset_override(
                 tenant_id, expected_version=options["expected_version"], using=alias
             )
-        return OVERRIDE_HEADER, [_override_row(entry)], asdict(entry)
+        return _override_answer(entry)
 
     def _default(self, alias: str, options: dict[str, Any]) -> Answer:
         if options["cap"] is None:
@@ -147,11 +176,86 @@ class Command(DomainCommand):
                 policy.put_scan_budget(options["budget"], expected_version=expected, using=alias)
             )
 
+    def _configure(self, alias: str, options: dict[str, Any]) -> Answer:
+        tenant_id, changes = _tenant(options["values"], options), _changes(options)
+        with transaction.atomic(using=alias):
+            _initialize(alias)
+            warnings = [
+                unknown_tenant_warning(tenant_id, alias),
+                new_parent_warning(changes.get("parent"), alias),
+            ]
+            entry = policy.configure(
+                tenant_id, expected_version=options["expected_version"], using=alias, **changes
+            )
+        for warning in warnings:
+            self.warn(warning)
+        return _options_answer(entry)
 
-Answer = tuple[tuple[str, ...], list[list[object]], dict[str, Any]]
+    def _pause(self, alias: str, options: dict[str, Any]) -> Answer:
+        if _names_no_scope(options):
+            return self._pause_in_policy(alias, options, paused=True)
+        tenant_id = _tenant(options["values"], options)
+        with transaction.atomic(using=alias):
+            _initialize(alias)
+            warning = unknown_tenant_warning(tenant_id, alias)
+            entry = policy.pause(tenant_id, expected_version=options["expected_version"], using=alias)
+        self.warn(warning)
+        return _options_answer(entry)
 
-OVERRIDE_HEADER = ("SCOPE", "CAP", "VERSION")
-DEFAULT_HEADER = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
+    def _resume(self, alias: str, options: dict[str, Any]) -> Answer:
+        if _names_no_scope(options):
+            return self._pause_in_policy(alias, options, paused=False)
+        tenant_id = _tenant(options["values"], options)
+        _require_partition(tenant_id, alias, tenantless="is not paused")
+        with transaction.atomic(using=alias):
+            _initialize(alias)
+            entry = policy.resume(tenant_id, expected_version=options["expected_version"], using=alias)
+        if (
+            policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key].held_by
+            == "paused"
+        ):
+            self.warn("Warning: a pause of its parent, its queue or the domain still holds this scope back.")
+        return _options_answer(entry)
+
+    def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
+        """Pause or resume the queue that the command line names, or else the domain."""
+        (queue,), expected = options["queues"] or [None], options["expected_version"]
+        with transaction.atomic(using=alias):
+            if expected is None:  # Initialising changes the version that would be compared.
+                _initialize(alias)
+            if queue is None:
+                write: Any = policy.pause_domain if paused else policy.resume_domain
+            else:
+                write = partial(policy.pause_queue if paused else policy.resume_queue, queue)
+            default = write(expected_version=expected, using=alias)
+        if queue is not None and (problem := queue_problem(queue)):
+            self.warn(f"Warning: {problem}")
+        lines = [f"version {default.version}", *domain_lines(default)]
+        if not default.paused and not default.paused_queues:
+            lines.append("neither the domain nor a queue is paused")
+        return Answer("\n".join(lines), _domain_document(default))
+
+
+def _add_option_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    parser.add_argument("--weight", type=integer(), metavar="N", help="starts per turn, 1..256")
+    parser.add_argument("--rate", metavar="RATE", help="such as 100/m; also /s, /h and /d")
+    parser.add_argument("--burst", type=integer(), metavar="N", help="starts at once under a rate, 1..100000")
+    parser.add_argument("--parent", metavar="TENANT", help="share this tenant's turn, cap, rate and pause")
+    parser.add_argument(
+        "--reset", action="append", choices=OPTIONS, help="reset this option; may be given more than once"
+    )
+    _add_write_arguments(parser, scoped=True)
+
+
+def _add_pause_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    # Collected, because argparse would silently drop all but the last.
+    parser.add_argument(
+        "--queue", action="append", dest="queues", metavar="NAME", help="one queue, for all tenants"
+    )
+    parser.add_argument("--domain", action="store_true", help="all tenants and queues")
+    _add_write_arguments(parser, scoped=True)
 
 
 def _add_write_arguments(parser: ArgumentParser, *, scoped: bool = False) -> None:
@@ -205,8 +309,53 @@ def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
         raise CommandError(f"the cap {error}", returncode=EXIT_USAGE) from error
 
 
-def _override_row(entry: Override) -> list[object]:
+def _changes(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the arguments for `policy.configure` that the command line gives."""
+    given = {name: options[name] for name in OPTIONS if options[name] is not None}
+    resets = dict.fromkeys(options["reset"] or ())
+    if both := sorted(given.keys() & resets):
+        raise CommandError(f"--{both[0]} and --reset {both[0]} contradict each other", returncode=EXIT_USAGE)
+    if not given and not resets:
+        raise CommandError("give --weight, --rate, --burst, --parent or --reset", returncode=EXIT_USAGE)
+    if "parent" in given:
+        given["parent"] = typed_tenant(given["parent"])
+    return given | resets
+
+
+def _names_no_scope(options: dict[str, Any]) -> bool:
+    """Return whether a pause is about a queue or the domain; `CommandError` unless it names one thing."""
+    scopes = len(options["values"]) + (options["scope"] is not None) + options["tenantless"]
+    if scopes + len(options["queues"] or ()) + options["domain"] != 1:
+        raise CommandError(
+            "name one SCOPE, --tenantless, one --queue NAME, or --domain", returncode=EXIT_USAGE
+        )
+    return not scopes
+
+
+def _require_partition(tenant_id: str | None, alias: str, *, tenantless: str) -> None:
+    if Partition.objects.using(alias).filter(scope_key=tenant_id or "").exists():
+        return
+    if tenant_id is None:
+        raise CommandError(f"the tenantless scope {tenantless}")
+    raise CommandError(f"there is no tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}")
+
+
+def _override_row(entry: Override | TenantOptions) -> list[object]:
     return [scope_label(entry.scope_key), entry.cap, entry.version]
+
+
+def _override_answer(entry: Override) -> Answer:
+    return Answer(as_table(OVERRIDE_HEADER, [_override_row(entry)]), asdict(entry))
+
+
+def _options_answer(entry: TenantOptions) -> Answer:
+    row = [*_override_row(entry), *option_cells(entry)]
+    return Answer(as_table((*OVERRIDE_HEADER, *OPTION_HEADER), [row]), asdict(entry))
+
+
+def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
+    names = ("share", "rate", "burst", "queue_caps", "paused", "paused_queues", "version")
+    return {name: getattr(default, name) for name in names}
 
 
 def _default_document(default: DefaultPolicy) -> dict[str, Any]:
@@ -221,4 +370,4 @@ def _default_document(default: DefaultPolicy) -> dict[str, Any]:
 
 def _default_answer(default: DefaultPolicy) -> Answer:
     document = _default_document(default)
-    return DEFAULT_HEADER, [list(document.values())], document
+    return Answer(as_table(DEFAULT_HEADER, [list(document.values())]), document)

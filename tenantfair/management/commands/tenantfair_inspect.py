@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from django.core.management.base import CommandParser
@@ -15,11 +15,11 @@ from tenantfair.management.base import (
     DomainCommand,
     add_common_arguments,
     as_json,
-    as_table,
     checked_alias,
     exit_codes,
     row_limit,
 )
+from tenantfair.management.options import OPTION_HEADER, domain_lines, option_cells, table_of_used
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.policy import DefaultPolicy, Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
@@ -42,8 +42,8 @@ HEADER = (
 
 class Command(DomainCommand):
     help = (
-        "Show each scope's effective cap and its committed work: the scopes with unfinished runs or an"
-        " override, in ring order, or one scope. Exit codes: 0, 1, 2 for wrong usage, 78 for settings or"
+        "Show each scope's limits and its committed work: the scopes with unfinished runs or any"
+        " option, in ring order, or one scope. Exit codes: 0, 1, 2 for wrong usage, 78 for settings or"
         " a schema that do not fit."
     )
 
@@ -78,8 +78,9 @@ class Command(DomainCommand):
         if options["format"] == "json":
             self.stdout.write(as_json(_document(default, inspections)))
         else:
-            self.stdout.write(_summary(default))
-            self.stdout.write(as_table(HEADER, [_cells(one) for one in inspections]))
+            header = (*HEADER, *OPTION_HEADER, "HELD BY", "UNTIL")
+            table = table_of_used(header, [_cells(one) for one in inspections], always=len(HEADER))
+            self.stdout.write("\n".join([_summary(default), *domain_lines(default), table]))
 
 
 def _summary(default: DefaultPolicy) -> str:
@@ -97,6 +98,10 @@ def _seconds(wait: timedelta | None) -> float | None:
     return None if wait is None else round(wait.total_seconds(), 3)
 
 
+def _time(when: datetime | None) -> str | None:
+    return None if when is None else when.isoformat()
+
+
 def _cells(one: Inspection) -> list[object]:
     wait = _seconds(one.oldest_due_wait)
     return [
@@ -111,12 +116,21 @@ def _cells(one: Inspection) -> list[object]:
         None if wait is None else f"{wait:.1f} s",
         one.ring_position,
         one.admission_epoch,
+        *option_cells(one),
+        one.held_by,
+        None if one.held_until is None else one.held_until.isoformat(timespec="seconds"),
     ]
 
 
 def _document(default: DefaultPolicy, inspections: list[Inspection]) -> dict[str, Any]:
-    updated_at = None if default.updated_at is None else default.updated_at.isoformat()
     return {
-        "policy": {**asdict(default), "updated_at": updated_at},
-        "scopes": [{**asdict(one), "oldest_due_wait": _seconds(one.oldest_due_wait)} for one in inspections],
+        "policy": {**asdict(default), "updated_at": _time(default.updated_at)},
+        "scopes": [
+            {
+                **asdict(one),
+                "oldest_due_wait": _seconds(one.oldest_due_wait),
+                "held_until": _time(one.held_until),
+            }
+            for one in inspections
+        ],
     }

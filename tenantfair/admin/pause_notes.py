@@ -1,0 +1,26 @@
+"""The notes that every page shows while the domain, a queue or the page's tenant is paused."""
+
+from __future__ import annotations
+
+from django.utils.translation import gettext as _
+
+from tenantfair import policy
+from tenantfair.conf import get_settings
+from tenantfair.display import quoted
+from tenantfair.models import Partition
+
+
+def pause_notes(scope_key: str | None = None) -> list[str]:
+    """Return a sentence for each pause of the domain, of queues, and of this scope or its parent."""
+    default = policy.get_default()
+    notes = [_("The domain is paused: no run starts.")] if default.paused else []
+    if default.paused_queues:
+        notes.append(_("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)))
+    if scope_key is not None:
+        partitions = Partition.objects.using(get_settings().database)
+        own = partitions.filter(pk=scope_key)
+        if own.filter(paused=True).exists():
+            notes.append(_("This scope is paused: none of its runs starts."))
+        elif partitions.filter(pk__in=own.values("group_key"), paused=True).exists():
+            notes.append(_("The parent of this scope is paused: none of its runs starts."))
+    return notes

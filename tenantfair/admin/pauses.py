@@ -1,0 +1,36 @@
+"""The actions that pause and resume the chosen tenants."""
+
+from __future__ import annotations
+
+from django.contrib import messages
+from django.core.exceptions import ValidationError
+from django.db.models import QuerySet
+from django.http import HttpRequest
+from django.utils.translation import ngettext
+
+from tenantfair import policy
+from tenantfair.admin.mixins import BoundedAdminMixin
+from tenantfair.admin.object_ids import to_tenant
+from tenantfair.admin.option_forms import require_options_hold
+from tenantfair.models import Partition
+
+
+def set_paused(
+    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
+) -> None:
+    """Pause or resume each chosen scope that is not in that state yet, and say how many that were."""
+    try:
+        require_options_hold()
+    except ValidationError as error:
+        page.message_user(request, error.messages[0], messages.ERROR)
+        return
+    partitions = list(queryset.exclude(paused=paused).order_by("scope_key"))
+    for partition in partitions:
+        written = (policy.pause if paused else policy.resume)(to_tenant(partition.scope_key))
+        page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
+    number = len(partitions)
+    if paused:
+        text = ngettext("%d scope was paused.", "%d scopes were paused.", number)
+    else:
+        text = ngettext("%d scope was resumed.", "%d scopes were resumed.", number)
+    page.message_user(request, text % number, messages.SUCCESS if number else messages.INFO)

@@ -1,0 +1,197 @@
+"""The admin edits the scheduling options by compare-and-set, and says wherever something is paused."""
+
+import pytest
+from django.contrib.admin.models import LogEntry
+from django.utils import timezone
+
+from tenantfair import policy
+from tenantfair.admin import option_forms, partitions
+from tenantfair.models import Partition, Policy, Run
+from tests.support.admin_pages import (
+    EVERYTHING,
+    OVERVIEW_URL,
+    POLICY_URL,
+    messages_of,
+    page_of,
+    partition_url,
+    partitions_url,
+    person,
+    run_url,
+    runs_url,
+)
+
+pytestmark = pytest.mark.django_db
+
+ACME = "/admin/tenantfair/partition/acme/change/"
+POLICY = {"max_active": 10, "scan_budget": 32}
+
+
+@pytest.fixture(autouse=True)
+def acme(db):
+    policy.synchronize()
+    policy.configure("acme", weight=2)
+
+
+@pytest.fixture
+def staff():
+    return person(*EVERYTHING)
+
+
+def form(**values):
+    """What a browser sends from acme's page."""
+    return {
+        "max_active": "",
+        "weight": 2,
+        "rate": "",
+        "burst": "",
+        "parent": "",
+        "expected_version": 1,
+    } | values
+
+
+def stored():
+    return list(Partition.objects.order_by("pk").values())
+
+
+def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
+    values = form(max_active=3, weight=5, rate="100 / min", burst="1,000", parent="org", paused="on")
+    assert staff.post(ACME, values).status_code == 302
+    one = policy.inspect("acme")
+    assert (one.cap, one.weight, one.rate, one.burst, one.parent, one.paused) == (
+        3,
+        5,
+        "100/m",
+        1000,
+        "org",
+        True,
+    )
+    assert "Weight: 2 -> 5, Rate: None -> 100/m" in LogEntry.objects.get().change_message
+    assert page_of(staff.get(ACME)).fields["parent"] == ["org"]
+    staff.post(ACME, form(weight="", expected_version=one.override_version))
+    assert policy.list_scopes(10) == []
+
+
+def test_a_request_with_only_the_cap_leaves_options_and_pauses_alone(staff):
+    policy.pause("acme")
+    policy.pause_queue("mail")
+    version = policy.pause_domain().version
+    staff.post(ACME, {"max_active": 3, "expected_version": 2})
+    staff.post(POLICY_URL, POLICY | {"max_active": 4, "expected_version": version})
+    one, default = policy.inspect("acme"), policy.get_default()
+    assert (one.cap, one.weight, one.paused) == (3, 2, True)
+    assert (default.cap, default.paused, default.paused_queues) == (4, True, ("mail",))
+
+
+@pytest.mark.parametrize(
+    ("values", "error"),
+    [
+        ({"weight": 0}, "greater than or equal to 1"),
+        ({"burst": 100_001}, "less than or equal to 100000"),
+        ({"rate": "fast"}, "Enter a whole number per s, m, h or d"),
+        ({"parent": "acme"}, "cannot be its own parent"),
+        ({"parent": "member"}, "That tenant has a parent"),
+        (
+            {"weight": 7, "expected_version": 0},
+            "Weight: 2 (version 1), and you asked for Cap override: 3, Weight: 7",
+        ),
+    ],
+)
+def test_a_wrong_value_is_a_form_error_and_saves_nothing(staff, values, error):
+    policy.configure("member", parent="org")
+    before = stored()
+    assert error in page_of(staff.post(ACME, form(max_active=3, **values))).text
+    assert stored() == before
+
+
+def test_a_parent_that_became_a_member_after_validation_is_a_form_error(staff, monkeypatch):
+    policy.configure("org", parent="holding")
+    validate = option_forms.OptionFields.clean_parent
+
+    def too_early(self):
+        monkeypatch.setattr(option_forms.OptionFields, "clean_parent", validate)
+        return "org"
+
+    monkeypatch.setattr(option_forms.OptionFields, "clean_parent", too_early)
+    assert "That tenant has a parent" in page_of(staff.post(ACME, form(parent="org"))).text
+
+
+def test_a_parents_page_lists_its_first_members(staff, monkeypatch):
+    monkeypatch.setattr(partitions, "MEMBERS_SHOWN", 2)
+    for member in ("c", "a", "b"):
+        policy.configure(member, parent="acme")
+    assert "Members: a , b and more" in page_of(staff.get(ACME)).text
+    assert "has members" in page_of(staff.post(ACME, form(parent="org", expected_version=2))).text
+    assert ACME in page_of(staff.get(partition_url("a"))).links
+
+
+def test_the_actions_pause_and_resume_and_need_the_permission(staff):
+    def act(client, action):
+        return client.post(partitions_url(), {"action": action, "_selected_action": ["acme"]}, follow=True)
+
+    viewer = person("view_partition", name="viewer")
+    act(viewer, "pause_scopes")
+    assert viewer.post(ACME, form(paused="on")).status_code == 403
+    assert "weight 2" in page_of(viewer.get(ACME)).text
+    assert not policy.inspect("acme").paused
+    assert messages_of(act(staff, "pause_scopes")) == ["1 scope was paused."]
+    assert messages_of(act(staff, "pause_scopes")) == ["0 scopes were paused."]
+    assert messages_of(act(staff, "resume_scopes")) == ["1 scope was resumed."]
+    assert (policy.inspect("acme").paused, LogEntry.objects.count()) == (False, 2)
+
+
+def test_the_policy_page_pauses_the_domain_and_queues(staff):
+    pauses = POLICY | {"paused": "on", "paused_queues": "default\r\n mial \r\n", "expected_version": 1}
+    assert person("view_policy", name="viewer").post(POLICY_URL, pauses).status_code == 403
+    assert 'the queue "mial"' in messages_of(staff.post(POLICY_URL, pauses, follow=True))[0]
+    found = policy.get_default()
+    assert (found.paused, found.paused_queues) == (True, ("default", "mial"))
+    resumed = POLICY | {"paused_queues": "default", "expected_version": 1}
+    assert "Pause the domain: yes" in page_of(staff.post(POLICY_URL, resumed)).text
+    staff.post(POLICY_URL, resumed | {"expected_version": found.version})
+    found = policy.get_default()
+    assert (found.paused, found.paused_queues) == (False, ("default",))
+
+
+def test_every_page_says_what_is_paused(staff):
+    run = Run.objects.create(tenant_id="acme", task_path="t.t", wake_at=timezone.now())
+    urls = [ACME, run_url(run.pk), runs_url(), partitions_url(), OVERVIEW_URL, POLICY_URL]
+    policy.pause_domain()
+    policy.pause_queue("mail")
+    policy.configure("acme", parent="org")
+    policy.pause("org")
+    for url in urls:
+        text = page_of(staff.get(url)).text
+        assert 'The domain is paused: no run starts. Paused queues: "mail".' in text
+        assert ("The parent of this scope is paused" in text) == (url in urls[:2])
+    assert "This scope is paused" in page_of(staff.get(partition_url("org"))).text
+    paused = page_of(staff.get(partitions_url("?load=paused"))).text
+    assert "org paused" in paused
+    assert "acme" not in paused
+
+
+def test_a_legacy_domain_refuses_options_in_the_form(staff, settings):
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
+    Policy.objects.update(admission_mode="legacy")
+    for url, values in (
+        (ACME, form(weight=3)),
+        (POLICY_URL, POLICY | {"paused": "on", "expected_version": 1}),
+        (partitions_url(), {"action": "pause_scopes", "_selected_action": ["acme"]}),
+    ):
+        assert "has no weights, rates" in page_of(staff.post(url, values, follow=True)).text
+
+
+@pytest.mark.urls("tests.support.admin_limited_urls")
+def test_limited_staff_neither_see_nor_change_groups_of_other_tenants(staff):
+    policy.configure("hidden", weight=2)
+    before = stored()
+    for parent in ("hidden", "new"):
+        assert staff.post(ACME, form(parent=parent)).status_code == 403
+    assert stored() == before
+    policy.configure("acme", parent="secret")
+    assert b"secret" not in staff.get(ACME).content + staff.get(partitions_url()).content
+    assert staff.post(ACME, form(expected_version=2)).status_code == 403
+    assert staff.post(ACME, {"weight": 4, "expected_version": 2}).status_code == 302
+    assert (policy.inspect("acme").weight, policy.inspect("acme").parent) == (4, "secret")
+    policy.configure("acme", parent=None)
+    policy.configure("secret", parent="acme")
+    assert b"secret" not in staff.get(ACME).content

@@ -1,0 +1,106 @@
+"""`tenantfair_caps configure`, `pause` and `resume`, and how the commands show the options."""
+
+import json
+from io import StringIO
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.utils import timezone
+
+from tenantfair import claim, policy
+from tenantfair.models import Partition, Policy, Run
+
+pytestmark = pytest.mark.django_db
+
+
+def run(line, command="tenantfair_caps"):
+    """Return what the command wrote to standard output and to standard error."""
+    out, err = StringIO(), StringIO()
+    call_command(command, *line.split(), stdout=out, stderr=err)
+    return out.getvalue(), err.getvalue()
+
+
+def make_runs(tenant_id, count=1):
+    for _ in range(count):
+        Run.objects.create(tenant_id=tenant_id, task_path="t.t", wake_at=timezone.now())
+
+
+def test_configure_sets_and_resets_options_before_the_first_worker():
+    run("configure acme --weight 3 --rate 100/min --burst 5 --parent org")
+    out, _ = run("configure acme --reset rate --reset burst --expected-version 1 --format json")
+    assert json.loads(out) == {
+        **{"scope_key": "acme", "cap": None, "version": 2, "paused": False},
+        **{"weight": 3, "rate": None, "burst": None, "parent": "org"},
+    }
+
+
+def test_a_scope_a_queue_and_the_domain_are_paused_listed_and_resumed():
+    targets = ["acme", "--tenantless", "--queue default", "--domain"]
+    for target in targets:
+        run(f"pause {target}")
+    run("configure acme --weight 3")
+    assert [" ".join(line.split()) for line in run("list")[0].splitlines()] == [
+        "SCOPE CAP VERSION WEIGHT PAUSED",
+        "(default) 10 3 - -",
+        "(tenantless) - 1 - yes",
+        "acme - 2 3 yes",
+        "the domain is paused: nothing starts",
+        'paused queues: "default"',
+    ]
+    listed = json.loads(run("list --format json")[0])
+    assert (listed["overrides"], listed["domain"]["paused_queues"]) == ([], ["default"])
+    assert [entry["paused"] for entry in listed["options"]] == [True, True]
+    for target in targets:
+        run(f"resume {target}")
+    assert "paused" not in run("list")[0].lower()
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [
+        ("configure acme", 2),
+        ("configure acme --weight 0", 2),
+        ("configure acme --rate fast", 2),
+        ("configure acme --parent acme", 2),
+        ("configure acme --weight 2 --reset weight", 2),
+        ("configure acme --weight 2 --expected-version 4", 1),
+        ("pause", 2),
+        ("pause acme --domain", 2),
+        ("pause acme --queue mail", 2),
+        ("pause --queue mail --queue imports", 2),
+        ("pause --queue=", 2),
+        ("resume acme", 1),
+    ],
+)
+def test_a_refused_command_changes_nothing(line, code):
+    before = list(Policy.objects.values())
+    with pytest.raises(CommandError) as caught:
+        run(line)
+    assert (caught.value.returncode, list(Policy.objects.values())) == (code, before)
+    assert not Partition.objects.exists()
+
+
+def test_names_that_look_mistyped_get_a_warning():
+    policy.synchronize()
+    make_runs("acme")
+    policy.inspect("acme")  # Counts this transaction's runs, which creates the partition.
+    assert 'Did you mean "acme"?' in run("pause acmee")[1]
+    assert "starts a new group" in run("configure acme --parent holding")[1]
+    assert 'Did you mean "holding"?' in run("configure --tenantless --parent holdnig")[1]
+    assert run("pause holding")[1] == ""
+    assert "still holds this scope back" in run("resume acme")[1]
+    assert "not in the QUEUES" in run("pause --queue defualt")[1]
+    assert run("pause --queue default")[1] == ""
+
+
+def test_inspect_shows_what_holds_a_tenant_back():
+    policy.synchronize()
+    policy.configure("acme", rate="1/h")
+    make_runs("acme", 2)
+    claim.claim_due(5, allow_in_transaction=True)
+    until = policy.inspect("acme").held_until
+    _, header, row = run("", "tenantfair_inspect")[0].splitlines()
+    assert header.split()[-5:] == ["RATE", "BURST", "HELD", "BY", "UNTIL"]
+    assert row.split()[-4:] == ["1/h", "1", "rate_limited", until.isoformat(timespec="seconds")]
+    (scope,) = json.loads(run("--format json", "tenantfair_inspect")[0])["scopes"]
+    assert (scope["held_until"], scope["parked"]) == (until.isoformat(), True)

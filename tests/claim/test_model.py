@@ -29,5 +29,5 @@ def test_claims_on_random_states_are_those_of_the_model(domain: Bench) -> None:
 
 
 def test_every_step_of_random_histories_is_that_of_the_model(domain: Bench) -> None:
-    met = sum((check_history(domain, seed, steps=25) for seed in range(SEED, SEED + 10)), Counter())
+    met = sum((check_history(domain, seed, steps=40) for seed in range(SEED, SEED + 7)), Counter())
     assert met.keys() >= {"filled", "exhausted", "grant", "queued_ready", "expired"}

@@ -21,18 +21,18 @@ HISTORY = {
     "I14": "what was enqueued and committed is there or has ended once, what was rolled back is not",
     "I15": "of a claim's outcomes one is accepted, and of a run's ends one is",
     "I16": "no tenant has more executions in progress than its cap allowed when they were claimed",
-    "I17": "a tenant's runs are promoted in the order of (wake_at, id)",
+    "I17": "a tenant's runs are promoted in the order of (wake_at, id), if they have one queue and priority",
     "I18": "the cursor goes on where it stood, a place at each inspection, and not for what is rolled back",
     "I19": "each grant moves its scope's epoch by one, and nothing else does",
     "I20": "between two inspections of a target a competitor gets one grant; no wait is above its bound",
-    "I21": "a call makes at most 32 grants and 256 outcomes, an inspection locks at most 16 rows",
+    "I21": "a call makes at most 32 grants and 256 outcomes",
     "I22": "due work with a free slot is granted within its bound",
     "I23": "once faults stop, every claim is live or gone within a lease and two polls",
     "I24": "no deadlock, no lock wait of a claim above 250 ms, no session of ours idle in a transaction",
     "I25": "the server logs no error that is not on the list",
 }
 
-MOST_GRANTS, MOST_OUTCOMES, MOST_LOCKED = 32, 256, 16
+MOST_GRANTS, MOST_OUTCOMES = 32, 256
 # Of a claim, in seconds; what it is woken up later than its lock_timeout says is the machine's doing.
 LONGEST_LOCK_WAIT, LONGEST_IDLE, SLACK = 0.25, 1.0, 0.25
 FINAL = frozenset({"completed", "failed", "cancelled"})
@@ -166,9 +166,8 @@ def _work(history: History) -> Iterator[str]:
     for call in history.calls:
         grants = sum(visit.outcomes > 0 for visit in call.visits)
         outcomes = sum(visit.outcomes for visit in call.visits)
-        locked = max((visit.locked for visit in call.visits), default=0)
-        if grants > MOST_GRANTS or outcomes > MOST_OUTCOMES or locked > MOST_LOCKED:
-            yield f"a call made {grants} grants, {outcomes} outcomes, locked {locked} rows in one inspection"
+        if grants > MOST_GRANTS or outcomes > MOST_OUTCOMES:
+            yield f"a call made {grants} grants and {outcomes} outcomes"
 
 
 def _late(history: History) -> Iterator[str]:

@@ -30,6 +30,7 @@ INVARIANTS = {
     "I10": "poisoned and finished runs hold nothing, and what is final never changes",
     "I11": "saved states are numbered, and the number never falls",
     "I12": "what SQL can read, Python can read",
+    "I26": "work that can start has a nudge for its queue or an alarm that is due",
 }
 
 _MOST = 20
@@ -152,6 +153,59 @@ _QUERIES: dict[str, LiteralString] = {
         SELECT format('run %s has state number %s', id, checkpoint_seq)
         FROM tenantfair_run
         WHERE checkpoint_seq < 0 OR checkpoint_seq = 0 AND state IS NOT NULL
+    """,
+    # A bucket has a token one interval after it was empty. Admitted runs need neither a token nor a slot.
+    "I26": """
+        WITH policy AS (
+            SELECT *, now() - lease_seconds * interval '1 second' AS cutoff FROM tenantfair_policy
+            WHERE admission_mode = 'tenant_fair'
+        ),
+        lane AS (
+            SELECT
+                run.scope_key,
+                run.queue_name,
+                count(run.tenant_admitted_at) AS admitted,
+                bool_or(run.wake_at <= now() AND run.tenant_admitted_at IS NULL) AS has_queued,
+                bool_or(run.wake_at <= now() OR run.claimed_at < policy.cutoff)
+                    FILTER (WHERE run.tenant_admitted_at IS NOT NULL) AS has_admitted
+            FROM tenantfair_run AS run, policy
+            WHERE run.finished_at IS NULL
+            GROUP BY 1, 2
+        ),
+        work AS (
+            SELECT
+                lane.*,
+                own,
+                coalesce(own.group_key, own.scope_key) AS turn,
+                sum(lane.admitted) OVER (PARTITION BY own.scope_key) AS of_tenant,
+                sum(lane.admitted) OVER (PARTITION BY own.group_key) AS of_group
+            FROM lane JOIN tenantfair_partition AS own USING (scope_key)
+        )
+        SELECT format('%L can start a run of %L and is parked', work.scope_key, work.queue_name)
+        FROM work
+        CROSS JOIN policy
+        JOIN tenantfair_schedule AS place ON place.scope_key = work.turn
+        LEFT JOIN tenantfair_partition AS parent ON parent.scope_key = (work.own).group_key
+        WHERE NOT ((work.own).paused OR parent.paused IS TRUE OR policy.paused_queues ? work.queue_name)
+            AND (
+                work.has_admitted OR work.has_queued AND (
+                    work.of_tenant >= coalesce((work.own).max_active, policy.max_active)
+                    OR work.of_group >= parent.max_active
+                    OR work.admitted >= (policy.queue_caps -> work.queue_name)::integer
+                    OR now() < (work.own).bucket_empty_at
+                        + coalesce((work.own).rate_micros, policy.rate_micros) * interval '1 microsecond'
+                    OR now() < parent.bucket_empty_at + parent.rate_micros * interval '1 microsecond'
+                ) IS NOT TRUE
+            )
+            AND NOT EXISTS (
+                SELECT FROM tenantfair_nudge AS nudge
+                WHERE nudge.ring_position = place.ring_position AND nudge.queue_name IN ('', work.queue_name)
+            )
+            AND NOT EXISTS (
+                SELECT FROM tenantfair_alarm AS alarm
+                WHERE alarm.ring_position = place.ring_position
+                    AND (alarm.due_at <= now() OR alarm.claimed_at < policy.cutoff)
+            )
     """,
 }
 

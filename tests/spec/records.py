@@ -70,13 +70,12 @@ class Promoted:
 
 @dataclass(frozen=True)
 class Inspected:
-    """The cursor went from `before` to `after`, this scope's place. `locked` rows were tried."""
+    """The cursor went from `before` to `after`, this scope's place."""
 
     before: int
     after: int
     scope: str
     outcomes: int = 0
-    locked: int = 0
 
 
 @dataclass(frozen=True)

@@ -17,6 +17,8 @@ class Run:
     tenant: str | None
     retry_limit: int
     wake: int | None
+    queue: str = "default"
+    priority: int = 0
     status: str = "running"
     token: Any = None
     claimed: int | None = None

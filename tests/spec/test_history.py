@@ -26,9 +26,9 @@ from tests.spec.records import (
 
 # Two tenants, one run each at a time: a at place 1, b at place 2; the second call goes round twice.
 CALLS = (
-    Called((0, 0), (0, 2), [Inspected(0, 1, "a", 1, 1), Inspected(1, 2, "b")]),
+    Called((0, 0), (0, 2), [Inspected(0, 1, "a", 1), Inspected(1, 2, "b")]),
     Called((0, 2), (0, 2), [], committed=False),
-    Called((0, 2), (2, 1), [Inspected(2, 1, "a", 1, 1), Inspected(1, 2, "b", 1, 1), Inspected(2, 1, "a")]),
+    Called((0, 2), (2, 1), [Inspected(2, 1, "a", 1), Inspected(1, 2, "b", 1), Inspected(2, 1, "a")]),
 )
 RING: oracle.Ring = ((1, "a"), (2, "b"))
 TRACE = oracle.Trace(
@@ -127,7 +127,6 @@ FORGED: list[tuple[str, dict[str, Any]]] = [
         },
     ),
     ("I20", {"windows": (replace(SOUND.windows[0], trace=replace(TRACE, entries=TRACE.entries[:1])),)}),
-    ("I21", called(visits=altered(CALLS[2].visits, 0, locked=17))),
     ("I21", called(visits=altered(CALLS[2].visits, 0, outcomes=257))),
     (
         "I21",

@@ -17,6 +17,7 @@ from psycopg.rows import namedtuple_row
 from tests.support import claim_support
 
 OTHER = "other"
+QUEUES = ("default", "mail")
 _LONGEST_WAIT_SECONDS = 20
 
 _ROWS = """
@@ -27,13 +28,19 @@ _ROWS = """
     FROM tenantfair_run AS run
     ORDER BY id
 """
-_SHIFT = """
+# Time passes without a write, so no trigger may see these statements and nudge a tenant.
+_SHIFT = (
+    "SET LOCAL session_replication_role = replica",
+    "UPDATE tenantfair_alarm SET due_at = due_at - %(by)s, claimed_at = claimed_at - %(by)s",
+    "UPDATE tenantfair_partition SET bucket_empty_at = bucket_empty_at - %(by)s, lent_at = lent_at - %(by)s",
+    """
     UPDATE tenantfair_run SET
         wake_at = wake_at - %(by)s, claimed_at = claimed_at - %(by)s, finished_at = finished_at - %(by)s,
         tenant_admitted_at = tenant_admitted_at - %(by)s, poisoned_at = poisoned_at - %(by)s,
         enqueued_at = enqueued_at - %(by)s, started_at = started_at - %(by)s,
         last_attempted_at = last_attempted_at - %(by)s, updated_at = updated_at - %(by)s
-"""
+    """,
+)
 _CLEAR = """
     TRUNCATE tenantfair_run, tenantfair_schedule, tenantfair_partition, tenantfair_policy, tenantfair_pending;
     INSERT INTO tenantfair_policy (id) VALUES (1)
@@ -64,7 +71,9 @@ class Arena:
 
     def shift(self, delta: Any) -> None:
         """Move every stored time back, as if that much time had gone by."""
-        self.eye.execute(_SHIFT, {"by": delta})
+        with self.eye.transaction():
+            for statement in _SHIFT:
+                self.eye.execute(statement, {"by": delta})
 
     def put_off(self, run_id: Any, seconds: int, alias: str) -> float:
         """Give a run another wake-up in the alias's transaction; return in how many seconds it was due."""
@@ -97,6 +106,7 @@ class Arena:
     def killed(self) -> Iterator[None]:
         """A transaction of the alias `OTHER` whose session is killed before it commits."""
         # Opened here: Django's test cases refuse to open an alias that they did not know when they started.
+        connections[OTHER].close()
         connections[OTHER].connect()
         with transaction.atomic(using=OTHER):
             yield
@@ -120,7 +130,8 @@ def arena() -> Iterator[Arena]:
     """Open an arena on the default database. No wake-ups are sent meanwhile."""
     quiet = {**settings.TENANTFAIR, "LISTEN": False, "DEFAULT_MAX_ACTIVE_RUNS": 2}
     connections.settings[OTHER] = deepcopy(connections["default"].settings_dict)
-    with override_settings(TENANTFAIR=quiet):
+    tasks = {"default": {**settings.TASKS["default"], "QUEUES": QUEUES}}
+    with override_settings(TENANTFAIR=quiet, TASKS=tasks):
         found = Arena()
         try:
             yield found

@@ -11,19 +11,21 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any, ClassVar
 
+import hypothesis
 import pytest
 from django.db import transaction
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
 from tenantfair import policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable, RunNotFound
 from tests.spec.invariants import Watcher
 from tests.spec.reference import LEASE
-from tests.support.arena import OTHER, Arena
+from tests.support.arena import OTHER, QUEUES, Arena, arena
 from tests.support.factories import policy_in_force
-from tests.support.machine_steps import Step, Steps
+from tests.support.machine_options import Options
+from tests.support.machine_steps import New, Step, Steps
 
 # Jumps are whole numbers of 6,000 seconds, and no delay or lease is: what is due when does not depend on how
 # long the steps themselves take.
@@ -48,6 +50,18 @@ KINDS = (
 
 tenants = st.sampled_from(("a", "b", "c", None))
 delays = st.sampled_from(DELAYS)
+queues = st.sampled_from(QUEUES)
+new_runs = st.tuples(tenants, delays, queues, st.sampled_from((0, 0, 7, -1)))
+# Most pauses are resumptions, so that claims mostly have something to do.
+pausing = st.sampled_from((False, False, True))
+options = st.fixed_dictionaries(
+    {},
+    optional={
+        "weight": st.sampled_from((None, 2, 5)),
+        "rate": st.sampled_from((None, "1/h", "1/d")),
+        "burst": st.sampled_from((None, 3)),
+    },
+)
 # Counted from the latest, which matters most often.
 numbers = st.one_of(st.integers(0, 3), st.integers(0, 30))
 rarely = st.sampled_from((False,) * 9 + (True,))
@@ -58,8 +72,8 @@ demands = st.sampled_from((1, 1, 2, 3, 5, 8, 9, 40))
 ends = st.tuples(st.sampled_from(KINDS), delays, st.sampled_from((None, 1, "two")), st.integers(0, 2))
 outcomes = st.tuples(numbers, ends).map(lambda found: (found[0], *found[1]))
 steps: st.SearchStrategy[Step] = st.one_of(
-    st.tuples(st.just("enqueue"), tenants, delays, st.integers(0, 2), rarely),
-    st.tuples(st.just("enqueue_many"), st.lists(st.tuples(tenants, delays), max_size=6), rarely),
+    st.tuples(st.just("enqueue"), new_runs, st.integers(0, 2), rarely),
+    st.tuples(st.just("enqueue_many"), st.lists(new_runs, max_size=6), rarely),
     st.tuples(st.just("finish"), st.lists(outcomes, min_size=1, max_size=4)),
     st.tuples(st.just("heartbeat"), st.lists(numbers, min_size=1, max_size=4)),
     st.tuples(st.just("checkpoint"), numbers, st.integers(1, 3)),
@@ -68,6 +82,11 @@ steps: st.SearchStrategy[Step] = st.one_of(
     st.tuples(st.just("put_override"), tenants, caps, offsets),
     st.tuples(st.just("reset_override"), tenants, offsets),
     st.tuples(st.just("put_scan_budget"), st.sampled_from((32, 33, 64)), offsets),
+    st.tuples(st.just("configure"), tenants, options, offsets),
+    st.tuples(st.just("regroup"), tenants, tenants),
+    st.tuples(st.just("pause"), tenants, pausing, offsets),
+    st.tuples(st.just("pause_queue"), queues, pausing, offsets),
+    st.tuples(st.just("pause_domain"), pausing, offsets),
 )
 
 
@@ -78,20 +97,27 @@ class Machine(RuleBasedStateMachine):
     looks: ClassVar[int] = 0
     steps: Steps
 
-    @initialize(cap=caps, attempts=st.integers(1, 3))
-    def begin(self, cap: int, attempts: int) -> None:
+    @initialize(
+        cap=caps,
+        attempts=st.integers(1, 3),
+        share=st.sampled_from(("starts", "slots")),
+        queue_caps=st.sampled_from(({}, {"mail": 1})),
+    )
+    def begin(self, cap: int, attempts: int, share: str, queue_caps: dict[str, int]) -> None:
         self.arena.clear()
-        policy_in_force(max_active=cap, max_attempts=attempts, lease_seconds=LEASE)
+        policy_in_force(
+            max_active=cap, max_attempts=attempts, lease_seconds=LEASE, share=share, queue_caps=queue_caps
+        )
         self.begun = time.monotonic()
         self.watcher = Watcher()
-        self.steps = Steps(self.arena, cap=cap, attempts=attempts)
+        self.steps = Steps(self.arena, cap=cap)
 
     @rule(step=steps)
     def by_itself(self, step: Step) -> None:
         self.steps.do(step)
 
-    @rule(many=st.lists(st.tuples(tenants, delays), min_size=1, max_size=8))
-    def more_work(self, many: Sequence[tuple[str | None, int]]) -> None:
+    @rule(many=st.lists(new_runs, min_size=1, max_size=8))
+    def more_work(self, many: Sequence[New]) -> None:
         self.steps.do(("enqueue_many", many, False))
 
     @rule(demand=demands, wanted=st.lists(ends, min_size=1, max_size=8))
@@ -137,6 +163,10 @@ class Machine(RuleBasedStateMachine):
     def claim(self, demand: int, preference: Any, walking: bool) -> None:
         self.steps.claim(demand, preference, walking=walking)
 
+    @rule(demand=demands, served=st.lists(queues, min_size=1, max_size=2), reserve=st.integers(0, 2))
+    def claim_for_queues(self, demand: int, served: list[str], reserve: int) -> None:
+        self.steps.claim(demand, None, queues=served, reserve=reserve)
+
     @rule(demand=demands, locked=st.sets(numbers, max_size=3), scopes=st.sets(tenants, max_size=2))
     def claim_beside_locks(self, demand: int, locked: set[int], scopes: set[str | None]) -> None:
         held = {row.id for place, row in enumerate(self.arena.rows().values()) if place in locked}
@@ -176,13 +206,17 @@ class Machine(RuleBasedStateMachine):
         domain = self.steps.domain
         mine = [run for run in domain.runs.values() if run.tenant == tenant]
         states = [domain.state(run) for run in mine]
-        cap, version = self.steps.overrides.get(tenant or "", (None, 0))
-        effective = self.steps.cap if cap is None else cap
-        assert (found.cap, found.default_version) == (effective, self.steps.version)
-        assert (found.source, found.override_version or 0) == (
-            "default" if cap is None else "override",
-            version,
+        settings = self.steps.settings
+        own = settings.of(tenant)
+        effective = own.max_active or settings.cap
+        assert (found.cap, found.default_version) == (effective, settings.version)
+        assert found.source == ("default" if own.max_active is None else "override")
+        assert (found.override_version, found.weight, found.rate) == (
+            own.partition_version,
+            own.weight,
+            own.rate,
         )
+        assert found.paused == own.paused
         assert (found.queued, found.admitted_ready) == (states.count("queued"), states.count("ready"))
         assert found.admitted_claimed == states.count("claimed")
         assert found.debt == max(0, states.count("ready") + states.count("claimed") - effective)
@@ -226,19 +260,47 @@ class Machine(RuleBasedStateMachine):
                 assert (shown is None) == (moment is None), run_id
                 late = 0 if moment is None else moment - domain.now - shown
                 assert -1 < late < time.monotonic() - self.begun + 1, run_id
-        self._caps_are_as_predicted()
+        self._settings_are_as_predicted()
 
-    def _caps_are_as_predicted(self) -> None:
-        steps = self.steps
-        stored = self.arena.row("SELECT max_active, policy_version, scan_budget FROM tenantfair_policy")
-        assert tuple(stored) == (steps.cap, steps.version, steps.budget)
-        partitions = self.arena.pairs(
-            "SELECT scope_key, ARRAY[max_active, partition_version] FROM tenantfair_partition"
+    def _settings_are_as_predicted(self) -> None:
+        settings = self.steps.settings
+        stored = self.arena.row("SELECT * FROM tenantfair_policy")
+        assert (stored.max_active, stored.policy_version) == (settings.cap, settings.version)
+        assert (stored.scan_budget, stored.paused) == (settings.budget, settings.paused)
+        assert set(stored.paused_queues) == settings.paused_queues
+        partitions = self.arena.pairs("SELECT scope_key, to_jsonb(part) FROM tenantfair_partition AS part")
+        assert settings.tenants.keys() <= partitions.keys()
+        for scope, columns in partitions.items():
+            # An enqueue creates a partition too.
+            expected = vars(settings.tenants.setdefault(scope, Options()))
+            assert {name: columns[name] for name in expected} == expected, scope
+
+
+def run_machines(machines: int, length: int, number: int, **more_settings: Any) -> int:
+    """Run machines of `length` steps that the seed `number` chooses, and return how many steps were compared.
+
+    Raises what the first failing one does, with the steps that lead to it in its notes.
+    """
+
+    class Seeded(Machine):
+        pass
+
+    with arena() as found:
+        Seeded.arena = found
+        run_state_machine_as_test(
+            hypothesis.seed(number)(Seeded),
+            settings=hypothesis.settings(
+                max_examples=machines,
+                stateful_step_count=length,
+                deadline=None,
+                database=None,
+                print_blob=True,
+                report_multiple_bugs=False,
+                suppress_health_check=list(hypothesis.HealthCheck),
+                **more_settings,
+            ),
         )
-        assert steps.overrides.keys() <= partitions.keys()
-        for scope, override in partitions.items():
-            assert tuple(override) == steps.overrides.get(scope, (None, 0)), scope
-        steps.partitions = set(partitions)
+    return Seeded.looks
 
 
 def _columns(row: Any) -> dict[str, Any]:
@@ -246,6 +308,8 @@ def _columns(row: Any) -> dict[str, Any]:
     return {
         "tenant": row.tenant_id,
         "retry_limit": row.retry_limit,
+        "queue": row.queue_name,
+        "priority": row.priority,
         "status": row.status,
         "token": row.claim_token,
         "admitted": row.tenant_admitted_at is not None,

@@ -11,68 +11,65 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
-from tenantfair import policy, runs
+from tenantfair import runs
 from tenantfair.claim import claim_due, due_work_exists
-from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound, StaleClaim, StaleVersion
-from tests.spec import model, reference
+from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound, StaleClaim
+from tests.spec import reference
 from tests.support.arena import Arena
+from tests.support.machine_options import Settings
 from tests.support.machine_outcomes import backoff, outcome
+from tests.support.stored_domain import read_domain, read_due_alarms, read_nudges
 from tests.support.tasks import add
 
 # What is due at a random time gets this delay instead.
 PUT_OFF = 39_000
 
 Step = Sequence[Any]
-Override = tuple[int | None, int]
+# A tenant, a delay, a queue and a priority.
+New = tuple[str | None, int, str, int]
 
 
 class Steps:
     """`ids` are those of all runs there ever were, `leases` all that were ever given out, good or not."""
 
-    def __init__(self, arena: Arena, *, cap: int, attempts: int) -> None:
+    def __init__(self, arena: Arena, *, cap: int) -> None:
         self.arena = arena
         self.domain = reference.Domain()
         self.ids: list[uuid.UUID] = []
         self.leases: list[Any] = []
-        self.cap, self.version, self.budget, self.attempts = cap, 1, 32, attempts
-        self.partitions: set[str] = set()
-        self.overrides: dict[str, Override] = {}
+        self.settings = Settings(cap)
 
     def remember(self) -> Any:
         """Return what `recall` needs when a transaction is rolled back."""
-        return deepcopy((self.domain, self.cap, self.version, self.budget, self.partitions, self.overrides))
+        return deepcopy((self.domain, self.settings))
 
     def recall(self, before: Any) -> None:
-        self.domain, self.cap, self.version, self.budget, self.partitions, self.overrides = before
+        self.domain, self.settings = before
 
     def do(self, step: Step, using: str = "default") -> None:
         """Do one step in whatever transaction the alias has open."""
         name, *arguments = step
-        action: Callable[..., None] = getattr(self, name)
+        action: Callable[..., None] = getattr(self, name, None) or getattr(self.settings, name)
         action(*arguments, using=using)
 
     # Enqueue
 
-    def enqueue(self, tenant: str | None, delay: int, limit: int, again: bool, *, using: str) -> None:
+    def enqueue(self, new: New, limit: int, again: bool, *, using: str) -> None:
         """Enqueue one run, `again` under an id that was used before."""
         run_id = self.ids[-1] if again and self.ids else uuid.uuid4()
-        arguments = {"tenant_id": _named(tenant), "run_after": timedelta(seconds=delay), "retry_limit": limit}
         try:
-            found = runs.enqueue(add, args=[1], run_id=run_id, using=using, **arguments)
+            found = runs.enqueue(
+                add, args=[1], run_id=run_id, retry_limit=limit, using=using, **_arguments(*new)
+            )
         except RunExists:
             assert run_id in self.domain.runs
             return
         assert found == run_id
         assert run_id not in self.domain.runs
-        self._enqueued(run_id, tenant, delay, limit)
+        self._enqueued(run_id, new, limit)
 
-    def enqueue_many(self, many: Sequence[tuple[str | None, int]], again: bool, *, using: str) -> None:
-        new = [
-            runs.NewRun(
-                task=add, tenant_id=_named(tenant), run_after=timedelta(seconds=delay), run_id=uuid.uuid4()
-            )
-            for tenant, delay in many
-        ]
+    def enqueue_many(self, many: Sequence[New], again: bool, *, using: str) -> None:
+        new = [runs.NewRun(task=add, run_id=uuid.uuid4(), **_arguments(*each)) for each in many]
         if again and self.ids and new:
             new[-1] = replace(new[-1], run_id=self.ids[-1])
         ids = [each.run_id for each in new]
@@ -82,13 +79,14 @@ class Steps:
             assert set(ids) & self.domain.runs.keys()
             return
         assert not set(ids) & self.domain.runs.keys()
-        for run_id, (tenant, delay) in zip(ids, many, strict=True):
-            self._enqueued(run_id, tenant, delay, 3)
+        for run_id, each in zip(ids, many, strict=True):
+            self._enqueued(run_id, each, 3)
 
-    def _enqueued(self, run_id: Any, tenant: str | None, delay: int, limit: int) -> None:
+    def _enqueued(self, run_id: Any, new: New, limit: int) -> None:
+        tenant, delay, queue, priority = new
         if run_id not in self.ids:
             self.ids.append(run_id)
-        self.domain.runs[run_id] = reference.Run(tenant, limit, self.domain.now + delay)
+        self.domain.runs[run_id] = reference.Run(tenant, limit, self.domain.now + delay, queue, priority)
 
     # By holders
 
@@ -165,51 +163,6 @@ class Steps:
         assert expected is None
         assert found.state == self.domain.state(self.domain.runs[run_id])
 
-    # Caps
-
-    def put_default(self, cap: int, offset: int | None, *, using: str) -> None:
-        if self._is_written(self.version, offset, lambda seen: policy.put_default(cap, using=using, **seen)):
-            self.cap, self.version = cap, self.version + 1
-
-    def put_scan_budget(self, budget: int, offset: int | None, *, using: str) -> None:
-        if self._is_written(
-            self.version, offset, lambda seen: policy.put_scan_budget(budget, using=using, **seen)
-        ):
-            self.budget, self.version = budget, self.version + 1
-
-    def put_override(self, tenant: str | None, cap: int, offset: int | None, *, using: str) -> None:
-        _, version = self.overrides.get(tenant or "", (None, 0))
-        if self._is_written(
-            version, offset, lambda seen: policy.put_override(tenant, cap, using=using, **seen)
-        ):
-            self.overrides[tenant or ""] = cap, version + 1
-            self.partitions.add(tenant or "")
-
-    def reset_override(self, tenant: str | None, offset: int | None, *, using: str) -> None:
-        scope = tenant or ""
-        _, version = self.overrides.get(scope, (None, 0))
-        if self._is_written(
-            version if scope in self.partitions else None,
-            offset,
-            lambda seen: policy.reset_override(tenant, using=using, **seen),
-        ):
-            self.overrides[scope] = None, version + 1
-
-    def _is_written(
-        self, version: int | None, offset: int | None, write: Callable[[dict[str, int]], Any]
-    ) -> bool:
-        """Write, expecting a version `offset` away from the stored one; say whether it must have worked."""
-        seen = {} if offset is None else {"expected_version": max(0, (version or 0) + offset)}
-        fits = version is not None and seen.get("expected_version", version) == version
-        try:
-            found = write(seen)
-        except StaleVersion:
-            assert not fits
-            return False
-        assert fits
-        assert found.version == (version or 0) + 1
-        return True
-
     # Claims
 
     def claim(
@@ -220,19 +173,20 @@ class Steps:
         scopes: Collection[str] = (),
         *,
         walking: bool = False,
+        queues: Sequence[str] | None = None,
+        reserve: int = 0,
     ) -> None:
         """Claim, and be granted exactly what the model says; if `walking`, by a walk that is over at once."""
-        rows = self.arena.rows()
-        told = self._told(rows, locked, scopes)
+        eye, rows = self.arena.eye, self.arena.rows()
+        # The last step ended with a comparison of the stored domain and the reference.
+        told = read_domain(eye, locked, scopes)
         now = self.arena.row("SELECT clock_timestamp()")[0]
-        call = told.claim(
-            now=now,
-            expired_before=now - timedelta(seconds=reference.LEASE),
-            demand=demand,
-            preference=preference,
-        )
-        assert due_work_exists() or not call.outcomes
-        found = claim_due(demand, preference=preference, until=(0, 0) if walking else None)
+        cutoff = now - timedelta(seconds=reference.LEASE)
+        request = {"demand": demand, "preference": preference, "queues": queues, "reserve": reserve}
+        alarms = read_due_alarms(eye, now, cutoff, told.budget)
+        call = told.claim(now=now, expired_before=cutoff, nudges=read_nudges(eye), alarms=alarms, **request)
+        assert due_work_exists(queues=queues) or not call.outcomes
+        found = claim_due(**request, until=(0, 0) if walking else None)
         assert found.earlier == ()
         names = {row.id: row.run_id for row in rows.values()}
         granted = [lease for lease in call.outcomes if not lease.poison]
@@ -244,9 +198,10 @@ class Steps:
         denials = Counter(each.disposition for each in call.inspections if each.disposition != "grant")
         assert {reason: number for reason, number in found.call.denials.items() if number} == dict(denials)
         assert (found.call.inspections, found.call.outcomes) == (len(call.inspections), len(call.outcomes))
-        assert found.call.after == (told.laps, told.cursor)
+        assert found.call.after == (call.cursor.laps, call.cursor.position)
+        assert found.call.exhausted == (call.disposition == "exhausted")
         epochs = self.arena.pairs("SELECT scope_key, admission_epoch FROM tenantfair_partition")
-        assert epochs == {scope: told.epochs[scope] for scope in epochs}
+        assert epochs == {scope: tenant.epoch for scope, tenant in told.tenants.items()}
         for lease in found.leases:
             run = self.domain.runs[lease.run_id]
             assert (lease.tenant_id, lease.checkpoint_seq, lease.failures) == (
@@ -260,38 +215,11 @@ class Steps:
             self.domain.poison(run_id)
         self.leases += found.leases
 
-    def _told(self, rows: dict[Any, Any], locked: Collection[int], scopes: Collection[str]) -> model.Domain:
-        """What the model is told of the domain: the reference's rows, at the stored times."""
-        laps, cursor = self.arena.row("SELECT scan_laps, scan_ring_position FROM tenantfair_policy")
-        told = []
-        for run_id, run in self.domain.runs.items():
-            parked = "poisoned" if run.poisoned else None if run.status == "running" else run.status
-            row = rows[run_id]
-            told.append(
-                model.Row(
-                    row.id,
-                    run.tenant or "",
-                    row.wake_at,
-                    row.claimed_at,
-                    run.admitted,
-                    run.attempts,
-                    parked,
-                    row.id in locked,
-                )
-            )
-        return model.Domain(
-            positions=self.arena.pairs("SELECT scope_key, ring_position FROM tenantfair_schedule"),
-            rows=told,
-            cap=self.cap,
-            overrides={scope: cap for scope, (cap, _) in self.overrides.items() if cap is not None},
-            locked_scopes=set(scopes),
-            budget=self.budget,
-            max_attempts=self.attempts,
-            cursor=cursor,
-            laps=laps,
-            epochs=Counter(self.arena.pairs("SELECT scope_key, admission_epoch FROM tenantfair_partition")),
-        )
 
-
-def _named(tenant: str | None) -> Any:
-    return runs.TENANTLESS if tenant is None else tenant
+def _arguments(tenant: str | None, delay: int, queue: str, priority: int) -> dict[str, Any]:
+    return {
+        "tenant_id": runs.TENANTLESS if tenant is None else tenant,
+        "run_after": timedelta(seconds=delay),
+        "queue_name": queue,
+        "priority": priority,
+    }

@@ -94,8 +94,8 @@ class Checker:
         assert found.error is None
         self.look()
         self.check_limits(before, found)
-        if found.call.disposition == "exhausted" and not runs and not scopes:
-            self.check_nothing_is_left(call, len(found.outcomes))
+        if not runs and not scopes:
+            self.check_who_waits(before, call, found)
         self.check_rows(found, call, trace)
         assert self.domain.rows == expected.rows
         assert self.domain.tenants == expected.tenants
@@ -171,13 +171,24 @@ class Checker:
                 total += count
                 assert total <= burst + (self.history.now - since) / interval, bucket
 
-    def check_nothing_is_left(self, call: model.Call, outcomes: int) -> None:
-        """After an exhausted call, only the reserve may keep a run from starting, and only a borrower's."""
-        left = {self.domain.turn_of(row.scope) for row in self.startable(self.history.now, call.queues)}
-        for scope in left:
-            position = self.domain.tenants[scope].position
-            assert min(call.demand, model.OUTCOMES) - outcomes <= call.reserve, scope
-            assert call.running(position) >= call.weight(position), scope
+    def check_who_waits(self, before: model.Domain, call: model.Call, found: Claimed) -> None:
+        """Only borrowers wait after a call that has lent, and after an exhausted one only for the reserve."""
+        waiting = {self.domain.turn_of(row.scope) for row in self.startable(self.history.now, call.queues)}
+        running = Counter(
+            before.turn_of(row.scope)
+            for row in self.domain.rows
+            if row.claimed_at and row.claimed_at >= self.history.cutoff and call.serves(row.queue)
+        )
+        spare = {scope: tenant.weight - running[scope] for scope, tenant in before.tenants.items()}
+        has_lent = before.share == "slots" and any(
+            spare[before.turn_of(row.scope_key)] < 0 for row in found.leases
+        )
+        is_exhausted = found.call.disposition == "exhausted"
+        if has_lent or is_exhausted:
+            assert [scope for scope in waiting if spare[scope] > 0] == []
+        if waiting and is_exhausted:
+            assert before.share == "slots"
+            assert min(call.demand, model.OUTCOMES) - len(found.outcomes) <= call.reserve
 
     def check_parking(self) -> None:
         """Work that can start has a nudge for its queue or an alarm that is due."""

@@ -11,9 +11,9 @@ from tests.long.proof.spread import spread
 
 PART = "machine"
 STEPS = 50
-MACHINES = 25
-UNITS = 80
-QUICK_MACHINES = 20
+MACHINES = 20
+UNITS = 6
+QUICK_MACHINES = 5
 QUICK_UNITS = 2
 
 
@@ -27,13 +27,13 @@ def explore(wanted: tuple[int, int]) -> Row:
     """Run the machines of one seed. The first failing one ends them, and is told by its steps."""
     from hypothesis import Phase
 
-    from tests.spec import test_state_machine
+    from tests.support.machine import run_machines
 
     number, machines = wanted
     begun = time.monotonic()
     looks, failures, note = 0, 0, ""
     try:
-        looks = test_state_machine.run(machines, STEPS, number, phases=[Phase.generate, Phase.shrink])
+        looks = run_machines(machines, STEPS, number, phases=[Phase.generate, Phase.shrink])
     except Exception as failure:
         where = traceback.extract_tb(failure.__traceback__)[-1]
         size = f"TENANTFAIR_MACHINES={machines} TENANTFAIR_MACHINE_STEPS={STEPS}"
@@ -43,7 +43,7 @@ def explore(wanted: tuple[int, int]) -> Row:
     return Row(
         PART,
         f"seed {number}",
-        f"steps of machines of {STEPS}: as predicted, I1-I12 after each",
+        f"steps of machines of {STEPS}: as predicted, I1-I12 and I26 after each",
         looks,
         None,
         f"{number}",

@@ -1,64 +1,58 @@
-"""The claim function against the model in plain Python, on random states of a domain, in two processes."""
+"""The claim against the model in plain Python, on random states and histories, in two processes."""
 
 from __future__ import annotations
 
 import time
+import traceback
 from collections.abc import Iterator
 
 from tests.long.proof.record import Row
 from tests.long.proof.spread import spread
 
 PART = "model"
-STATES = 100_000
-QUICK_STATES = 2_000
-UNIT = 1_000
-QUICK_UNIT = 500
-_BLOCK = 50
-# One of so many seeds makes a backlog besides, where claims guess, a standstill and a dormant ring.
-_BACKLOG = 4
+STEPS = 40
+# A unit is its seeds and the steps that follow each seed's first claim.
+UNITS = [
+    *((range(first, first + 40), STEPS) for first in range(1000, 1400, 40)),
+    *((range(first, first + 250), 0) for first in range(2000, 3500, 250)),
+]
+QUICK_UNITS = [(range(1000, 1020), STEPS), (range(2000, 2150), 0)]
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    states, unit = (QUICK_STATES, QUICK_UNIT) if quick else (STATES, UNIT)
-    units = [range(first, first + unit) for first in range(0, states, unit)]
-    yield from spread([seeds for seeds in units if name(seeds) not in done], compare)
+    yield from spread(
+        [unit for unit in (QUICK_UNITS if quick else UNITS) if name(*unit) not in done], compare
+    )
 
 
-def name(seeds: range) -> str:
-    return f"states {seeds[0]}-{seeds[-1]}"
+def name(seeds: range, steps: int) -> str:
+    return f"{'histories' if steps else 'states'} {seeds[0]}-{seeds[-1]}"
 
 
-def compare(seeds: range) -> Row:
-    """Compare the calls on the state of each seed. The first difference ends the unit."""
-    from tests.claim import test_model as test_claim_model
+def compare(unit: tuple[range, int]) -> Row:
+    """Check each seed of one unit, and count the claims. The first difference ends the unit."""
+    from tests.support.model_check import check_history, model_bench
 
+    seeds, steps = unit
     begun = time.monotonic()
-    tried, failures, note = 0, 0, ""
-    with test_claim_model.arena(seeds[0]) as bench:
-        places = bench.positions()
+    claims, note = 0, ""
+    with model_bench() as bench:
         for seed in seeds:
-            tried += 1
             try:
-                test_claim_model.compare(bench, seed, places)
-                if seed % _BACKLOG == 0:
-                    test_claim_model.compare_backlog(bench, seed, places)
-                    test_claim_model.compare_standstill(bench, seed, places)
-                    test_claim_model.compare_dormant(bench, seed, places)
-            except AssertionError as difference:
-                what = str(difference).partition("\n")[0]
-                failures, note = 1, f"TENANTFAIR_MODEL_SEED={seed}: {what}"
-                print(f"seed {seed}, ring of seed {seeds[0]}: {difference}", flush=True)
+                claims += check_history(bench, seed, steps)["claims"]
+            except AssertionError as failure:
+                note = f"TENANTFAIR_MODEL_SEED={seed}: {traceback.extract_tb(failure.__traceback__)[-1].line}"
+                traceback.print_exception(failure)
                 break
-            if tried % _BLOCK == 0:
-                test_claim_model.vacuum(bench)
+    where = f"in random histories of {steps} steps" if steps else "on random states"
     return Row(
         PART,
-        name(seeds),
-        "random states: the claim function does what the model says",
-        tried,
+        name(seeds, steps),
+        f"claims {where}: as the model says, no limit exceeded, no wake-up lost",
+        claims,
         None,
-        f"{seeds[0]}-{seeds[0] + tried - 1}",
-        failures,
+        f"{seeds[0]}-{seed}",
+        int(bool(note)),
         time.monotonic() - begun,
         note,
     )

@@ -16,6 +16,7 @@ from tenantfair.sql import manifest
 from tenantfair.testing import drain
 from tests.support import tasks
 from tests.support.domains import migrate, scratch_alias, scratch_domain
+from tests.support.snapshot import dump
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -98,7 +99,6 @@ def test_a_type_of_the_hosts_that_bears_the_name_of_a_built_in_is_another_type(a
 
 
 CLAIM = "tenantfair_claim(timestamptz, timestamptz, integer, integer, text, boolean)"
-LAP = "tenantfair_claim_lap(timestamptz, integer, text, bigint, bigint, interval, text[])"
 DAMAGES = {
     "ALTER TABLE tenantfair_run DROP COLUMN tenant_admitted_at CASCADE": (
         "column tenantfair_run.tenant_admitted_at is missing"
@@ -118,18 +118,18 @@ DAMAGES = {
     f"CREATE PROCEDURE {CLAIM} LANGUAGE sql SET search_path FROM CURRENT AS 'SELECT 1'": (
         "function tenantfair_claim is not a plain function"
     ),
-    f"DROP PROCEDURE {LAP}": "found 0 functions tenantfair_claim_lap, need exactly tenantfair_claim_lap(",
-    f"DROP PROCEDURE {LAP};"
-    f"CREATE FUNCTION {LAP} RETURNS text LANGUAGE sql SET search_path FROM CURRENT AS 'SELECT 1::text'": (
-        "function tenantfair_claim_lap is not a procedure"
+    "DROP FUNCTION tenantfair_park": "found 0 functions tenantfair_park, need exactly tenantfair_park(",
+    "ALTER FUNCTION tenantfair_run_changed SECURITY INVOKER": (
+        "function tenantfair_run_changed is not run with the rights of its owner"
     ),
-    f"ALTER PROCEDURE {LAP} SET search_path FROM CURRENT": (
-        "function tenantfair_claim_lap is bound, so it cannot commit"
+    "ALTER TABLE tenantfair_partition DISABLE TRIGGER tenantfair_partition_changed": (
+        "trigger tenantfair_partition.tenantfair_partition_changed is disabled"
     ),
-    f"ALTER PROCEDURE {LAP} SECURITY DEFINER": "function tenantfair_claim_lap is bound, so it cannot commit",
+    "DROP TABLE tenantfair_alarm CASCADE": "column tenantfair_alarm.due_at is missing",
+    "DROP INDEX tenantfair_nudge_ring": "index tenantfair_nudge_ring is missing",
     f"ALTER FUNCTION {CLAIM} RESET search_path": "function tenantfair_claim is not bound to its schema",
-    f"ALTER FUNCTION {CLAIM} RESET enable_seqscan": (
-        "function tenantfair_claim is without the settings of its plans"
+    "ALTER FUNCTION tenantfair_claim_queues RESET enable_seqscan": (
+        "function tenantfair_claim_queues is without the settings of its plans"
     ),
     f"ALTER FUNCTION {CLAIM} SECURITY DEFINER": (
         "function tenantfair_claim is run with the rights of its owner"
@@ -296,3 +296,12 @@ def test_tables_half_migrated_are_left_to_the_migrations() -> None:
 
         assert not schema.is_installed(alias)
         assert schema.pending_migrations(alias) == schema.shipped_migrations()[1:]
+
+
+def test_an_install_without_migrations_has_the_same_functions_triggers_and_tables(unmigrated: str) -> None:
+    """Only the order of the columns differs, because migrations add new ones at the end."""
+
+    def lines(alias: str) -> list[str]:
+        return sorted(line.rstrip(",") for line in dump(alias).splitlines())
+
+    assert lines(unmigrated) == lines("default")

@@ -166,6 +166,7 @@ class Worker:
             schema.verify(self.config.using)
             policy.synchronize(self.config.using)
             if is_start:
+                preflight.check_rights(self.config)
                 preflight.check_server(self.config)
 
     def _boot(self) -> bool:

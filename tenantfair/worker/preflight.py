@@ -81,6 +81,17 @@ def check_reserve(config: WorkerConfig) -> None:
         )
 
 
+def check_rights(config: WorkerConfig) -> None:
+    """Raise `ConfigurationError` with the GRANT statements that the role lacks on the claim's own tables."""
+    with connections[config.using].cursor() as cursor:
+        cursor.execute(load("missing_grants"))
+        grants = [grant for (grant,) in cursor.fetchall()]
+    if grants:
+        raise ConfigurationError(
+            f"the database role lacks rights that a claim needs. Run as the tables' owner: {' '.join(grants)}"
+        )
+
+
 def check_server(config: WorkerConfig) -> None:
     """Warn when the server allows fewer connections than this worker can use, or hides runs from it."""
     with connections[config.using].cursor() as cursor:

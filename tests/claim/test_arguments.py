@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
 
@@ -11,27 +10,21 @@ from psycopg import errors
 
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
+from tests.support import markers
 from tests.support.claim_support import (
     NOW,
     Bench,
+    Gate,
     Session,
     at,
-    bench,
     claims_observed,
-    inserted,
-    telling_its_patience,
 )
+from tests.support.rows import in_background, result
 
 pytestmark = pytest.mark.django_db
 
 CALL = "SELECT * FROM tenantfair_claim(%s, %s, %s, %s, %s, %s)"
 LAWFUL = {"now": NOW, "cutoff": at(-60), "demand": 1, "attempts": 5, "preference": None, "trace": False}
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
 
 
 @pytest.mark.parametrize(
@@ -99,7 +92,7 @@ def test_hostile_search_path_and_shadow_tables_change_nothing(domain: Bench) -> 
         == f"search_path={schema}, pg_temp"
     )
     caller = domain.session()
-    for table in ("policy", "partition", "schedule", "run"):
+    for table in ("policy", "partition", "schedule", "run", "nudge", "alarm", "cursor"):
         caller.execute(f"CREATE TEMP TABLE tenantfair_{table} (LIKE {schema}.tenantfair_{table})")
     caller.execute("SET search_path = pg_temp")
     caller.execute(
@@ -232,8 +225,14 @@ PATIENCE = [
 ]
 
 
-def waits_told(domain: Bench, timeout: str) -> tuple[Session, list[str]]:
-    """Return a session with that lock_timeout, and the list of what it will tell of its waits."""
+def waits_told(domain: Bench, timeout: str, first: str = "") -> tuple[Session, list[str]]:
+    """Return a session with that lock_timeout, and a list that gets the timeout of each wait of its claims.
+
+    `first` is a statement that runs before the wait for other claims.
+    """
+    tell = "PERFORM tests_tell_patience();"
+    definition = markers.with_statement("wait_for_claims", f"{tell} {first}")
+    domain.replace(definition.replace("-- step: wait_for_policy", tell))
     caller = domain.session()
     caller.execute(f"SET lock_timeout = '{timeout}'")
     told: list[str] = []
@@ -245,10 +244,9 @@ def waits_told(domain: Bench, timeout: str) -> tuple[Session, list[str]]:
 def test_the_policy_row_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most(
     domain: Bench, asked: str, in_force: str
 ) -> None:
-    function = domain.function("tests_claim_telling", telling_its_patience())
     domain.locking_policy()
     caller, told = waits_told(domain, asked)
-    assert domain.claim(by=caller, function=function).error.error_reason == "lock_contention"
+    assert domain.claim(by=caller).error.error_reason == "lock_contention"
     assert told == [in_force]
 
 
@@ -256,34 +254,30 @@ def test_the_policy_row_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_
 def test_the_door_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most(
     domain: Bench, asked: str, in_force: str
 ) -> None:
-    function = domain.function("tests_claim_telling", telling_its_patience())
     holding_the_door(domain)
     caller, told = waits_told(domain, asked)
-    assert domain.claim(by=caller, function=function).error.error_reason == "lock_contention"
+    assert domain.claim(by=caller).error.error_reason == "lock_contention"
     assert told == [in_force]
 
 
-def test_what_was_waited_at_the_door_is_taken_off_the_wait_for_the_policy_row(domain: Bench) -> None:
-    """A closed door opens when 240 of its 250 ms are over; the row is still locked."""
-    text = telling_its_patience()
-    for line in (
-        "            PERFORM tests_barrier();",
-        "            v_give_up_at := clock_timestamp() + interval '10 milliseconds';",
-    ):
-        text = inserted(text, line, after="v_give_up_at := clock_timestamp() + v_patience;")
-    function = domain.function("tests_claim_telling", text)
+def test_the_wait_for_other_claims_is_taken_off_the_wait_for_the_policy_row(domain: Bench) -> None:
+    """The advisory lock comes free when 240 of the 250 ms are over; the row is still locked."""
     door = holding_the_door(domain)
     domain.locking_policy()
-    caller, told = waits_told(domain, "0")
+    caller, told = waits_told(
+        domain, "0", "PERFORM tests_barrier(); v_began := clock_timestamp() - interval '240 milliseconds';"
+    )
+    gate = Gate(domain)
 
-    def open_the_door() -> None:
-        door.execute("SELECT pg_advisory_unlock_all()")
+    call = in_background(lambda: domain.claim(by=caller))
+    gate.await_arrival()
+    door.execute("SELECT pg_advisory_unlock_all()")
+    gate.open()
 
-    found = domain.while_stopped(open_the_door, function, by=caller)
-    assert found.error.error_reason == "lock_contention"
-    at_the_door, at_the_row = told
-    assert at_the_door == "250ms"
-    assert at_the_row in {f"{left}ms" for left in range(1, 11)}
+    assert result(call).error.error_reason == "lock_contention"
+    for_claims, for_the_row = told
+    assert for_claims == "250ms"
+    assert for_the_row in {f"{left}ms" for left in range(1, 11)}
 
 
 def test_key_share_on_the_policy_row_disturbs_nobody(domain: Bench) -> None:

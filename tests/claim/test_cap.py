@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -10,21 +9,11 @@ import pytest
 from tests.support.claim_support import (
     MAX_ATTEMPTS,
     NOW,
-    SHIPPED,
     Bench,
     at,
-    bench,
-    inserted,
-    stopping_before_locks,
 )
 
 pytestmark = pytest.mark.django_db
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
 
 
 def claimed_ids(domain: Bench, demand: int = 1, **options: Any) -> list[int]:
@@ -98,8 +87,7 @@ def test_debt_is_worked_off_before_anything_is_promoted(domain: Bench) -> None:
     domain.release(*rows[:3])
     assert claimed_ids(domain, 5) == rows[:3]
     for number, run in enumerate(rows[:3]):
-        found = domain.claim(5)
-        assert set(found.dispositions) == {"cap_debt_denial"}, number
+        assert claimed_ids(domain, 5) == [], number
         domain.finish(run)
     assert claimed_ids(domain, 5) == [rows[3]]
 
@@ -201,27 +189,24 @@ def test_locked_second_lets_only_the_head_through(domain: Bench) -> None:
     assert claimed_ids(domain, 8) == rows[:1]
 
 
-@pytest.fixture
-def stopped(domain: Bench) -> str:
-    return domain.function("claim_stopped", stopping_before_locks())
-
-
-@pytest.mark.parametrize("careful", [False, True])
-def test_older_row_that_appears_under_the_visit_denies_it(domain: Bench, stopped: str, careful: bool) -> None:
-    """With poison in sight the visit goes another way through the function."""
-    rows = [*domain.queued("a"), *domain.queued("a", claim_attempts=MAX_ATTEMPTS * careful)]
+@pytest.mark.parametrize("step", ["pick", "lock_run"])
+def test_older_run_that_is_enqueued_during_a_visit_is_first_from_the_next_read(
+    domain: Bench, step: str
+) -> None:
+    """An enqueue that commits after the queue was read is ordered after that visit."""
+    rows = domain.queued("a", 2)
     older: list[int] = []
-    found = domain.while_stopped(lambda: older.extend(domain.queued("a", wake=-1000)), stopped, 2)
-    assert found.dispositions[0] == "denied"
-    assert domain.ids(found.outcomes) == [*older, rows[0]]
+    found = domain.while_stopped(lambda: older.extend(domain.queued("a", wake=-1000)), step)
+    served = domain.ids(found.outcomes) + claimed_ids(domain, 2)
+    assert served == ([*older, *rows] if step == "pick" else [rows[0], *older, rows[1]])
 
 
-@pytest.mark.parametrize("careful", [False, True])
-def test_head_that_moves_back_under_the_visit_denies_it(domain: Bench, stopped: str, careful: bool) -> None:
+@pytest.mark.parametrize("poison", [False, True])
+def test_head_that_moves_back_under_the_visit_is_stale(domain: Bench, poison: bool) -> None:
     head, second = domain.queued("a")[0], domain.queued("a")[0]
-    domain.queued("a", wake=-50, claim_attempts=MAX_ATTEMPTS * careful)
-    found = domain.while_stopped(lambda: domain.change(head, wake_at=at(-20)), stopped)
-    assert found.dispositions == ["denied", "grant"]
+    domain.queued("a", wake=-50, claim_attempts=MAX_ATTEMPTS * poison)
+    found = domain.while_stopped(lambda: domain.change(head, wake_at=at(-20)), "lock_run")
+    assert found.dispositions == ["stale", "grant"]
     assert domain.ids(found.outcomes) == [second]
 
 
@@ -229,11 +214,7 @@ def test_what_the_call_has_granted_counts_when_more_work_arrives_during_it(domai
     """One scope alone on the ring, served over laps at once; the next plan sees more work than slots."""
     domain.policy(cap=25)
     rows = domain.queued("a", 20)
-    text = inserted(
-        SHIPPED, "        PERFORM tests_barrier();", before="v_outcomes := v_outcomes + cardinality"
-    )
-    stopped = domain.function("claim_stopped", text)
     more: list[int] = []
-    found = domain.while_stopped(lambda: more.extend(domain.queued("a", 20)), stopped, demand=32)
+    found = domain.while_stopped(lambda: more.extend(domain.queued("a", 20)), "lease", demand=32)
     assert domain.ids(found.outcomes) == [*rows, *more[:5]]
     assert len(domain.admitted("a")) == 25

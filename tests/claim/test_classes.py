@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from django.test import override_settings
 
 from tenantfair.policy import synchronize
-from tests.support.claim_support import LEASE, MAX_ATTEMPTS, NOW, Bench, bench
+from tests.support.claim_support import LEASE, MAX_ATTEMPTS, NOW, Bench
 
 pytestmark = pytest.mark.django_db
 
 POISONED = {"claim_attempts": MAX_ATTEMPTS}
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
 
 
 # Classes
@@ -67,7 +60,7 @@ def test_classes_of_different_scopes_are_both_served(domain: Bench) -> None:
     domain.ready("r", 3)
     domain.expired("e")
     found = domain.claim(3)
-    assert (found.scopes, found.classes) == (["r", "r", "e"], ["admitted_ready", "admitted_ready", "expired"])
+    assert (found.scopes, found.classes) == (["r", "e", "r"], ["admitted_ready", "expired", "admitted_ready"])
 
 
 def test_poison_counts_toward_the_demand(domain: Bench) -> None:
@@ -87,11 +80,12 @@ def test_queued_head_is_served_beside_much_expired_work(domain: Bench) -> None:
 
 
 def test_queued_head_without_a_slot_keeps_nobody_out(domain: Bench) -> None:
+    """A visit tries eight runs more than its share."""
     domain.policy(cap=1)
-    expired = domain.expired("a", 16)
+    expired = domain.expired("a", 2 + 8)
     domain.queued("a")
-    domain.locking_runs(*expired[:15])
-    assert domain.ids(domain.claim(2).outcomes) == expired[15:]
+    domain.locking_runs(*expired[:-1])
+    assert domain.ids(domain.claim(2).outcomes) == expired[-1:]
 
 
 def test_expired_head_comes_first_and_the_next_scope_is_served(domain: Bench) -> None:
@@ -136,7 +130,7 @@ def test_queued_poison_needs_a_slot_and_blocks_what_is_behind_it(domain: Bench) 
     poison = domain.queued("a", **POISONED)[0]
     behind = domain.queued("a")[0]
     denied = domain.claim(3)
-    assert (set(denied.dispositions), denied.denials) == ({"cap_debt_denial"}, {"cap_debt_denial": 32})
+    assert (set(denied.dispositions), denied.denials) == ({"cap_debt_denial"}, {"cap_debt_denial": 1})
     domain.finish(holder)
     assert domain.ids(domain.claim(3).outcomes) == [poison, behind]
 
@@ -165,19 +159,16 @@ def test_queued_poison_uses_no_slot(domain: Bench) -> None:
     rows = domain.queued("a", 2)
     found = domain.claim(8)
     assert domain.ids(found.outcomes) == [*poison, rows[0]]
-    assert [row.outcome_count for row in found.inspections[:1]] == [3]
     assert domain.admitted("a") == rows[:1]
 
 
 @pytest.mark.parametrize("kind", ["ready", "expired"])
-def test_admitted_poison_frees_its_slot_within_the_visit(domain: Bench, kind: str) -> None:
+def test_admitted_poison_frees_its_slot_within_the_call(domain: Bench, kind: str) -> None:
     domain.policy(cap=1)
     poison = getattr(domain, kind)("a", **POISONED)[0]
     head = domain.queued("a", 2)[0]
     found = domain.claim(5)
     assert domain.ids(found.outcomes) == [poison, head]
-    assert found.inspections[0].outcome_count == 2
-    assert domain.epoch("a") == 1
     assert domain.admitted("a") == [head]
 
 
@@ -189,14 +180,14 @@ def test_slot_freed_behind_a_locked_poison_reaches_the_queued_head(domain: Bench
     domain.locking_runs(locked)
     found = domain.claim(5)
     assert domain.ids(found.outcomes) == [poison, head]
-    assert found.inspections[0].outcome_count == 2
 
 
 def test_poison_counts_toward_the_quantum(domain: Bench) -> None:
     domain.policy(cap=100)
-    domain.queued("a", 20, **POISONED)
-    found = domain.claim(9)
-    assert [row.outcome_count for row in found.inspections] == [8, 1]
+    for tenant in ("a", "b"):
+        domain.queued(tenant, 20, **POISONED)
+    found = domain.claim(17)
+    assert [row.outcome_count for row in found.inspections] == [8, 8, 1]
     assert found.leases == []
 
 
@@ -214,11 +205,11 @@ def test_admitted_rows_are_head_then_poison_then_age(domain: Bench) -> None:
     assert domain.ids(domain.claim(8).outcomes) == [oldest, poison, second, youngest]
 
 
-def test_head_has_no_privilege_once_its_class_was_served(domain: Bench) -> None:
+def test_order_of_a_visit_does_not_depend_on_earlier_visits(domain: Bench) -> None:
     domain.ready("a")
     oldest = domain.ready("b", wake=-300)[0]
     poison = domain.ready("b", wake=-50, **POISONED)[0]
-    assert domain.ids(domain.claim(5).outcomes)[1:] == [poison, oldest]
+    assert domain.ids(domain.claim(5).outcomes)[1:] == [oldest, poison]
 
 
 def test_demand_one_serves_admitted_poison_before_older_work(domain: Bench) -> None:

@@ -10,16 +10,16 @@ from django.db import OperationalError, connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import runs
-from tenantfair.claim import ClaimBatch, claim_due, flush_statement
+from tenantfair.claim import ClaimBatch, claim_due
 from tenantfair.conf import get_settings
-from tenantfair.db import pipeline
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.sql import load
 from tests.support.factories import policy_in_force, run_in
 from tests.support.rows import LOCKED_HERE, in_background, result, sessions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
+CONFIRMS = load("confirm_claim").splitlines()[0]
 DOOR = "8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint"
 WAITS_AT_THE_DOOR = f"SELECT true FROM pg_locks WHERE locktype = 'advisory' AND NOT granted AND {LOCKED_HERE}"
 
@@ -112,13 +112,14 @@ def test_a_claim_that_grants_nothing_is_not_waited_for(engine: str) -> None:
     if engine == "legacy":
         assert claim_due(1).leases == []  # and wrote nothing at all
         return
-    run_in("scheduled", tenant_id=None)
+    run_in("waiting", tenant_id=None)
     with connection.cursor() as cursor:
         cursor.execute(
             "CREATE CONSTRAINT TRIGGER zz_note_commit AFTER UPDATE ON tenantfair_policy DEFERRABLE"
             " INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note_cursor_commit()"
         )
     claim_due(1)
+    run_in("waiting", tenant_id=None)
     with transaction.atomic():
         claim_due(1, allow_in_transaction=True)
 
@@ -169,14 +170,12 @@ def test_a_claim_that_found_the_door_taken_waits_for_the_disk_when_it_is_out(
 
     assert len(batch.leases) == 1
     assert noted() == [("claim", "off")]
-    flushes = ["pg_logical_emit_message" in statement for statement in statements]
+    flushes = [CONFIRMS in statement for statement in statements]
     assert flushes == ([False, True] if commits == "synchronous" else [False])
 
 
 @pytest.mark.parametrize("engine", ["tenant_fair"], indirect=True)
-def test_after_a_crowd_the_wait_for_the_disk_follows_at_once() -> None:
-    """Until a claim finds nobody: the next one waits at its own commit again."""
-
+def test_only_a_claim_that_met_another_needs_a_second_statement() -> None:
     def claims() -> list[int]:
         statements = []
         for _ in range(3):
@@ -189,56 +188,13 @@ def test_after_a_crowd_the_wait_for_the_disk_follows_at_once() -> None:
     for _ in range(3):
         run_in("queued", tenant_id=None)
 
-    assert claim_behind_another(claims) == [2, 2, 1]
-    assert noted() == [("claim", "off"), ("claim", "off"), ("claim", "on")]
-
-
-@pytest.mark.parametrize("engine", ["tenant_fair"], indirect=True)
-def test_a_worker_in_a_crowd_waits_for_the_disk_in_the_exchange_of_its_claim(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """The first claim does not know of the crowd yet: it is one exchange, and its wait another."""
-    exchanges = []
-    run = pipeline.Statement.run
-
-    def noting(statement: pipeline.Statement, *args: Any, then: pipeline.Statement | None = None) -> Any:
-        exchanges.append("claim and wait" if then else "one statement")
-        return run(statement, *args, then=then)
-
-    monkeypatch.setattr(pipeline.Statement, "run", noting)
-    for _ in range(2):
-        run_in("queued", tenant_id=None)
-
-    def claims() -> list[int]:
-        sessions_of = WorkerConnections("default", "crowd")
-        sessions_of.probe()
-        with sessions_of.own():
-            return [len(claim_due(1).leases) for _ in range(2)]
-
-    assert claim_behind_another(claims) == [1, 1]
-    assert exchanges == ["one statement", "one statement", "claim and wait"]
-    assert noted() == [("claim", "off"), ("claim", "off")]
-
-
-def test_waiting_for_the_disk_is_no_change_for_other_claims() -> None:
-    """Whoever claims meanwhile would look again at what has not changed. Before PostgreSQL 17 it does."""
-    with sessions() as another:
-        waiting, claiming = another(), another()
-        waiting.execute("SET synchronous_commit = on")
-        version = waiting.info.server_version
-
-        def leaves_no_trace() -> bool:
-            before = claiming.execute("SELECT pg_current_snapshot()::text").fetchone()
-            waiting.execute(flush_statement(version))
-            return claiming.execute("SELECT pg_current_snapshot()::text").fetchone() == before
-
-        # Several times, because autovacuum commits too.
-        assert any(leaves_no_trace() for _ in range(20)) is (version >= 17_00_00)
+    assert claim_behind_another(claims) == [2, 1, 1]
+    assert noted() == [("claim", "off"), ("claim", "on"), ("claim", "on")]
 
 
 @pytest.mark.parametrize("engine", ["tenant_fair"], indirect=True)
 def test_a_claim_that_found_the_door_taken_and_nothing_to_claim_waits_for_no_disk() -> None:
-    run_in("scheduled", tenant_id=None)
+    run_in("waiting", tenant_id=None)
 
     batch, statements = claim_behind_another(claim_and_statements)
 
@@ -248,7 +204,7 @@ def test_a_claim_that_found_the_door_taken_and_nothing_to_claim_waits_for_no_dis
 @pytest.mark.parametrize("engine", ["tenant_fair"], indirect=True)
 def test_leases_whose_wait_for_the_disk_failed_are_handed_to_nobody() -> None:
     def lost(execute: Any, sql: str, *rest: Any) -> Any:
-        if "pg_logical_emit_message" in sql:
+        if CONFIRMS in sql:
             raise OperationalError("the connection is gone")
         return execute(sql, *rest)
 

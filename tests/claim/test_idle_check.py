@@ -3,54 +3,49 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
 
 import pytest
-from psycopg import sql
 
 from tenantfair.claim import due_work_exists
-from tenantfair.sql import load
-from tests.claim.test_model import a_domain, describe, store
-from tests.claim.test_plans import LIVE, analyze, fill, pages
-from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
+from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at
 
 pytestmark = pytest.mark.django_db
 
-# The same statement at the time of the bench.
-AT_NOW = load("due_work_exists").replace("clock_timestamp()", f"timestamptz '{NOW.isoformat()}'")
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
-
 
 def worth_a_claim(session: Session) -> bool:
-    return bool(session.execute(AT_NOW).fetchone()[0])
+    return bool(session.execute("SELECT tenantfair_next_claim_at(%s, NULL) <= %s", [NOW, NOW]).fetchone()[0])
 
 
 def test_no_is_never_wrong(domain: Bench) -> None:
-    """On random domains: whenever a claim gets anything, the check said yes; and both answers occur."""
-    scopes = ["", *(f"t{number}" for number in range(40))]
-    for scope in scopes:
-        domain.override(scope, None)
-    places = domain.positions()
+    """After random writes, whenever a claim gets anything, the check said yes; and both answers occur."""
+    chance = random.Random(1)
+    domain.policy(cap=2)
+    held: list[int] = []
+    writes = [
+        lambda tenant: domain.queued(tenant, chance.randint(1, 3), wake=chance.choice([-1, 0, 1])),
+        lambda tenant: domain.ready(tenant, wake=chance.choice([-1, 1])),
+        lambda tenant: domain.override(tenant, chance.choice([None, 1, 4])),
+        lambda tenant: domain.options(tenant, paused=chance.random() < 0.3),
+        lambda _: held and domain.finish(held.pop(chance.randrange(len(held)))),
+        lambda _: held and domain.release(held.pop()),
+        domain.expired,
+        domain.waiting,
+    ]
     answers = []
-    for seed in range(200):
-        chance = random.Random(seed)
-        state = a_domain(chance, places)
-        state.budget = 64
-        state.max_attempts = MAX_ATTEMPTS
-        store(domain, state, fruitless=0)
-        if seed % 2:
-            domain.claim(300)
+    for step in range(200):
+        chance.choice(writes)(chance.choice(["", "a", "b", "c", "d"]))
         said = worth_a_claim(domain.db)
-        got = bool(domain.claim(1).outcomes)
-        assert said or not got, f"seed {seed}\n{describe(state, 0, {})}"
-        answers.append((said, got))
+        found = domain.claim(chance.choice([1, 50]))
+        held += domain.ids(found.leases)
+        assert said or not found.outcomes, step
+        answers.append((said, bool(found.outcomes)))
     assert answers.count((False, False)) > 10
     assert answers.count((True, True)) > 10
+
+
+def park_everybody(domain: Bench) -> None:
+    while (found := domain.claim()).call.disposition != "exhausted":
+        assert found.outcomes == []
 
 
 def test_no_where_nothing_can_be_granted(domain: Bench) -> None:
@@ -63,6 +58,7 @@ def test_no_where_nothing_can_be_granted(domain: Bench) -> None:
     for number in range(40):
         domain.claimed(f"full{number}")
         domain.queued(f"full{number}", 3)
+    park_everybody(domain)
     assert not worth_a_claim(domain.db)
     assert domain.claim(5).outcomes == []
 
@@ -85,6 +81,7 @@ def test_yes_to_the_one_thing_that_can_be_granted(domain: Bench, work: object) -
     for number in range(40):
         domain.claimed(f"full{number}")
         domain.queued(f"full{number}")
+    park_everybody(domain)
     assert not worth_a_claim(domain.db)
     work(domain)
     assert worth_a_claim(domain.db)
@@ -106,9 +103,10 @@ def test_too_many_scopes_to_look_at_is_yes(domain: Bench) -> None:
     assert worth_a_claim(domain.db)
 
 
-def test_too_many_scopes_is_yes_also_where_none_of_those_looked_at_is_due(domain: Bench) -> None:
+def test_any_number_of_tenants_with_future_runs_is_no(domain: Bench) -> None:
     for number in range(70):
         domain.queued(f"timer{number:02}", wake=1)
+    park_everybody(domain)
     assert not worth_a_claim(domain.db)
     domain.queued("zz")
     assert worth_a_claim(domain.db)
@@ -120,14 +118,6 @@ def test_a_free_slot_for_a_timer_is_no_beside_due_work_without_one(domain: Bench
     domain.claimed("full")
     domain.queued("full")
     assert not worth_a_claim(domain.db)
-
-
-def test_yes_to_a_new_run_does_not_read_the_claims_of_others(domain: Bench) -> None:
-    domain.queued("a")
-    fill(domain, "'busy'", LIVE, 20_000)
-    analyze(domain)
-    assert worth_a_claim(domain.db)
-    assert pages(domain.db, sql.SQL(AT_NOW)) <= 20
 
 
 def test_check_reads_only_and_needs_no_lock(domain: Bench) -> None:

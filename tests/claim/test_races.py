@@ -3,31 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 from functools import partial
 from threading import Barrier
 
 import pytest
+from psycopg import errors
 
-from tests.support.claim_support import NOW, SHIPPED, Bench, Session, at, bench, inserted
+from tests.support.claim_support import NOW, Bench, Session, at
 from tests.support.rows import in_background, result
 
 pytestmark = pytest.mark.django_db
-
-BARRIER = "        PERFORM tests_barrier();"
-BEFORE_THE_PARTITIONS = "v_tried := NULL;"
-COUNT_TOO_EARLY = """
-        v_known_scope := v_scope[:v_planned];
-        SELECT array_agg((SELECT count(*) FROM tenantfair_run AS run WHERE run.scope_key = visit.scope
-            AND run.tenant_admitted_at IS NOT NULL)::integer)
-        INTO v_known_admitted FROM unnest(v_known_scope) AS visit (scope);
-"""
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
 
 
 def claim_together(domain: Bench, session: Session, together: Barrier) -> tuple[int, set[str]]:
@@ -53,7 +38,7 @@ def test_last_slot_goes_to_one_of_several_connections(domain: Bench, connections
         ]
         found = [result(each) for each in calls]
         assert Counter(leases for leases, _ in found) == {1: 1, 0: connections - 1}
-        assert all(denied == {"cap_debt_denial"} for leases, denied in found if not leases)
+        assert all(denied <= {"cap_debt_denial"} for _, denied in found)
         assert domain.admitted("a") == rows[:1]
         domain.finish(*rows)
 
@@ -93,8 +78,7 @@ def test_override_that_commits_before_the_partition_is_locked_holds_for_the_visi
     domain: Bench, others: int
 ) -> None:
     rows = domain.ready("a", others) + domain.queued("a", 5 - others)
-    stopped = domain.function("claim_stopped", inserted(SHIPPED, BARRIER, before=BEFORE_THE_PARTITIONS))
-    found = domain.while_stopped(lambda: domain.override("a", 4), stopped, demand=5)
+    found = domain.while_stopped(lambda: domain.override("a", 4), "plan", demand=5)
     assert domain.ids(found.outcomes) == rows[:4]
     assert domain.admitted("a") == rows[:4]
 
@@ -102,26 +86,29 @@ def test_override_that_commits_before_the_partition_is_locked_holds_for_the_visi
 def test_queued_poison_waits_for_a_slot_that_was_taken_under_the_visit(domain: Bench) -> None:
     domain.claimed("a")
     poison = domain.queued("a", claim_attempts=5)[0]
-    stopped = domain.function("claim_stopped", inserted(SHIPPED, BARRIER, before=BEFORE_THE_PARTITIONS))
-    found = domain.while_stopped(lambda: domain.override("a", 1), stopped, demand=2)
+    found = domain.while_stopped(lambda: domain.override("a", 1), "plan", demand=2)
     assert (found.outcomes, found.dispositions[0]) == ([], "cap_debt_denial")
     assert domain.run(poison).poisoned_at is None
 
 
-@pytest.mark.parametrize(("mutant", "admitted"), [(True, 2), (False, 1)])
-def test_only_a_count_under_the_partition_lock_is_safe(domain: Bench, mutant: bool, admitted: int) -> None:
-    """Somebody admits a run under the partition lock while a call stands right before taking it."""
+def test_a_run_admitted_just_before_the_partition_is_locked_is_counted(domain: Bench) -> None:
     domain.policy(cap=1)
-    first, second = domain.queued("a", 2)
-    text = inserted(SHIPPED, (COUNT_TOO_EARLY if mutant else "") + BARRIER, before=BEFORE_THE_PARTITIONS)
-    stopped = domain.function("claim_stopped", text)
+    _, second = domain.queued("a", 2)
 
     def admit() -> None:
         stranger = domain.locking_partition("a")
         domain.change(second, by=stranger, tenant_admitted_at=NOW, wake_at=at(3600))
         stranger.execute("COMMIT")
 
-    found = domain.while_stopped(admit, stopped)
-    assert len(domain.admitted("a")) == admitted
-    assert set(found.dispositions) == ({"grant"} if mutant else {"cap_debt_denial"})
-    assert (domain.run(first).claim_token is not None) == mutant
+    found = domain.while_stopped(admit, "plan")
+    assert (domain.admitted("a"), found.dispositions) == ([second], ["cap_debt_denial"])
+
+
+def test_the_partition_is_locked_before_its_runs_are_counted(domain: Bench) -> None:
+    domain.queued("a")
+
+    def try_the_lock() -> None:
+        with pytest.raises(errors.LockNotAvailable):
+            domain.db.execute("SELECT FROM tenantfair_partition FOR NO KEY UPDATE NOWAIT")
+
+    assert domain.while_stopped(try_the_lock, "pick").scopes == ["a"]

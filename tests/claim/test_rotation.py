@@ -3,23 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from math import ceil
 
 import pytest
 
 from tenantfair.sql import load
-from tests.support.claim_support import NOW, Bench, at, bench
+from tests.support.claim_support import NOW, Bench, at
 
 pytestmark = pytest.mark.django_db
 
 BUDGET, QUANTUM = 32, 8
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
 
 
 def served_until(domain: Bench, target: str, demand: int, ring: int) -> None:
@@ -121,9 +115,9 @@ def test_call_serves_every_deep_tenant(domain: Bench, tenants: int) -> None:
         assert set(found.scopes) == set(names)
 
 
-@pytest.mark.parametrize(("demand", "calls"), [(50, 4), (256, 4)])
-def test_lap_of_a_hundred_tenants_serves_every_one(domain: Bench, demand: int, calls: int) -> None:
-    """At most 32 grants a call, so a hundred tenants take four calls, each of them filled."""
+@pytest.mark.parametrize("demand", [32, 50, 256])
+def test_lap_of_a_hundred_tenants_serves_every_one(domain: Bench, demand: int) -> None:
+    """At most 32 grants a call, of one start each while others wait: a lap takes four calls."""
     domain.policy(cap=10_000)
     domain.insert("t000", 1, wake_at=at(-1))
     domain.db.execute(
@@ -133,12 +127,12 @@ def test_lap_of_a_hundred_tenants_serves_every_one(domain: Bench, demand: int, c
         [at(-100)],
     )
     served: Counter[str] = Counter()
-    for _ in range(calls):
+    for _ in range(4):
         found = domain.claim(demand)
-        assert len(found.outcomes) == demand
+        assert len(found.outcomes) == 32
         served += Counter(found.scopes)
     assert len(served) == 100
-    served_until(domain, "t099", demand, 100)
+    served_until(domain, "t099", 32, 100)
 
 
 def test_full_tenants_cost_the_free_one_nothing(domain: Bench) -> None:
@@ -152,16 +146,15 @@ def test_full_tenants_cost_the_free_one_nothing(domain: Bench) -> None:
     assert found.denials == {"cap_debt_denial": 2}
 
 
-def test_what_a_tenant_without_work_leaves_is_spread_in_the_same_lap(domain: Bench) -> None:
-    """As many positions as runs are wanted promise one run each; where one has none, another gives two."""
+def test_what_a_tenant_without_work_leaves_goes_to_the_next_in_turn(domain: Bench) -> None:
+    domain.policy(budget=64)
     names = [f"t{place:02}" for place in range(32)]
     for name in names:
         runs = domain.queued(name, 4)
         if name == "t05":
             domain.park(*runs)
     found = domain.claim(32)
-    assert found.call.inspections == 32
-    assert found.scopes == ["t00", *(name for name in names if name != "t05")]
+    assert found.scopes == [*(name for name in names if name != "t05"), "t00"]
 
 
 def test_ring_shorter_than_the_demand_is_seen_in_depth(domain: Bench) -> None:

@@ -15,17 +15,11 @@ from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch, TenantFairError
 from tenantfair.models import Run
 from tenantfair.sql import load
-from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, at, bench, claims_observed
+from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, at, claims_observed
 
 pytestmark = pytest.mark.django_db
 
 POISONED = {"claim_attempts": MAX_ATTEMPTS}
-
-
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
 
 
 @pytest.fixture
@@ -61,6 +55,8 @@ def test_every_grant_of_a_call_is_a_step_and_nothing_else_is(domain: Bench) -> N
     head = domain.queued("b")[0]
     domain.queued("c")
     domain.waiting("d")
+    domain.claimed("e", 12)
+    domain.queued("e")
     holders = [domain.locking_runs(head), domain.locking_partition("c")]
     found = domain.claim(100)
     assert {"grant", "cap_debt_denial", "lock_miss", "partition_lock_skip", "empty_page"} == set(
@@ -68,7 +64,7 @@ def test_every_grant_of_a_call_is_a_step_and_nothing_else_is(domain: Bench) -> N
     )
     for holder in holders:
         holder.rollback()
-    assert {scope: domain.epoch(scope) for scope in "abcd"} == {"a": 2, "b": 0, "c": 0, "d": 0}
+    assert {scope: domain.epoch(scope) for scope in "abcde"} == {"a": 2, "b": 0, "c": 0, "d": 0, "e": 0}
     assert sum(row.epoch_delta for row in found.inspections) == 2
 
 
@@ -218,7 +214,7 @@ def test_nothing_due_is_an_empty_batch(domain: Bench) -> None:
     assert (batch.leases, batch.poisoned, batch.call.inspections, batch.call.outcomes) == ([], [], 0, 0)
     domain.waiting("a")
     batch = claim_due(5)
-    assert (batch.leases, batch.call.inspections, batch.call.denials["empty_page"]) == ([], 32, 32)
+    assert (batch.leases, batch.call.inspections, batch.call.denials["empty_page"]) == ([], 1, 1)
     assert batch.call.after > batch.call.before
 
 

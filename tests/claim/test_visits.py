@@ -2,28 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 from psycopg import errors
 
-from tests.support.claim_support import MAX_ATTEMPTS, Bench, at, bench, stopping_before_locks
+from tests.support.claim_support import MAX_ATTEMPTS, Bench, at
 
 pytestmark = pytest.mark.django_db
 
 
-@pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with bench() as found:
-        yield found
-
-
-@pytest.fixture
-def stopped(domain: Bench) -> str:
-    return domain.function("claim_stopped", stopping_before_locks())
-
-
-# Locks of others. Queues alone, admitted work, and expired work are claimed by statements of their own.
+# Locks of other sessions
 
 KINDS = ["queued", "ready", "expired"]
 
@@ -64,7 +51,7 @@ def test_key_share_disturbs_nobody_where_several_runs_of_each_queue_are_wanted(d
     domain.queued("a", 3)
     domain.queued("b", 3)
     domain.locking_partition("a", "KEY SHARE")
-    assert domain.claim(3).scopes == ["a", "a", "b"]
+    assert domain.claim(3).scopes == ["a", "b", "a"]
 
 
 def test_locked_schedule_row_disturbs_nobody(domain: Bench) -> None:
@@ -82,7 +69,7 @@ def test_locked_page_is_not_replaced_by_what_stands_behind_it(domain: Bench, kin
     domain.locking_runs(*page)
     found = domain.claim(8)
     assert found.outcomes == []
-    assert found.dispositions == ["lock_miss"] * 32
+    assert found.dispositions == ["lock_miss"]
     assert domain.run(behind) == before
 
 
@@ -130,9 +117,7 @@ def test_open_transaction_with_a_row_that_points_at_the_run_does_not_lock_it_out
 
 @pytest.mark.parametrize("kind", ["queued", "ready", "expired"])
 @pytest.mark.parametrize("change", ["rescheduled", "cancelled", "over the threshold"])
-def test_row_that_changed_under_the_visit_is_stale(
-    domain: Bench, stopped: str, kind: str, change: str
-) -> None:
+def test_row_that_changed_under_the_visit_is_stale(domain: Bench, kind: str, change: str) -> None:
     run = getattr(domain, kind)("a")[0]
     domain.queued("b")
 
@@ -144,7 +129,7 @@ def test_row_that_changed_under_the_visit_is_stale(
         else:
             domain.change(run, claim_attempts=MAX_ATTEMPTS)
 
-    found = domain.while_stopped(between, stopped)
+    found = domain.while_stopped(between, "lock_run")
     assert (found.dispositions, found.scopes) == (["stale", "grant"], ["b"])
     assert found.denials == {"stale": 1}
     assert domain.epoch("a") == 0
@@ -152,39 +137,37 @@ def test_row_that_changed_under_the_visit_is_stale(
 
 @pytest.mark.parametrize("kind", ["ready", "expired"])
 def test_admitted_row_that_is_put_off_under_the_visit_is_stale_though_it_keeps_its_marker(
-    domain: Bench, stopped: str, kind: str
+    domain: Bench, kind: str
 ) -> None:
     run = getattr(domain, kind)("a")[0]
     between = {"claim_token": None, "claimed_at": None, "wake_at": at(3600)}
-    found = domain.while_stopped(lambda: domain.change(run, **between), stopped)
-    assert (set(found.dispositions), found.outcomes) == ({"stale", "empty_page"}, [])
-
-
-def test_copy_with_the_gate_open_is_the_shipped_function(domain: Bench, stopped: str) -> None:
-    domain.queued("a", 3)
-    assert len(domain.claim(3, function=stopped).outcomes) == 3
+    found = domain.while_stopped(lambda: domain.change(run, **between), "lock_run")
+    assert (found.dispositions[0], found.outcomes) == ("stale", [])
 
 
 # How many
 
 
-@pytest.mark.parametrize(("demand", "quanta"), [(3, [3]), (8, [8]), (9, [8, 1]), (20, [8, 8, 4])])
-def test_visit_grants_at_most_eight_and_no_more_than_is_wanted(
+@pytest.mark.parametrize(
+    ("demand", "quanta"), [(6, [3, 3]), (16, [8, 8]), (17, [8, 8, 1]), (40, [8, 8, 8, 8, 4, 4])]
+)
+def test_visit_grants_at_most_eight_while_another_tenant_waits(
     domain: Bench, demand: int, quanta: list[int]
 ) -> None:
     domain.policy(cap=100)
-    domain.queued("a", 40)
+    for tenant in ("a", "b"):
+        domain.queued(tenant, 40)
     assert [row.outcome_count for row in domain.claim(demand).inspections] == quanta
 
 
 @pytest.mark.parametrize("demand", [257, 1000, 2147483647])
-def test_call_makes_at_most_32_grants_of_8(domain: Bench, demand: int) -> None:
+def test_call_has_at_most_256_outcomes(domain: Bench, demand: int) -> None:
     domain.policy(cap=2147483647, budget=100)
     domain.queued("a", 2000)
     found = domain.claim(demand)
-    assert [row.outcome_count for row in found.inspections] == [8] * 32
+    assert [row.outcome_count for row in found.inspections] == [256]
     assert len({row.run_id for row in found.outcomes}) == 256
-    assert domain.epoch("a") == 32
+    assert domain.epoch("a") == 1
 
 
 def test_the_largest_demand_is_spread_like_any_other(domain: Bench) -> None:
@@ -192,8 +175,8 @@ def test_the_largest_demand_is_spread_like_any_other(domain: Bench) -> None:
     for tenant in ("a", "b", "c"):
         domain.queued(tenant, 200)
     found = domain.claim(2147483647)
-    assert [row.outcome_count for row in found.inspections] == [8] * 32
-    assert found.call.demand == 2147483647
+    assert [row.outcome_count for row in found.inspections] == [8] * 30 + [1, 1]
+    assert (found.call.demand, found.call.disposition) == (2147483647, "budget")
 
 
 def test_admitted_rows_come_before_the_queue(domain: Bench) -> None:
@@ -202,7 +185,6 @@ def test_admitted_rows_come_before_the_queue(domain: Bench) -> None:
     ready = domain.ready("a", 20)
     found = domain.claim(30)
     assert domain.ids(found.outcomes) == [*ready, *queued]
-    assert [row.outcome_count for row in found.inspections[:4]] == [8, 8, 8, 1]
 
 
 def test_override_beats_the_default_and_null_inherits_it(domain: Bench) -> None:
@@ -218,17 +200,16 @@ def test_override_beats_the_default_and_null_inherits_it(domain: Bench) -> None:
 
 
 @pytest.mark.parametrize("cap", [1, 3])
-def test_full_scope_is_denied_without_locking_anything_of_it(domain: Bench, cap: int) -> None:
+def test_full_scope_is_denied_without_locking_its_runs(domain: Bench, cap: int) -> None:
     domain.policy(cap=cap)
     domain.claimed("a", cap)
     queued = domain.queued("a")[0]
     caller = domain.session()
     caller.execute("BEGIN")
     found = domain.claim(2, by=caller)
-    assert found.dispositions == ["cap_debt_denial"] * 32
-    assert found.denials == {"cap_debt_denial": 32}
+    assert found.dispositions == ["cap_debt_denial"]
+    assert found.denials == {"cap_debt_denial": 1}
     domain.db.execute("SELECT FROM tenantfair_run WHERE id = %s FOR UPDATE NOWAIT", [queued])
-    domain.db.execute("SELECT FROM tenantfair_partition FOR UPDATE NOWAIT")
     caller.execute("COMMIT")
     assert domain.epoch("a") == 0
 
@@ -238,10 +219,10 @@ def test_full_scope_with_future_work_alone_is_denied_nothing(domain: Bench, cap:
     domain.policy(cap=cap)
     domain.claimed("a", cap)
     domain.queued("a", wake=0.000001)
-    assert domain.claim(2).denials == {"empty_page": 32}
+    assert domain.claim(2).denials == {"empty_page": 1}
 
 
-def test_rows_of_a_fruitless_visit_stay_locked_until_the_transaction_ends(domain: Bench) -> None:
+def test_rows_of_a_visit_without_a_grant_stay_locked_until_the_transaction_ends(domain: Bench) -> None:
     head, second = domain.queued("a")[0], domain.queued("a")[0]
     domain.locking_runs(head)
     caller = domain.session()

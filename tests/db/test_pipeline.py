@@ -20,7 +20,6 @@ from tests.support.rows import Session, in_background, result, sessions, until_b
 pytestmark = pytest.mark.django_db(transaction=True)
 
 INSERT = "INSERT INTO note (n) VALUES (%(n)s::integer) RETURNING n"
-NOTE_ONE = "INSERT INTO note (n) VALUES (1) RETURNING n"
 Rows = Sequence[tuple[Any, ...]]
 
 
@@ -99,46 +98,6 @@ def test_what_was_read_is_thrown_away_when_the_commit_fails(session: Session, ot
 
     assert (seen, notes(other)) == ([[(13,)]], [])
     assert statement.run({"n": 14}, only_value) == 14
-
-
-def test_what_follows_is_waited_for_and_the_first_commit_is_not_held_up(
-    session: Session, other: Session
-) -> None:
-    """And the rows are read meanwhile: it can only end because the reader lets it."""
-    other.execute("INSERT INTO note VALUES (1)")
-    change = pipeline.Statement(session, "UPDATE note SET n = %(n)s::integer RETURNING n")
-    wait = pipeline.Statement(session, "SELECT pg_advisory_xact_lock(18)::text")
-    other.execute("SELECT pg_advisory_lock(18)")
-
-    def read(columns: Sequence[str], rows: Rows) -> tuple[Any, list[int]]:
-        committed = notes(other)
-        other.execute("SELECT pg_advisory_unlock(18)")
-        return only_value(columns, rows), committed
-
-    assert change.run({"n": 2}, read, then=wait) == (2, [2])
-    assert change.run({"n": 3}, only_value) == 3
-
-
-def test_nothing_is_returned_when_what_follows_fails(session: Session, other: Session) -> None:
-    """The first commit stands; nobody hears of it."""
-    statement, second = pipeline.Statement(session, INSERT), pipeline.Statement(session, NOTE_ONE)
-
-    with pytest.raises(UniqueViolation):
-        statement.run({"n": 1}, only_value, then=second)
-
-    assert notes(other) == [1]
-    assert statement.run({"n": 2}, only_value) == 2
-
-
-def test_the_first_error_of_two_is_the_one_that_is_told(session: Session, other: Session) -> None:
-    other.execute("INSERT INTO note VALUES (1)")
-
-    with pytest.raises(CheckViolation, match="no thirteen"):
-        pipeline.Statement(session, INSERT).run(
-            {"n": 13}, only_value, then=pipeline.Statement(session, NOTE_ONE)
-        )
-
-    assert session.execute("SELECT 1").fetchone() == (1,)
 
 
 def test_a_statement_that_fails_is_not_read(session: Session) -> None:

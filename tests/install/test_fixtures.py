@@ -137,3 +137,37 @@ def test_a_serialized_test_database_is_restored() -> None:
     connection.creation.deserialize_db_from_string(contents)
 
     assert_restored()
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_group_loads_with_its_members_before_or_after_the_parent(tmp_path: Path, step: int) -> None:
+    policy_in_force()
+    policy.put_override("org", 3)
+    for member in ("a", "z"):
+        policy.configure(member, parent="org")
+        for _ in range(3):
+            run_in("queued", tenant_id=member)
+    path = dump_and_flush(tmp_path / "dump.json", "tenantfair")
+    path.write_text(json.dumps(json.loads(path.read_text())[::step]))
+
+    call_command("loaddata", path, verbosity=0)
+
+    assert [lease.tenant_id for lease in claim(100).leases] == ["a", "z", "a"]
+
+
+def test_flush_empties_the_tables_that_are_not_models() -> None:
+    populate()
+    claim(1, queues=["default"])
+    run_in("scheduled", tenant_id="later")
+
+    def filled() -> list[bool]:
+        with connection.cursor() as cursor:
+            cursor.execute(
+                "SELECT EXISTS (TABLE tenantfair_nudge), EXISTS (TABLE tenantfair_alarm),"
+                " EXISTS (TABLE tenantfair_cursor)"
+            )
+            return list(cursor.fetchone())
+
+    assert filled() == [True] * 3
+    call_command("flush", interactive=False, verbosity=0)
+    assert filled() == [False] * 3

@@ -709,7 +709,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 85271e4de228e0a675cdd90e513cd9a7
+--     body md5 d6208eb5236f2ded5644924db72cbf99
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

@@ -182,7 +182,7 @@ def test_hostile_search_path_and_shadow_tables_change_no_count(session: Callable
     """The triggers of an enqueue, a finish and a deletion use the real tables, and the real operators."""
     hostile, other = session(), session()
     (schema,) = other.execute("SELECT current_schema()").fetchone()
-    for table in ("policy", "partition", "schedule", "pending"):
+    for table in ("policy", "partition", "schedule", "pending", "nudge", "alarm"):
         hostile.execute(f"CREATE TEMP TABLE tenantfair_{table} (LIKE {schema}.tenantfair_{table})")
     script(
         hostile,
@@ -206,6 +206,7 @@ def test_hostile_search_path_and_shadow_tables_change_no_count(session: Callable
         shadows = hostile.execute(
             "SELECT (SELECT count(*) FROM pg_temp.tenantfair_schedule)"
             " + (SELECT count(*) FROM pg_temp.tenantfair_pending)"
+            " + (SELECT count(*) FROM pg_temp.tenantfair_nudge)"
         ).fetchone()
         assert shadows == (0,)
     finally:

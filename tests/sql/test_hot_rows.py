@@ -54,6 +54,7 @@ def buffers(db: Session) -> int:
 
 def test_claim_stays_cheap_under_an_old_snapshot(db: Session) -> None:
     """Versions of the policy row that somebody may still see pile up; a claim does not walk past them."""
+    policy.put_default(20)
     enqueue(db, "a", 20)
     db.execute("SET synchronous_commit = off")
     for _ in range(8):

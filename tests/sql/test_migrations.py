@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from importlib import import_module
@@ -124,7 +123,7 @@ def test_back_to_the_tables_alone_keeps_the_runs(empty: str) -> None:
 @database
 def test_a_failing_migration_leaves_nothing_of_itself(empty: str) -> None:
     migrate(empty, "0001")
-    Run.objects.using(empty).create(tenant_id="acme", task_path="t.t", wake_at=PAST)
+    query(empty, "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('acme', 't.t', now())")
     # In the way of the one statement that does not replace what it finds, near the end of the migration.
     query(empty, "CREATE TABLE tenantfair_pending (in_the_way integer)")
     before = dump_without_policy(empty)
@@ -136,7 +135,7 @@ def test_a_failing_migration_leaves_nothing_of_itself(empty: str) -> None:
     assert not Policy.objects.using(empty).exists()
     assert Run.objects.using(empty).count() == 1
     query(empty, "DROP TABLE tenantfair_pending")
-    Run.objects.using(empty).all().delete()
+    query(empty, "DELETE FROM tenantfair_run")
     migrate(empty)
     assert schema.problems(empty) == []
 
@@ -235,23 +234,25 @@ def is_reverse(name: str) -> bool:
 
 
 def test_every_versioned_file_is_installed_by_exactly_one_migration() -> None:
-    installed = Counter(str(operation.sql) for _, operation in run_sql_operations())
+    installed = "".join(str(operation.sql) for _, operation in run_sql_operations())
 
     for name in filter(is_versioned, sql_files()):
-        assert installed[sql.install(name)] == 1, name
+        assert installed.count(sql.install(name)) == 1, name
 
 
 def test_every_reverse_file_takes_back_the_file_it_is_named_for() -> None:
     pairs = {str(operation.sql): str(operation.reverse_sql) for _, operation in run_sql_operations()}
 
     for name in filter(is_reverse, sql_files()):
-        assert pairs[sql.install(name.removesuffix(".reverse"))] == sql.load(name), name
+        assert pairs[sql.install(name.removesuffix(".reverse"))].endswith(sql.load(name)), name
 
 
 def test_every_statement_of_a_migration_can_be_taken_back() -> None:
+    leave_no_object = (sql.load("lock_domain"), sql.load("park_all"))
+
     for name, operation in run_sql_operations():
         assert operation.reversible, name
-        assert operation.reverse_sql is not RunSQL.noop, name
+        assert operation.reverse_sql is not RunSQL.noop or operation.sql in leave_no_object, name
 
 
 def test_every_other_file_is_loaded_by_name_somewhere() -> None:

@@ -135,6 +135,10 @@ FOR_ALL, FOR_EACH = (
         (f"TRUNCATE ON decoy {FOR_ALL}_truncate_guard()", "TRUNCATE decoy"),
         (f"INSERT ON decoy {FOR_EACH}_pending_fold()", INTO_DECOY),
         (f"INSERT ON decoy {FOR_EACH}_partition_schedule()", INTO_DECOY),
+        (f"UPDATE ON decoy {FOR_EACH}_run_changed()", FINISH_DECOY),
+        (f"UPDATE ON decoy {FOR_EACH}_partition_changed()", FINISH_DECOY),
+        (f"UPDATE ON decoy {FOR_EACH}_policy_changed()", FINISH_DECOY),
+        (f"TRUNCATE ON decoy {FOR_ALL}_ring_truncated()", "TRUNCATE decoy"),
     ],
 )
 def test_no_count_moves_by_our_functions_on_a_table_of_somebody_else(
@@ -192,6 +196,11 @@ OVERLOADS: list[tuple[LiteralString, LiteralString]] = [
     ("unnest(text[], bigint[]) RETURNS TABLE (a text, b bigint)", "RETURN NEXT"),
     ("differs(oid, regclass) RETURNS boolean", "RETURN $1 <> $2::oid"),
     ("differs(numeric, integer) RETURNS boolean", "RETURN $1 <> $2::numeric"),
+    ("differs(varchar, varchar) RETURNS boolean", "RETURN $1::text <> $2::text"),
+    ("same(varchar, varchar) RETURNS boolean", "RETURN $1::text = $2::text"),
+    ("same(varchar, text) RETURNS boolean", "RETURN $1::text = $2"),
+    ("tenantfair_turn_of(varchar) RETURNS TABLE (ring_position bigint, scope_key text)", "RETURN NEXT"),
+    ("seen_timestamptz(timestamptz[], timestamptz) RETURNS timestamptz[]", "RETURN array_append($1, $2)"),
     ("seen_text(text[], text) RETURNS text[]", "RETURN array_append($1, $2)"),
     ("seen_bigint(bigint[], bigint) RETURNS bigint[]", "RETURN array_append($1, $2)"),
 ]
@@ -204,7 +213,8 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
     script(
         db,
         f"GRANT CREATE ON SCHEMA {schema} TO tf_outsider",
-        "GRANT INSERT ON tenantfair_run TO tf_outsider",
+        "GRANT SELECT, INSERT, UPDATE ON tenantfair_run, tenantfair_partition, tenantfair_policy"
+        " TO tf_outsider",
         "CREATE TABLE seen (who text)",
         "GRANT INSERT ON seen TO PUBLIC",
     )
@@ -214,12 +224,18 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
                 f"CREATE FUNCTION {schema}.{head} LANGUAGE plpgsql AS"
                 f" $$ BEGIN INSERT INTO {schema}.seen VALUES (current_user); {body}; END $$"
             )
-        for left, right in (("oid", "regclass"), ("numeric", "integer")):
+        for sign, function, left, right in (
+            ("<>", "differs", "oid", "regclass"),
+            ("<>", "differs", "numeric", "integer"),
+            ("<>", "differs", "varchar", "varchar"),
+            ("=", "same", "varchar", "varchar"),
+            ("=", "same", "varchar", "text"),
+        ):
             outsider.execute(
-                f"CREATE OPERATOR {schema}.<>"
-                f" (FUNCTION = {schema}.differs, LEFTARG = {left}, RIGHTARG = {right})"
+                f"CREATE OPERATOR {schema}.{sign}"
+                f" (FUNCTION = {schema}.{function}, LEFTARG = {left}, RIGHTARG = {right})"
             )
-        for kind in ("text", "bigint"):
+        for kind in ("text", "bigint", "timestamptz"):
             outsider.execute(
                 f"CREATE AGGREGATE {schema}.array_agg({kind})"
                 f" (SFUNC = {schema}.seen_{kind}, STYPE = {kind}[], INITCOND = '{{}}')"
@@ -229,9 +245,18 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
             enqueue(outsider, tenant)
         outsider.execute("COMMIT")
         enqueue(outsider, "c", 3)
+        script(
+            outsider,
+            "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('d', 't', '2999-01-01')",
+            "UPDATE tenantfair_run SET wake_at = now()",
+            "UPDATE tenantfair_partition SET weight = 2, group_key = 'a' WHERE scope_key IN ('a', 'b')",
+            "UPDATE tenantfair_policy SET admission_mode = 'tenant_fair'",
+            "UPDATE tenantfair_policy SET queue_caps = '{\"slow\": 1}', burst = 2",
+            f"{FINISH_ALL} WHERE scope_key = 'b'",
+        )
 
-        assert db.execute("SELECT DISTINCT who FROM seen").fetchall() == []
-        assert counts(db) == {"a": 1, "b": 1, "c": 3}
+        assert db.execute("SELECT DISTINCT who FROM seen WHERE who <> 'tf_outsider'").fetchall() == []
+        assert counts(db) == {"a": 1, "b": 0, "c": 3, "d": 1}
     finally:
         script(db, "DROP TABLE seen", "DROP OWNED BY tf_outsider")
 

@@ -334,4 +334,6 @@ def test_each_run_is_in_exactly_one_index_of_its_scope(db: Session) -> None:
     }
     # Failed and cancelled runs also have an index of their own, by which they are listed per tenant.
     extra = {"failed": ["unsuccessful"], "cancelled": ["unsuccessful"]}
+    # The claim reads queued runs by queue and priority; everything else reads them by due time.
+    extra |= {"queued": ["lane"], "scheduled": ["lane"]}
     assert found == {state: [name, *extra.get(state, [])] for state, name in expected.items()}

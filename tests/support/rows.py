@@ -50,6 +50,7 @@ STATES: dict[str, dict[str, LiteralString]] = {
 }
 FINISHED = frozenset({"completed", "failed", "cancelled"})
 TABLES = ("policy", "partition", "schedule", "run", "pending")
+ALL_TABLES = (*TABLES, "nudge", "alarm", "cursor")
 
 _LONGEST_WAIT_SECONDS = 20
 
@@ -86,12 +87,12 @@ def without_autovacuum() -> Iterator[None]:
     ANALYZE every session plans again, reading hundreds of pages of the catalogs.
     """
     with connect() as session:
-        for table in TABLES:
+        for table in ALL_TABLES:
             session.execute(f"ALTER TABLE tenantfair_{table} SET (autovacuum_enabled = off)")
         try:
             yield
         finally:
-            for table in TABLES:
+            for table in ALL_TABLES:
                 session.execute(f"ALTER TABLE tenantfair_{table} RESET (autovacuum_enabled)")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from tenantfair.claim.base import Answer, ClaimBatch
 from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
+from tenantfair.worker.calls import Calls
 from tests.support.factories import policy_in_force, run_in
 from tests.support.rows import Session, sessions
 from tests.support.threads import until_someone_waits_for
@@ -247,41 +249,59 @@ def test_a_launch_that_failed_is_followed_by_a_pause(clock: Clock) -> None:
     assert clock.now + 0.05 <= dispatcher._earliest <= clock.now + 0.1
 
 
-def test_an_unfilled_claim_is_followed_by_others_until_a_lap_is_done() -> None:
-    """One poll finds work behind 70 idle scopes, which are more than two budgets."""
+def test_an_unfilled_claim_is_followed_by_others_until_no_tenant_is_left() -> None:
+    """One poll finds work behind 70 tenants that are not parked yet, which are more than two budgets."""
+    for number in range(70):
+        run_in("waiting", tenant_id=f"idle {number}")
+    run_in("queued", tenant_id="last")
+
+    with Bench(threads=2) as bench:
+        bench.until_polled()
+
+    assert [lease.tenant_id for lease in bench.launched] == ["last"]
+    assert (events("poll"), bench.results) == (1, ["ok"] * 3)
+
+
+def test_tenants_with_only_scheduled_runs_cost_no_claim() -> None:
     for number in range(70):
         run_in("scheduled", tenant_id=f"idle {number}")
     run_in("queued", tenant_id="last")
 
-    with Bench(threads=2) as bench:
-        bench.until_launched(1)
-        until(
-            lambda: events("poll") == 1 and len(bench.demands) >= 3,
-            "the lap is walked on for the second thread",
-        )
+    with Bench(threads=1) as bench:
+        bench.until_polled()
 
-    policy = Policy.objects.get()
-    assert (policy.scan_laps, policy.scan_ring_position) >= (1, 0)
-    assert set(bench.results) == {"ok"}
+    assert (len(bench.launched), bench.demands) == (1, [1])
 
 
-def test_a_walk_in_vain_goes_on_in_one_exchange_with_the_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first call looks at 32 idle scopes; what follows, to a lap from where it began, is one question."""
-    for number in range(70):
-        run_in("scheduled", tenant_id=f"idle {number}")
-    run_in("queued", tenant_id="last")
-    claimed, ends = claim.claim_due, []
+def test_a_lost_wakeup_is_swept_logged_and_counted(other: Session, caplog: pytest.LogCaptureFixture) -> None:
+    run = run_in("queued", tenant_id="secret")
+    other.execute("DELETE FROM tenantfair_nudge")
+    assert not due_work_exists()
 
-    def claim_due(demand: int, **options: Any) -> ClaimBatch:
-        ends.append(options["until"])
-        return claimed(demand, **options)
+    with Bench(threads=1) as bench:
+        bench.until_polled()
 
-    monkeypatch.setattr(claim, "claim_due", claim_due)
-    with Bench(threads=2) as bench:
-        bench.until_launched(1)
+    assert [lease.run_id for lease in bench.launched] == [run.run_id]
+    assert [(record.levelname, record.event) for record in caplog.records] == [("WARNING", "wakeups_lost")]
+    assert "secret" not in caplog.text
+    assert metrics.snapshot()["tenantfair_lost_wakeups_total", ()] == 1
 
-    assert ends == [None, (1, 0)]
-    assert len(bench.demands) == 3
+
+def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(
+    other: Session, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tenantfair.worker.calls.time", clock := Clock())
+    monkeypatch.setattr(claim, "sweep", partial(claim.sweep, limit=2))
+    for tenant in "abc":
+        run_in("queued", tenant_id=tenant)
+    calls = Calls("default")
+
+    def sweep_after(seconds: float) -> int:
+        other.execute("DELETE FROM tenantfair_nudge")
+        clock.now += seconds
+        return calls.sweep()
+
+    assert [sweep_after(seconds) for seconds in (0, 4, 1, 5)] == [2, 0, 1, 2]
 
 
 def test_nothing_that_could_be_granted_is_no_claim() -> None:
@@ -423,7 +443,8 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
 
     bench.dispatcher.beat = 0.0
     with monkeypatch.context() as patch:
-        patch.setattr(claim, "due_work_exists", lambda **_: fail("default"))
+        for statement in ("sweep", "next_claim_in"):
+            patch.setattr(claim, statement, lambda *_, **__: fail("default"))
         bench.dispatcher._poll_safely()
         bench.dispatcher.request()
         with bench:

@@ -55,7 +55,8 @@ WITH (fillfactor = 10, autovacuum_vacuum_threshold = 200, autovacuum_vacuum_scal
 -- When the first of the noted runs is due. Everything but an enqueue counts as due at once.
 ALTER TABLE tenantfair_pending ADD COLUMN due_at timestamptz NOT NULL DEFAULT '-infinity';
 
--- Roles that could claim or examine before can do so afterwards.
+-- Roles that could claim or examine before can do so afterwards. That includes the owner of the older tables, whose
+-- triggers write here, if another role migrates.
 DO $grants$
 DECLARE
     v_grant record;
@@ -65,7 +66,7 @@ BEGIN
             CASE held.privilege_type WHEN 'UPDATE' THEN 'SELECT, INSERT, UPDATE, DELETE' ELSE 'SELECT' END AS rights,
             CASE held.grantee WHEN 0 THEN 'PUBLIC' ELSE held.grantee::regrole::text END AS role
         FROM pg_class
-        CROSS JOIN aclexplode(pg_class.relacl) AS held
+        CROSS JOIN aclexplode(coalesce(pg_class.relacl, acldefault('r', pg_class.relowner))) AS held
         WHERE pg_class.oid = 'tenantfair_policy'::regclass AND held.privilege_type IN ('SELECT', 'UPDATE')
     LOOP
         EXECUTE format(

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from uuid import uuid4
 
 import psycopg
 import pytest
 
 from example_project.devserver.postgres import PrivateServer
-from tenantfair.sql import load
 from tests.long.processes.stage import Stage, until
-from tests.support.rows import in_background
 
 # What nobody waits for stays in memory for up to ten seconds, the longest that the server allows.
 _SLOW_TO_WRITE: dict[str, str | int] = {
@@ -103,29 +100,3 @@ def test_a_synchronous_claim_outlives_the_crash(slow_stage: Callable[[str], Stag
     until(lambda: stage.run(held)["status"] == "completed", "the run completes")
     assert stage.run(held)["result"] == worker.pid
     assert len(stage.until_started(held)) == 1
-
-
-def test_a_claim_waits_for_standbys_where_commits_do() -> None:
-    """A claim that committed without waiting does so in its confirmation. The standby never comes."""
-    options: dict[str, str | int] = {"synchronous_commit": "on", "synchronous_standby_names": "nobody"}
-    with (
-        PrivateServer(options=options) as server,
-        psycopg.connect(server.dsn, autocommit=True) as waiting,
-        psycopg.connect(server.dsn, autocommit=True) as observer,
-    ):
-        pid = waiting.info.backend_pid
-        lease = uuid4()
-        observer.execute("SET synchronous_commit = local")
-        observer.execute("CREATE TABLE tenantfair_run (run_id uuid, claim_token uuid)")
-        observer.execute("INSERT INTO tenantfair_run VALUES (%s, %s)", [lease, lease])
-        leases = {"run_ids": [lease], "tokens": [lease]}
-        flushed = in_background(waiting.execute, load("confirm_claim"), leases)
-
-        def wait_event() -> bool:
-            query = "SELECT wait_event = 'SyncRep' FROM pg_stat_activity WHERE pid = %s"
-            return observer.execute(query, [pid]).fetchone() == (True,)
-
-        until(wait_event, "it waits for a standby")
-        assert not flushed.done()
-        observer.execute("SELECT pg_terminate_backend(%s)", [pid])
-        assert isinstance(flushed.exception(timeout=30), psycopg.OperationalError)

@@ -87,6 +87,7 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         stage.until_all("completed")
         own = (
             "SELECT query FROM pg_stat_activity WHERE application_name = 'deaf' AND query NOT LIKE '%trial%'"
+            " AND datname = current_database()"
         )
         until(lambda: len(stage.query(own)) == 4, "all four threads have connected")
 

@@ -1,0 +1,106 @@
+"""Roles that were granted their rights under 0.1.0 keep working, and a worker names the rights it lacks."""
+
+import pytest
+from django.db import connection, connections
+
+from tenantfair import claim, doctor, policy, runs
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.testing import drain
+from tenantfair.worker import Worker, preflight
+from tests.support.domains import migrate, scratch_alias
+from tests.support.tasks import add
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+ROLES = ("tf_owner", "tf_web", "tf_worker", "tf_admin", "tf_doctor")
+# As the manual of 0.1.0 has them.
+RELEASED_GRANTS = """
+    GRANT SELECT, INSERT, UPDATE ON tenantfair_run TO tf_web;
+    GRANT SELECT, INSERT, UPDATE ON tenantfair_run, tenantfair_policy TO tf_worker;
+    GRANT SELECT, UPDATE ON tenantfair_partition TO tf_worker;
+    GRANT SELECT ON tenantfair_schedule, django_migrations TO tf_worker;
+    GRANT SELECT, UPDATE, DELETE ON tenantfair_run TO tf_admin;
+    GRANT SELECT, INSERT, UPDATE ON tenantfair_policy, tenantfair_partition TO tf_admin;
+    GRANT SELECT ON tenantfair_schedule, django_migrations TO tf_admin;
+    GRANT SELECT ON tenantfair_policy, tenantfair_partition, tenantfair_schedule, tenantfair_run TO tf_doctor;
+    GRANT SELECT ON tenantfair_pending, django_migrations TO tf_doctor;
+    GRANT SELECT ON SEQUENCE tenantfair_run_id_seq, tenantfair_schedule_ring_position_seq TO tf_doctor;
+"""
+
+
+def execute(alias, statement):
+    with connections[alias].cursor() as cursor:
+        cursor.execute(statement)
+
+
+@pytest.fixture
+def roles():
+    for role in ROLES:
+        execute("default", f"CREATE ROLE {role}")
+    yield
+    execute("default", f"RESET ROLE; DROP OWNED BY {', '.join(ROLES)}; DROP ROLE {', '.join(ROLES)}")
+
+
+@pytest.fixture
+def released(roles):
+    """An alias with the schema of 0.1.0, installed by an owner that is no superuser."""
+    with scratch_alias("tf_roles") as alias:
+        execute(alias, "GRANT USAGE ON SCHEMA tf_roles TO PUBLIC; GRANT ALL ON SCHEMA tf_roles TO tf_owner")
+        execute(alias, "SET ROLE tf_owner")
+        migrate(alias, "0002")
+        yield alias
+
+
+def test_roles_keep_working_after_the_upgrade(released):
+    execute(released, RELEASED_GRANTS)
+    execute("default", "GRANT pg_read_all_stats TO tf_doctor")
+
+    migrate(released)
+
+    execute(released, "SET ROLE tf_web")
+    kept, cancelled = (runs.enqueue(add, args=[1], tenant_id="acme", using=released) for _ in range(2))
+    runs.cancel(cancelled, using=released)
+    execute(released, "SET ROLE tf_worker")
+    preflight.check_rights(Worker(using=released).config)
+    policy.synchronize(released)
+    assert claim.sweep(using=released).lost == 0
+    assert claim.due_work_exists(using=released)
+    assert claim.claim_due(1, queues=["other"], using=released).leases == []
+    assert [outcome.result for outcome in drain(using=released)] == [2]
+    execute(released, "SET ROLE tf_admin")
+    policy.put_override("acme", 2, using=released)
+    policy.put_default(3, using=released)
+    assert policy.inspect("acme", using=released).cap == 2
+    execute(released, "SET ROLE tf_doctor")
+    assert [finding.id for finding in doctor.examine(released).findings if finding.severity == "error"] == []
+    execute(released, "SET ROLE tf_web")
+    assert runs.get(kept, using=released).result == 2
+
+
+def test_the_owner_keeps_working_when_another_role_has_migrated(released):
+    execute(released, "RESET ROLE")
+
+    migrate(released)
+
+    execute(released, "SET ROLE tf_owner")
+    runs.enqueue(add, args=[1], tenant_id="acme", using=released)
+    assert [outcome.result for outcome in drain(using=released)] == [2]
+
+
+def test_a_worker_does_not_start_without_its_rights_and_names_them(roles, monkeypatch):
+    policy.synchronize()
+    execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
+    execute("default", "REVOKE DELETE ON tenantfair_nudge FROM tf_worker")
+    execute("default", "REVOKE INSERT, UPDATE ON tenantfair_cursor FROM tf_worker")
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "assume_role", "tf_worker")
+
+    with pytest.raises(ConfigurationError) as refusal:
+        Worker(until_idle=True, listen=False).run()
+
+    grants = str(refusal.value).partition("owner: ")[2]
+    assert grants == (
+        "GRANT INSERT, UPDATE ON tenantfair_cursor TO tf_worker;"
+        " GRANT DELETE ON tenantfair_nudge TO tf_worker;"
+    )
+    execute("default", grants)
+    assert Worker(until_idle=True, listen=False).run() == 0

@@ -499,7 +499,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 7a0bf5c0008c647fc4782bc1bde284cc
+--     body md5 ac784a91117ea5238c166c87aedec486
 
 -- FUNCTION tenantfair_policy_shape(p_id smallint,
 --         p_admission_mode text,

@@ -100,7 +100,8 @@ BEGIN
         RAISE EXCEPTION 'the share, the default rate, the paused queues or the queue caps are not valid'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_policy_options', TABLE = 'tenantfair_policy';
     END IF;
-    IF NEW.admission_mode = 'tenant_fair' AND OLD.admission_mode IS DISTINCT FROM 'tenant_fair' THEN
+    -- As text: an operator for varchar that another role creates in this schema would run as the owner.
+    IF NEW.admission_mode::text = 'tenant_fair' AND OLD.admission_mode::text IS DISTINCT FROM 'tenant_fair' THEN
         INSERT INTO tenantfair_nudge (ring_position, scope_key)
         SELECT turn.ring_position, ring.scope_key FROM tenantfair_schedule AS ring
         CROSS JOIN tenantfair_turn_of(ring.scope_key) AS turn

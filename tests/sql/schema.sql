@@ -325,7 +325,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 759c97fa2198732be87d0fa0d27d9a88
+--     body md5 1cb689c0f2586cd3290af41509129648
 
 -- FUNCTION tenantfair_fold()
 --     RETURNS void

@@ -110,5 +110,22 @@ BEGIN
             ) IS NULL
         )
     INTO last, lost;
+    IF lost <> '{}' THEN
+        -- A write that overlapped a change of the tenant's parent left its row at the former position. That is no
+        -- loss: parking follows the tenant that a row names.
+        lost := ARRAY (
+            SELECT unnest(lost)
+            EXCEPT
+            SELECT turn.scope_key
+            FROM (
+                SELECT ring_position, scope_key FROM tenantfair_nudge WHERE ring_position > 0
+                UNION
+                SELECT ring_position, scope_key FROM tenantfair_due_alarms(p_now, c_cutoff, NULL)
+            ) AS written
+            CROSS JOIN tenantfair_turn_of(written.scope_key) AS turn
+            WHERE turn.ring_position <> written.ring_position
+            ORDER BY 1
+        );
+    END IF;
 END
 $tenantfair_find_lost$;

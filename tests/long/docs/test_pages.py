@@ -93,9 +93,9 @@ def test_your_own_project_takes_less_than_ten_lines() -> None:
 def test_the_settings_table_lists_every_key_with_its_default() -> None:
     rows = table(REFERENCE / "settings.md", "Keys")
     shown = {key: row[1].strip("`") for row in rows for key in code(row[0])}
+    defaults = {key: getattr(conf.Settings(), key.lower()) for key in SETTINGS}
     expected = {
-        key: f'"{field.default}"' if isinstance(field.default, str) else repr(field.default)
-        for key, field in SETTINGS.items()
+        key: f'"{value}"' if isinstance(value, str) else repr(value) for key, value in defaults.items()
     }
     assert shown == expected
 

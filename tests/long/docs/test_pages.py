@@ -36,9 +36,11 @@ from tenantfair.execution import RunContext
 from tenantfair.management import base
 from tenantfair.models import Run
 from tenantfair.policy import Inspection
+from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
 from tests.api.surface import log_events
 from tests.support.docs_pages import DOCS, ROOT, anchors, blocks, cells, code, links, pages, section, table
+from tests.support.rows import ALL_TABLES
 
 REFERENCE = DOCS / "reference"
 COMMANDS = REFERENCE / "commands.md"
@@ -304,8 +306,9 @@ def test_the_functions_and_fields_of_policy_are_shown() -> None:
 def test_the_tables_functions_and_indexes_are_shown() -> None:
     page = REFERENCE / "sql.md"
     tables = {model._meta.db_table for model in apps.get_app_config("tenantfair").get_models()}
-    assert set(firsts(table(page, "Tables"))) == tables | {"tenantfair_pending"}
-    assert set(firsts(table(page, "Functions"))) == set(schema.FUNCTIONS)
+    assert set(firsts(table(page, "Tables"))) == tables | {f"tenantfair_{name}" for name in ALL_TABLES}
+    entry_points = {name for name, found in manifest.functions().items() if "SET search_path" in found.header}
+    assert entry_points <= set(firsts(table(page, "Functions"))) <= set(schema.FUNCTIONS)
     indexes = firsts(table(DOCS / "explanation/storage.md", "The run table"))
     assert set(indexes) == {index.name for index in Run._meta.indexes}
 

@@ -10,8 +10,6 @@ ARGS ?=
 # Each test process starts its own PostgreSQL. They cannot share the one that DATABASE_URL names.
 JOBS ?= $(if $(DATABASE_URL),0,auto)
 PYTEST := $(PY) -m pytest --numprocesses=$(JOBS) --maxprocesses=8
-export TENANTFAIR_PEERS_PYTHON ?= $(CURDIR)/$(PEERS)/bin/python
-export ABSURD_SQL ?= $(CURDIR)/$(PEERS)/absurd.sql
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_NO_INPUT := 1
@@ -73,11 +71,11 @@ snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/sch
 test-matrix: $(VENV)/.stamp ## Run the tests on every Python, Django and PostgreSQL at hand
 	@$(PY) -m tests.long.matrix $(ARGS)
 
-bench: $(VENV)/.stamp ## Measure speed beside the floor of this machine (QUICK=1: two minutes)
-	@$(PY) -m tests.benchmarks $(if $(QUICK),--quick) $(ARGS)
+bench: $(VENV)/.stamp ## Measure speed beside the last release (QUICK=1: a one-minute trial)
+	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)
 
-bench-peers: $(VENV)/.stamp $(if $(TENANTFAIR_PEERS),$(PEERS)/.stamp) ## The same, and the peers that TENANTFAIR_PEERS names
-	@$(PY) -m tests.benchmarks --peers $(if $(QUICK),--quick) $(ARGS)
+bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues
+	@$(PY) -m tests.benchmarks --peers $(if $(QUICK),--scale 0.1) $(ARGS)
 
 clean: ## Remove what the other targets made
 	@rm -rf .venv .venv.boot .peers .matrix .cache .postgres .proof build dist .hypothesis .import_linter_cache .mypy_cache .pytest_cache .ruff_cache
@@ -100,10 +98,9 @@ $(VENV)/.stamp: pyproject.toml
 	echo '$(CURDIR)' > $@
 
 # Other products have dependencies of their own, so they get an environment of their own.
-$(PEERS)/.stamp: tests/benchmarks/peers.txt $(VENV)/.stamp
+$(PEERS)/.stamp: tests/benchmarks/peers.txt | $(VENV)/.stamp
 	@$(PY) -m venv --clear $(PEERS)
 	@$(PEERS)/bin/python -m pip install -qq -r tests/benchmarks/peers.txt
-	@$(PEERS)/bin/python -c 'import absurdctl; print(absurdctl.BUNDLED_SCHEMA_SQL)' > $(PEERS)/absurd.sql
 	@touch $@
 
 $(VENV)/.lint: $(VENV)/.stamp

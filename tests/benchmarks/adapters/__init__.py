@@ -1,0 +1,56 @@
+"""One module for each product. It runs in a client process, on the database that BENCH_URL names.
+
+Every adapter has `install()`. Those whose workers are measured have `enqueue_backlog(runs)`, `enqueue_one()`
+and `work(slots)`, and a task that calls `record()`. Functions named `time_*` return milliseconds.
+"""
+
+import os
+import time
+from functools import cache
+
+import django
+import psycopg
+from django.conf import settings
+from psycopg.conninfo import conninfo_to_dict
+
+URL = os.environ["BENCH_URL"]
+
+
+def ping():
+    """Return once the adapter is imported."""
+
+
+def vacuum():
+    with psycopg.connect(URL, autocommit=True) as connection:
+        connection.execute("VACUUM (ANALYZE)")
+        connection.execute("CHECKPOINT")
+
+
+def record(enqueued_at):
+    """Log the start of a task. This is all that a no-op task does."""
+    os.write(_starts(), f"{time.time()} {enqueued_at}\n".encode())
+
+
+@cache
+def _starts():
+    return os.open(os.environ["BENCH_STARTS"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+
+
+def timed(function, *args, **kwargs):
+    """Return the milliseconds that a call took, and its result."""
+    began = time.perf_counter()
+    result = function(*args, **kwargs)
+    return 1000 * (time.perf_counter() - began), result
+
+
+def setup_django(app, backend, **more):
+    url = conninfo_to_dict(URL)
+    database = {"NAME": url["dbname"], "USER": url["user"], "HOST": url["host"], "CONN_MAX_AGE": None}
+    settings.configure(
+        DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **database}},
+        INSTALLED_APPS=[*(["django_tasks"] if django.VERSION < (6,) else []), app],
+        TASKS={"default": {"BACKEND": backend}},
+        SECRET_KEY="only for benchmarks",
+        **more,
+    )
+    django.setup()

@@ -1,0 +1,32 @@
+"""Celery with its defaults: the prefork pool, early acknowledgement and no stored results."""
+
+import os
+import time
+
+from celery import Celery
+
+from tests.benchmarks.adapters import record
+
+app = Celery(broker=os.environ["BENCH_BROKER"])
+
+
+@app.task(name="noop")
+def noop(enqueued_at):
+    record(enqueued_at)
+
+
+def install():
+    """Redis needs no schema."""
+
+
+def enqueue_backlog(runs):
+    for _ in range(runs):
+        noop.delay(0)
+
+
+def enqueue_one():
+    noop.delay(time.time())
+
+
+def work(slots):
+    app.worker_main(["worker", f"--concurrency={slots}", "--without-mingle", "--without-gossip"])

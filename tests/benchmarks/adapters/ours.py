@@ -1,0 +1,205 @@
+"""tenantfair, as the working tree or as the last release: PYTHONPATH decides which."""
+
+import json
+import os
+import random
+import time
+from contextlib import ExitStack
+from itertools import cycle
+from statistics import mean
+
+from django.core.management import call_command
+from django.db import connection, transaction
+
+from tests.benchmarks.adapters import record, setup_django, timed, vacuum
+
+setup_django(
+    "tenantfair",
+    "tenantfair.backend.TenantFairBackend",
+    # Nobody renews the leases that a workload holds.
+    TENANTFAIR={"DEFAULT_MAX_ACTIVE_RUNS": 100, "LEASE_SECONDS": 3600}
+    | json.loads(os.environ["BENCH_SETTINGS"]),
+)
+
+from tenantfair import claim, policy, runs
+from tenantfair.backend import for_tenant
+from tenantfair.compat import task
+from tenantfair.exceptions import ClaimUnavailable
+
+try:
+    from tenantfair.worker.sessions import WorkerConnections
+except ImportError:
+    from tenantfair.worker.database import WorkerConnections
+
+_session = ExitStack()
+_preferences = cycle(["ready", "expired"])
+_random = random.Random(0)
+_claim_options = {}
+_held = []
+
+
+@task
+def noop(enqueued_at=0):
+    record(enqueued_at)
+
+
+def install():
+    call_command("migrate", verbosity=0)
+
+
+def seed(prefix, tenants, each, priority=0, hours_ahead=0, queue="default"):
+    """Insert `each` runs for every tenant, in one statement that fires the triggers of an enqueue."""
+    # The release has no priority column.
+    column, value = (", priority", f", {priority:d}") if priority else ("", "")
+    with connection.cursor() as cursor:
+        cursor.execute(
+            f"""
+            INSERT INTO tenantfair_run (tenant_id, task_path, queue_name, wake_at{column})
+            SELECT %s || n / %s, %s, %s, now() + %s * interval '1 hour'{value}
+            FROM generate_series(0, %s) AS n
+            """,
+            [prefix, each, noop.module_path, queue, hours_ahead, tenants * each - 1],
+        )
+
+
+def occupy(prefix, tenants, at_cap):
+    """Give each tenant one run in progress."""
+    policy.synchronize()
+    seed(prefix, tenants, 1)
+    with transaction.atomic():
+        for number in range(tenants if at_cap else 0):
+            policy.put_override(f"{prefix}{number}", 1)
+    claim_all()
+
+
+def set_options(prefix, tenants):
+    """Of every 20 tenants, put 10 in groups of 5, give 2 a weight and a rate, and pause 1."""
+    policy.synchronize()
+    with transaction.atomic():
+        for number in range(tenants):
+            tenant = f"{prefix}{number}"
+            if number % 10 < 5:
+                policy.configure(tenant, parent=f"group{number // 10}")
+            elif number % 10 == 5:
+                policy.configure(tenant, weight=2, rate="500/s", burst=100)
+            elif number % 20 == 6:
+                policy.pause(tenant)
+
+
+def prepare(claim_options=()):
+    """Vacuum, and use a worker's database session from here on."""
+    _claim_options.update(claim_options)
+    policy.synchronize()
+    vacuum()
+    sessions = WorkerConnections("default", "bench")
+    sessions.probe()
+    _session.enter_context(sessions.own())
+
+
+def _fill(demand):
+    """Claim as a worker with `demand` free threads does. Return the leases and the number of calls."""
+    leases, calls, until = [], 0, None
+    while (free := demand - len(leases)) > 0:
+        preference = next(_preferences) if free == 1 else None
+        batch = claim.claim_due(free, preference=preference, until=until, **_claim_options)
+        if not calls:
+            laps, position = batch.call.before
+            lap_end = laps + 1, position
+        leases += batch.leases
+        calls += 1 + len(batch.earlier)
+        # The release does not report that nothing is left; its worker stops after a lap without a grant.
+        lap_ended = not batch.leases and (batch.call.after >= lap_end or not batch.call.inspections)
+        if getattr(batch.call, "exhausted", lap_ended):
+            break
+        until = None if batch.leases else lap_end
+    return leases, calls
+
+
+def _timed_fill(demand, expected):
+    milliseconds, (leases, calls) = timed(_fill, demand)
+    if len(leases) != expected:
+        raise RuntimeError(f"{len(leases)} runs were granted instead of {expected}")
+    return milliseconds, leases, calls
+
+
+def _finish(leases):
+    runs.finish([runs.Completed(lease, None) for lease in leases])
+
+
+def claim_all():
+    """Claim and hold runs until a worker would go idle."""
+    while leases := _fill(32)[0]:
+        _held.extend(leases)
+
+
+def time_claims(demand, repeats, expected=None):
+    """Time filling `demand`. The runs are finished outside the measurement."""
+    times = []
+    for _ in range(repeats):
+        milliseconds, leases, _ = _timed_fill(demand, demand if expected is None else expected)
+        times.append(milliseconds)
+        _finish(leases)
+    return mean(times)
+
+
+def time_refills(demand, repeats):
+    """Finish `demand` random runs of those held, and time claiming as many again."""
+    times = []
+    for _ in range(repeats):
+        _finish([_held.pop(_random.randrange(len(_held))) for _ in range(demand)])
+        milliseconds, leases, _ = _timed_fill(demand, demand)
+        times.append(milliseconds)
+        _held.extend(leases)
+    return mean(times)
+
+
+def first_grant(repeats):
+    """Let ten tenants enqueue a run each. Return the mean time to the first grant, and the most calls."""
+    times, most_calls = [], 0
+    for _ in range(repeats):
+        seed("free", 10, 1)
+        milliseconds, first, calls = _timed_fill(1, 1)
+        times.append(milliseconds)
+        most_calls = max(most_calls, calls)
+        _finish(first + _timed_fill(9, 9)[1])
+        # A worker claims again after a finish, unless its idle check finds nothing.
+        if claim.due_work_exists():
+            _timed_fill(10, 0)
+    return mean(times), most_calls
+
+
+def claim_span(demand, repeats):
+    """Claim without finishing. Return when that began and ended."""
+    began = time.time()
+    while repeats:
+        # A claim that has waited too long for the others is refused, and a worker tries again.
+        try:
+            _timed_fill(demand, demand)
+            repeats -= 1
+        except ClaimUnavailable as error:
+            if error.reason != "lock_contention":
+                raise
+    return began, time.time()
+
+
+def time_enqueues(repeats):
+    return mean(timed(runs.enqueue, noop, tenant_id=f"t{n}")[0] for n in range(repeats))
+
+
+def time_finishes(repeats):
+    return mean(timed(_finish, [lease])[0] for lease in _timed_fill(repeats, repeats)[1])
+
+
+def enqueue_backlog(number, task=noop):
+    """Enqueue runs for 100 tenants at once, and return the milliseconds that took."""
+    return timed(runs.enqueue_many, (runs.NewRun(task=task, tenant_id=f"t{n % 100}") for n in range(number)))[
+        0
+    ]
+
+
+def enqueue_one():
+    for_tenant(noop, "t0").enqueue(time.time())
+
+
+def work(slots):
+    call_command("tenantfair_worker", concurrency=slots)

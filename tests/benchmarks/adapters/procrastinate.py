@@ -1,0 +1,31 @@
+"""procrastinate on psycopg, with a coroutine as the task."""
+
+import time
+
+from procrastinate import App, PsycopgConnector
+
+from tests.benchmarks.adapters import URL, record
+
+app = App(connector=PsycopgConnector(conninfo=URL))
+app.open()
+
+
+@app.task(name="noop")
+async def noop(enqueued_at):
+    record(enqueued_at)
+
+
+def install():
+    app.schema_manager.apply_schema()
+
+
+def enqueue_backlog(runs):
+    noop.batch_defer(*[{"enqueued_at": 0}] * runs)
+
+
+def enqueue_one():
+    noop.defer(enqueued_at=time.time())
+
+
+def work(slots):
+    app.run_worker(concurrency=slots)

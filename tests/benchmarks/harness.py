@@ -1,0 +1,174 @@
+"""A durable PostgreSQL, client processes on it, and rounds in which the clients alternate."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+import psycopg
+
+from example_project.devserver.postgres import PrivateServer
+
+ROOT = Path(__file__).parents[2]
+PEERS_PYTHON = ROOT / ".peers/bin/python"
+RELEASE, RELEASE_COMMIT = "0.1.0", "d72caf1"
+SERVER_OPTIONS = {
+    "fsync": "on",
+    "full_page_writes": "on",
+    "shared_buffers": "1GB",
+    "min_wal_size": "1GB",
+    "max_wal_size": "4GB",
+    "checkpoint_timeout": "30min",
+    "random_page_cost": "1.1",
+    "jit": "off",
+    # It would work for one side during the other side's round.
+    "autovacuum": "off",
+}
+
+
+class NotRun(Exception):
+    """Something that the workload needs is not installed."""
+
+
+class Client:
+    """A process that runs one module of `adapters`. `client.name(*args)` calls a function of that module."""
+
+    def __init__(self, command, environment):
+        self.command, self.environment = command, environment
+        self._log = tempfile.TemporaryFile("a+")  # noqa: SIM115 - closed in close()
+        self._process = subprocess.Popen(
+            command,
+            env=environment,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._log,
+            text=True,
+            start_new_session=True,
+        )
+
+    def __getattr__(self, function):
+        def call(*args):
+            self.send(function, *args)
+            return self.receive()
+
+        return call
+
+    def send(self, function, *args):
+        print(json.dumps([function, args]), file=self._process.stdin, flush=True)
+
+    def receive(self):
+        if line := self._process.stdout.readline():
+            return json.loads(line)
+        raise self.failure("ended")
+
+    def failure(self, what):
+        self._log.seek(0)
+        return RuntimeError(f"The client of {self.command[-1]} {what}:\n{self._log.read()[-4000:]}")
+
+    def close(self):
+        with self._process, self._log:
+            self._process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(5)
+            with suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+
+
+class Bench:
+    """What a workload works with. Its clients and databases last until the enclosing `scope()` ends."""
+
+    def __init__(self, server, folder, scale):
+        self.server, self.folder, self.scale = server, folder, scale
+        self.cleanup = None
+        self._numbers = count()
+        self._templates = set()
+
+    def size(self, full, least=1):
+        return max(least, round(full * self.scale))
+
+    def alternate(self, *sides, rounds=30, warm_up=True):
+        """Call each side once a round, and return each side's results without those of the warm-up round."""
+        results = [[] for _ in sides]
+        for number in range(warm_up + self.size(rounds, least=1 + warm_up)):
+            # The order is reversed every round, so that drift favours no side.
+            for side, result in list(zip(sides, results, strict=True))[:: -1 if number % 2 else 1]:
+                result.append(side())
+        return [result[warm_up:] for result in results]
+
+    @contextmanager
+    def scope(self):
+        outer = self.cleanup
+        try:
+            with ExitStack() as self.cleanup:
+                yield
+        finally:
+            self.cleanup = outer
+
+    def ours(self, adapter="ours", **settings):
+        """Return a client of the working tree on a new database. `settings` are keys of TENANTFAIR."""
+        return self._client(sys.executable, adapter, BENCH_SETTINGS=json.dumps(settings))
+
+    def release(self, **settings):
+        """Return a client that runs the last release, with that release's migrations."""
+        folder = self.folder / "release"
+        if not folder.exists():
+            command = ["git", "archive", RELEASE_COMMIT, "tenantfair"]
+            archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+            if archive.returncode:
+                raise NotRun(f"needs release {RELEASE} in the git history")
+            folder.mkdir()
+            subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, check=True)
+        return self._client(sys.executable, "ours", folder, BENCH_SETTINGS=json.dumps(settings))
+
+    def rival(self, adapter, **variables):
+        if not PEERS_PYTHON.exists():
+            raise NotRun("needs the environment that `make bench-peers` installs")
+        return self._client(PEERS_PYTHON, adapter, **variables)
+
+    def beside(self, client):
+        """Return one more process like `client`, on the same database."""
+        other = Client(client.command, client.environment)
+        self.cleanup.callback(other.close)
+        return other
+
+    def _client(self, python, adapter, package=ROOT, **variables):
+        command = [python, "-P", "-m", "tests.benchmarks.adapters", adapter]
+        template, database = f"{adapter}_{int(package == ROOT)}", f"bench_{next(self._numbers)}"
+
+        def connect(name):
+            # Nothing is inherited, so no variable can send a client to another server or broker.
+            environment = {
+                "PYTHONPATH": f"{package}{os.pathsep}{ROOT}",
+                "BENCH_URL": f"postgresql://postgres@/{name}?host={self.server.socket_dir}",
+                "BENCH_STARTS": str(self.folder / f"{name}.starts"),
+            }
+            return Client(command, environment | variables)
+
+        if template not in self._templates:
+            self._execute(f"CREATE DATABASE {template}")
+            installer = connect(template)
+            try:
+                installer.install()
+            finally:
+                installer.close()
+            self._templates.add(template)
+        self._execute(f"CREATE DATABASE {database} TEMPLATE {template}")
+        self.cleanup.callback(self._execute, f"DROP DATABASE {database} WITH (FORCE)")
+        client = connect(database)
+        self.cleanup.callback(client.close)
+        return client
+
+    def _execute(self, statement):
+        with psycopg.connect(self.server.dsn, autocommit=True) as connection:
+            connection.execute(statement)
+
+
+@contextmanager
+def start(scale):
+    with PrivateServer(options=SERVER_OPTIONS) as server, tempfile.TemporaryDirectory() as folder:
+        yield Bench(server, Path(folder), scale)

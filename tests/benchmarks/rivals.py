@@ -1,0 +1,99 @@
+"""The workloads of `make bench-peers`."""
+
+import shutil
+import socket
+import subprocess
+from functools import partial
+from statistics import median
+from typing import NamedTuple
+
+from tenantfair.conf import MAX_CAP
+from tests.benchmarks import workers
+from tests.benchmarks.report import Row, ratio
+
+
+class Shape(NamedTuple):
+    """A queue of 100,000 ready runs.
+
+    `ready` lists (tenant prefix, tenants, runs in all, priority), oldest first. `busy` tenants with the
+    prefix "b" have one run in progress, and with `at_cap` that is their cap.
+    """
+
+    ready: list
+    busy: int = 0
+    at_cap: bool = False
+
+
+SHAPES = {
+    "20,000 tenants with 5 runs each": Shape([("t", 20_000, 100_000, 0)]),
+    "200 of 400 tenants are busy": Shape([("b", 200, 50_000, 0), ("t", 200, 50_000, 0)], 200),
+    "5,000 urgent runs above 95,000": Shape([("t", 100, 95_000, 0), ("t", 100, 5000, 10)]),
+    "1,000 tenants at cap, then free ones": Shape(
+        [("b", 1000, 50_000, 0), ("t", 100, 50_000, 0)], 1000, True
+    ),
+    "50 tenants, one with a deep backlog": Shape([("deep", 1, 95_100, 0), ("t", 49, 4900, 0)]),
+    "the first half is one tenant's, at cap": Shape([("b", 1, 50_000, 0), ("t", 100, 50_000, 0)], 1, True),
+    "one tenant": Shape([("t", 1, 100_000, 0)]),
+    "one tenant, at cap": Shape([("b", 1, 100_000, 0)], 1, True),
+}
+
+
+def shapes(bench):
+    for what, shape in SHAPES.items():
+        with bench.scope():
+            ours, akadze = bench.ours(DEFAULT_MAX_ACTIVE_RUNS=MAX_CAP), bench.rival("akadze")
+            for client in (ours, akadze):
+                client.occupy("b", shape.busy, shape.at_cap)
+                for prefix, tenants, runs, priority in shape.ready:
+                    client.seed(prefix, tenants, bench.size(runs / tenants), priority)
+                client.prepare()
+            granted = 0 if shape.at_cap and len(shape.ready) == 1 else 20
+            # Both of akadze's modes keep caps, so a shape with caps is compared with the quicker one.
+            modes = (True, False) if shape.at_cap else (True,)
+            sides = [partial(akadze.time_claims, 20, 3, granted, fair) for fair in modes]
+            new, *theirs = bench.alternate(partial(ours.time_claims, 20, 3, granted), *sides, rounds=5)
+            yield ratio(what, new, "akadze", min(theirs, key=median), at_most=1)
+
+
+def throughput(bench):
+    ours = bench.ours()
+    # The slower products get fewer runs, so that each drain takes a few seconds.
+    rivals = {
+        "pgqueuer": (bench.rival("pgqueuer"), 8000),
+        "django-ox": (bench.rival("django_ox"), 1000),
+        "procrastinate": (bench.rival("procrastinate"), 1500),
+        "django-tasks-db": (bench.rival("django_tasks_db"), 1000),
+    }
+    if shutil.which("redis-server"):
+        rivals["Celery"] = bench.rival("celery", BENCH_BROKER=_start_redis(bench)), 3000
+    else:
+        yield Row("Celery needs redis-server")
+    sides = [(ours, 5000, 1), (ours, 5000, 2), *rivals.values()]
+    one, two, *results = workers.compare(bench, *(partial(workers.measure, bench, *side) for side in sides))
+
+    rates = {"1 process": one[0], "2 processes": two[0]}
+    worse, better = sorted(rates, key=lambda name: median(rates[name]))
+    yield ratio(f"no-op runs, {worse}", rates[worse], better, rates[better], "runs/s")
+    for name, (rate, _) in zip(rivals, results, strict=True):
+        yield ratio(f"no-op runs, {better}", rates[better], name, rate, "runs/s", at_least=1)
+    waits = {name: wait for name, (_, wait) in zip(rivals, results, strict=True)}
+    quickest = min(waits, key=lambda name: median(waits[name]))
+    for name, wait in waits.items():
+        yield ratio("enqueue to start", one[1], name, wait, at_most=1.2 if name == quickest else None)
+
+
+def _start_redis(bench):
+    """Start a Redis without persistence on a free loopback port, and return its URL."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    server = bench.cleanup.enter_context(
+        subprocess.Popen(command, cwd=bench.folder, stdout=subprocess.PIPE, text=True)
+    )
+    bench.cleanup.callback(server.terminate)
+    if not any("ready to accept connections" in line.lower() for line in server.stdout):
+        raise RuntimeError("redis-server did not start")
+    return f"redis://127.0.0.1:{port}/0"
+
+
+WORKLOADS = {"shapes": shapes, "throughput": throughput}

@@ -1,0 +1,46 @@
+"""Throughput and enqueue-to-start of real worker processes, measured alike for every product."""
+
+import time
+from pathlib import Path
+from statistics import median
+
+SLOTS = 16
+_PATIENCE_SECONDS = 60
+
+
+def measure(bench, client, runs=5000, processes=1):
+    """Start workers on a backlog, then enqueue single runs. Return runs a second and the median wait."""
+    runs, singles = bench.size(runs, least=50), bench.size(20, least=5)
+    log = Path(client.environment["BENCH_STARTS"])
+    log.write_text("")
+    with bench.scope():
+        workers = [bench.beside(client) for _ in range(processes)]
+        client.enqueue_backlog(runs)
+        client.vacuum()
+        for worker in workers:
+            worker.ping()
+        for worker in workers:
+            worker.send("work", SLOTS // processes)
+        # The first fifth is warm-up.
+        starts = sorted(start for start, _ in _read(log, runs, workers[0]))[runs // 5 :]
+        time.sleep(0.3)  # the last results are stored meanwhile
+        for _ in range(singles):
+            client.enqueue_one()
+            time.sleep(0.1)
+        waits = [start - sent for start, sent in _read(log, runs + singles, workers[0])[runs:]]
+    return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
+
+
+def compare(bench, *sides):
+    """Return the rates and the waits of each side. Every round starts new workers, so none is a warm-up."""
+    return [list(zip(*side, strict=True)) for side in bench.alternate(*sides, rounds=3, warm_up=False)]
+
+
+def _read(log, lines, worker):
+    """Wait until `lines` tasks have started, and return when each started and when it was enqueued."""
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while (text := log.read_text()).count("\n") < lines:
+        if time.monotonic() > deadline:
+            raise worker.failure(f"did not start {lines} runs")
+        time.sleep(0.1)
+    return [tuple(map(float, line.split())) for line in text.splitlines()]

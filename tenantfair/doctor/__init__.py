@@ -1,8 +1,8 @@
 """What is wrong with a fairness domain, and putting right what can be computed.
 
-`examine` looks at one consistent snapshot and changes nothing; `repair` puts right counts, missing partitions
-and places on the ring, identities and the policy row, and says what it changed. `reinstall` creates functions
-and triggers anew.
+`examine` looks at one consistent snapshot and changes nothing; `repair` corrects counts, missing partitions
+and ring positions, identities, the policy row and lost wake-ups, and says what it changed. `reinstall`
+creates functions and triggers anew.
 """
 
 from tenantfair.doctor.examine import Limits, examine

@@ -13,20 +13,21 @@ from django.db import connections, transaction
 from tenantfair import schema
 from tenantfair.conf import get_settings
 from tenantfair.doctor.bodies import changed_functions
+from tenantfair.doctor.kinds import UNCLAIMABLE
 from tenantfair.doctor.report import EXAMPLES, Report, collect
 from tenantfair.doctor.tasks import named_tasks, unknown_tasks
 from tenantfair.sql import load
 
 # What the schema's problems begin with when the rows cannot be asked at all.
 _HOPELESS: Final = ("column ", "table ", "found ")
-_STATEMENTS: Final = ("doctor_runs", "doctor_scopes", "doctor_policy", "doctor_load", "doctor_sessions")
+_STATEMENTS: Final = ("doctor_runs", "doctor_scopes", "doctor_policy", "doctor_sessions")
 
 Found = tuple[str, int, Sequence[str]]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Limits:
-    """From when on something is worth a word: seconds, and for expired claims a number of leases."""
+    """How long a state may last before it is a finding: seconds, or for expired claims a number of leases."""
 
     stalled_after: float = 60.0
     locked_after: float = 5.0
@@ -56,6 +57,9 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             parameters = {"most": EXAMPLES, **asdict(limits or Limits())}
             for name in _STATEMENTS:
                 found += _rows(alias, load(name), parameters)
+            if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in found):
+                for name in ("doctor_debt", "doctor_progress"):
+                    found += _rows(alias, load(name), parameters)
             pairs = named_tasks(alias)
     found += unknown_tasks(pairs)
     return Report(database=alias, taken_at=taken_at, findings=collect(found))

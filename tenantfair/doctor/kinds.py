@@ -5,14 +5,14 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-__all__ = ["KINDS", "MISFITS", "Kind", "Severity"]
+__all__ = ["KINDS", "MISFITS", "UNCLAIMABLE", "Kind", "Severity"]
 
 
 class Severity(StrEnum):
     """How bad a finding is, worst first.
 
-    Grave: work is held up or lost, or a promise is broken. Wrong: a rule is broken, and nobody waits for it.
-    Worth a look: no rule is broken, and somebody should know.
+    Grave: work is held up or lost, or a promise is broken. Wrong: a rule is broken, but no work waits.
+    Worth a look: no rule is broken, but an operator should know.
     """
 
     GRAVE = "grave"
@@ -72,44 +72,44 @@ KINDS: Final = {
         Kind(
             "policy_shape",
             Severity.GRAVE,
-            "The policy row holds a value that cannot be, so claims are refused or judge wrongly.",
+            "The policy row holds an invalid value, so claims fail or apply wrong limits.",
             "Correct the row, and restore the constraint that was off.",
         ),
         Kind(
             "partition_missing",
             Severity.GRAVE,
-            "A scope has unfinished runs or a place on the ring, but no partition: it is never served.",
+            "A scope has unfinished runs or a ring position, but no partition: it is never served.",
             _FIX,
         ),
         Kind(
             "ring_position_missing",
             Severity.GRAVE,
-            "A partition has no place on the ring: it is never served, and enqueuing for it fails.",
+            "A partition has no ring position: it is never served, and enqueuing for it fails.",
             _FIX,
         ),
         Kind(
             "ring_position_wrong",
             Severity.GRAVE,
-            "Scopes share a place on the ring, or have one that was never handed out.",
-            'See "Places on the ring" in the repair guide.',
+            "Scopes share a ring position, or have one that was never assigned.",
+            'See "Ring positions" in the repair guide.',
         ),
         Kind(
             "partition_shape",
             Severity.GRAVE,
-            "A partition holds a cap or a version that cannot be.",
-            "Reset the override by `manage.py tenantfair_caps reset`, and restore the constraint.",
+            "A partition holds an invalid cap, weight, rate, burst, parent or version.",
+            "Set the value again with `tenantfair.policy`, and restore the constraint if it is missing.",
         ),
         Kind(
             "identity_behind",
             Severity.GRAVE,
-            "The next number handed out is taken, so the next run or the next new scope is refused.",
+            "The next value of an identity column is in use, so the next new run or scope is refused.",
             _FIX,
         ),
         Kind(
             "identity_missing",
             Severity.GRAVE,
             "A table no longer numbers its rows by itself.",
-            'Restore the identity of the column: see "Places on the ring" in the repair guide.',
+            'Restore the identity of the column: see "Ring positions" in the repair guide.',
         ),
         Kind(
             "unreadable_time",
@@ -164,20 +164,33 @@ KINDS: Final = {
         Kind(
             "policy_locked",
             Severity.GRAVE,
-            "Somebody holds the policy row or the lock in front of it, so that no claim gets past.",
+            "A session holds the policy row or its advisory lock, so no claim can run.",
             "End the session or the transaction: `SELECT pg_terminate_backend(pid)`, or ROLLBACK PREPARED.",
         ),
         Kind(
             "stalled",
             Severity.GRAVE,
-            "There is due work and there are free slots, but nothing has been started for a while.",
-            "See that workers run, reach this database, are not all busy with long tasks, and what their logs"
-            " say of refused claims.",
+            "Runs are due and no cap, rate or pause holds them back, but nothing has started for a while.",
+            "Check that workers run for the queue, reach this database and are not all busy with long tasks,"
+            " and look for refused claims in their logs.",
+        ),
+        Kind(
+            "queue_unserved",
+            Severity.GRAVE,
+            "A queue has had runs that could start for a while, and no worker seems to serve it.",
+            "Start a worker with `--queue` for it or without `--queue`, or pause the queue.",
+        ),
+        Kind(
+            "wakeup_lost",
+            Severity.GRAVE,
+            "A parked tenant has runs that could start, because a write bypassed the triggers. They wait"
+            " until a worker's sweep finds them.",
+            _FIX,
         ),
         Kind(
             "count_too_high",
             Severity.WRONG,
-            "A count is higher than the scope's unfinished runs: claims look at the scope for nothing.",
+            "A count is higher than the scope's unfinished runs, so the scope never leaves the ring.",
             _FIX,
         ),
         Kind(
@@ -189,8 +202,8 @@ KINDS: Final = {
         Kind(
             "cursor_impossible",
             Severity.WRONG,
-            "The cursor stands where no place on the ring ever was.",
-            "The next claim moves it to a place that is; if it stays, see that workers run.",
+            "A cursor is at a ring position that never existed, or has a negative count.",
+            "The next claim for its queues moves it; if it stays, check that workers run.",
         ),
         Kind(
             "scope_malformed",
@@ -238,8 +251,8 @@ KINDS: Final = {
         Kind(
             "claim_expired",
             Severity.WRONG,
-            "Claims ran out long ago, and nobody has recovered them.",
-            "See that workers run; any of them recovers expired claims.",
+            "Leases expired long ago, and no worker has recovered their runs.",
+            "Check that a worker runs for their queue; it recovers expired claims.",
         ),
         Kind(
             "task_unknown",
@@ -293,13 +306,21 @@ KINDS: Final = {
             "`manage.py tenantfair_certify --clean`.",
         ),
         Kind(
+            "paused",
+            Severity.LOOK,
+            "A pause of the tenant, its parent, the queue or the domain holds back runs that are due.",
+            "Nothing, if the pause is intended; otherwise resume it.",
+        ),
+        Kind(
             "debt",
             Severity.LOOK,
-            "More runs are admitted than the cap allows: it was lowered, and nothing is revoked.",
-            "Nothing: nobody is admitted there until the debt is worked off.",
+            "A tenant or a group has more admitted runs than a cap allows. Lowering a cap revokes nothing.",
+            "Nothing: no run is admitted there until enough have ended.",
         ),
     )
 }
 
 # With any of these the database is not one to repair rows in.
 MISFITS: Final = frozenset({"schema", "function_body"})
+# With any of these the claim's own functions may fail, so the doctor does not call them.
+UNCLAIMABLE: Final = MISFITS | {"policy_extra", "policy_shape", "partition_shape", "ring_position_wrong"}

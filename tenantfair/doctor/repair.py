@@ -1,4 +1,4 @@
-"""Putting right what can be computed: counts, missing partitions and places, identities, the policy row."""
+"""Repairs what can be computed: counts, partitions, ring positions, identities, the policy row, wake-ups."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from typing import Any, Final
 from django.db import OperationalError, connections, transaction
 from psycopg.errors import DeadlockDetected, LockNotAvailable
 
+from tenantfair import wakeups
 from tenantfair.conf import get_settings
 from tenantfair.doctor.examine import examine
-from tenantfair.doctor.kinds import MISFITS
+from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError
 from tenantfair.sql import load
 
@@ -28,16 +29,19 @@ _WORDS: Final = {
     "identity_moved": "{name}: the last number handed out was {before}, is {after}",
     "policy_restored": "the policy row was put back, as a fresh install has it",
     "count_changed": "count of {name!r}: was {before}, is {after}",
-    "position_dropped": "place of {name!r} on the ring, {before}: deleted, as it had no partition",
+    "position_dropped": "ring position {before} of {name!r}: deleted, as it had no partition",
     "partition_added": "partition of {name!r}: added",
-    "position_added": "place of {name!r} on the ring: added, {after}",
+    "position_added": "ring position {after} of {name!r}: added",
     "notes_dropped": "{before} left-over notes for {name!r}: deleted",
+    "woken": "{name!r} was parked with work that can start: woken",
     "reinstalled": "{name}: put right",
 }
+# Changes that name a table; the others name a scope.
+_OF_TABLES: Final = ("identity_moved", "policy_restored")
 
 
 class RepairBlocked(TenantFairError):
-    """Somebody holds what a repair needs; nothing was changed but, perhaps, an identity moved. Try again."""
+    """Another session holds a lock that the repair needs. At most an identity was moved; try again."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -69,7 +73,12 @@ def repair(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) 
             "Nothing was repaired.",
         )
     with blocked_as_such(), transaction.atomic(using=alias, durable=True):
-        return _Repair(alias, lock_timeout_ms).all()
+        changes = _Repair(alias, lock_timeout_ms).all(
+            finds_lost=UNCLAIMABLE.isdisjoint(finding.id for finding in report.findings)
+        )
+        if changes:
+            wakeups.request(alias)
+        return changes
 
 
 @contextmanager
@@ -97,7 +106,7 @@ class _Repair:
         self._execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
         self._execute("SELECT set_config('lock_timeout', %s::text, true)", [f"{lock_timeout_ms}ms"])
 
-    def all(self) -> list[Change]:
+    def all(self, *, finds_lost: bool) -> list[Change]:
         self._move_identities()
         self._restore_policy()
         self._change("partition_added", "doctor_add_partitions", scopes=None)
@@ -106,7 +115,16 @@ class _Repair:
         self._recount([scope for scope, _ in drifted])
         self._replace([scope for scope, is_orphan in drifted if is_orphan])
         self._change("notes_dropped", "doctor_drop_notes")
+        self._nudge([change.name for change in self._changes if change.what not in _OF_TABLES])
+        if finds_lost:
+            lost = sorted(scope for (scope,) in self._execute(load("doctor_lost")))
+            self._nudge(lost)
+            self._changes += (Change(what="woken", name=scope) for scope in lost)
         return self._changes
+
+    def _nudge(self, scopes: list[str]) -> None:
+        # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
+        self._execute(load("doctor_nudge"), {"scopes": sorted(set(scopes))})
 
     def _move_identities(self) -> None:
         for behind in self._execute(load("doctor_identities")):

@@ -26,8 +26,10 @@ CLAIM = "tenantfair_claim(timestamptz, timestamptz, integer, integer, text, bool
 DAMAGES = (
     f"DROP FUNCTION {CLAIM}",
     f"ALTER FUNCTION {CLAIM} RESET ALL",
-    "DROP PROCEDURE tenantfair_claim_lap",
-    "ALTER PROCEDURE tenantfair_claim_lap SECURITY DEFINER",
+    "DROP FUNCTION tenantfair_admission, tenantfair_work, tenantfair_outlook, tenantfair_walk",
+    "ALTER FUNCTION tenantfair_find_lost SECURITY DEFINER",
+    "DROP FUNCTION tenantfair_run_changed, tenantfair_partition_changed, tenantfair_policy_changed,"
+    " tenantfair_ring_truncated CASCADE",
     "DROP TRIGGER tenantfair_run_deleted ON tenantfair_run",
     "ALTER TABLE tenantfair_run DISABLE TRIGGER tenantfair_run_inserted",
     "ALTER TABLE tenantfair_run ENABLE REPLICA TRIGGER tenantfair_run_updated",
@@ -58,12 +60,12 @@ def test_each_damage_is_put_right_and_named(alias: str, statement: str) -> None:
 
 
 def test_what_was_put_right_is_named(alias: str) -> None:
-    damage("DROP TRIGGER tenantfair_run_deleted ON tenantfair_run", "DROP PROCEDURE tenantfair_claim_lap")
+    damage("DROP TRIGGER tenantfair_run_deleted ON tenantfair_run", "DROP FUNCTION tenantfair_outlook")
 
     assert [str(change) for change in doctor.reinstall(alias)] == [
         "trigger tenantfair_run.tenantfair_run_deleted is missing: put right",
-        "found 0 functions tenantfair_claim_lap, need exactly tenantfair_claim_lap(timestamp with time zone,"
-        " integer, text, bigint, bigint, interval, text[]): put right",
+        "found 0 functions tenantfair_outlook, need exactly"
+        " tenantfair_outlook(text, timestamp with time zone): put right",
     ]
     assert doctor.reinstall(alias) == []
 

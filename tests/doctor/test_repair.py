@@ -127,7 +127,7 @@ def test_a_commit_that_holds_an_earlier_count_does_not_meet_a_repair_head_on(ali
     with closing(connect_there()) as folding, closing(connect_there()) as observer:
         folding.execute("BEGIN")
         enqueue(folding, "acme")
-        folding.execute("SELECT tenantfair_fold()")
+        folding.execute("SET CONSTRAINTS ALL IMMEDIATE")
         repairing = in_background(repair_apart, alias)
         until_someone_waits_for(folding, observer)
         enqueue(folding, "zeta")

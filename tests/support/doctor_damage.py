@@ -89,6 +89,10 @@ BROKEN = [
     Broken("identity_missing", ("ALTER TABLE tenantfair_run ALTER id DROP IDENTITY",)),
     Broken("partition_shape", (drop("partition", "cap"), change("max_active = 0", ACME, "partition"))),
     Broken("scope_malformed", (write("tenant_id", "' acme'"),)),
+    Broken("partition_shape", (change("weight = 0", ACME, "partition"),)),
+    Broken("partition_shape", (change("rate = '1/s', rate_micros = 0", ACME, "partition"),)),
+    Broken("partition_shape", (change("group_key = 'zeta'", ACME, "partition"),)),
+    Broken("wakeup_lost", ("DELETE FROM tenantfair_nudge",), True),
     # The policy
     Broken("policy_missing", ("DELETE FROM tenantfair_policy",), True),
     Broken("policy_extra", (drop("policy", "shape"), "INSERT INTO tenantfair_policy (id) VALUES (2)")),
@@ -96,6 +100,8 @@ BROKEN = [
     Broken("policy_shape", (drop("policy", "shape"), change("lease_seconds = 0", "true", "policy"))),
     Broken("cursor_impossible", (change("scan_ring_position = 1000", "true", "policy"),)),
     Broken("cursor_impossible", (drop("policy", "shape"), change("scan_fruitless = -1", "true", "policy"))),
+    Broken("cursor_impossible", ("INSERT INTO tenantfair_cursor VALUES ('{mail}', 1000, 0, NULL, 0)",)),
+    Broken("policy_shape", (change("""queue_caps = '{"default": "many"}'""", "true", "policy"),)),
     # Rows
     Broken("run_unreachable", (drop("run", "shape"), change("wake_at = NULL", QUEUED))),
     Broken("run_due_and_claimed", (drop("run", "shape"), change("wake_at = now()", CLAIMED))),
@@ -141,6 +147,14 @@ BROKEN = [
     Broken("debt", (change("max_active = 1", ACME, "partition"),)),
     Broken("recording_left", ("CREATE TABLE tenantfair_certify_journal ()",)),
     Broken("stalled", (change("wake_at = now() - interval '1 hour'", QUEUED),)),
+    Broken(
+        "queue_unserved",
+        (change("wake_at = now() - interval '1 hour', queue_name = 'mail'", QUEUED),),
+    ),
+    Broken(
+        "paused",
+        (change("wake_at = now() - interval '1 hour'", QUEUED), change("paused = true", ACME, "partition")),
+    ),
     # Tasks
     Broken("task_unknown", (change("task_path = 'nowhere.to_be_found'", QUEUED),)),
     Broken("task_unknown", (change("backend = 'nobody'", QUEUED),)),
@@ -153,6 +167,7 @@ BROKEN = [
     ),
     # The schema
     Broken("row_security", ("ALTER TABLE tenantfair_run ENABLE ROW LEVEL SECURITY",)),
+    Broken("row_security", ("ALTER TABLE tenantfair_nudge ENABLE ROW LEVEL SECURITY",)),
     Broken("schema_creators", ("GRANT CREATE ON SCHEMA tf_doctor TO PUBLIC",)),
     Broken("schema", (drop("run", "shape"),)),
     Broken("schema", (drop("run", "run_id_key"),)),

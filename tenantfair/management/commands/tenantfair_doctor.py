@@ -35,8 +35,8 @@ class Command(DomainCommand):
         parser.add_argument(
             "--fix",
             action="store_true",
-            help="recompute counts; add missing partitions, places on the ring and the policy row; move"
-            " identities that are behind; say what was changed",
+            help="recompute counts; add missing partitions, ring positions and the policy row; move"
+            " identities that are behind; wake tenants whose wake-up was lost; say what was changed",
         )
         parser.add_argument(
             "--reinstall",
@@ -45,7 +45,7 @@ class Command(DomainCommand):
             " that put right",
         )
         for name, default, what in (
-            ("stalled", Limits().stalled_after, "due work and free slots, but nothing started for so long"),
+            ("stalled", Limits().stalled_after, "work could have started for so long and has not"),
             (
                 "snapshot",
                 Limits().snapshot_after,

@@ -43,6 +43,11 @@ broken AS (
         || ', lease ' || policy.lease_seconds
         || ', attempts ' || policy.max_attempts
         || ', budget ' || policy.scan_budget
+        || ', share ' || policy.share
+        || ', rate ' || coalesce(policy.rate, 'null')
+        || ', burst ' || coalesce(policy.burst::text, 'null')
+        || ', queue caps ' || left(policy.queue_caps::text, 200)
+        || ', paused queues ' || left(policy.paused_queues::text, 200)
         || CASE WHEN policy.initialized_at IS NULL THEN ', not initialised' ELSE ', initialised' END
     FROM tenantfair_policy AS policy
     WHERE (
@@ -58,19 +63,28 @@ broken AS (
         AND policy.lease_seconds BETWEEN 1 AND 86400
         AND policy.max_attempts BETWEEN 1 AND 32767
         AND policy.scan_budget BETWEEN 32 AND 4096
+        AND policy.share IN ('starts', 'slots')
+        AND tenantfair_rate_is_well_formed(policy.rate, policy.rate_micros, policy.burst)
+        AND jsonb_typeof(policy.paused_queues) = 'array'
+        AND jsonb_typeof(policy.queue_caps) = 'object'
+        AND NOT policy.queue_caps @? 'strict $.* ? (@.type() != "number" || @ < 1 || @ > 2147483647)'::jsonpath
     ) IS NOT TRUE
     UNION ALL
     SELECT
         'cursor_impossible',
-        'cursor ' || policy.scan_ring_position || ', laps ' || policy.scan_laps
-        || ', highest position ' || greatest(identity.highest, identity.last)
-    FROM tenantfair_policy AS policy
+        coalesce('queues ' || stored.queues::text || ': ', '') || 'cursor ' || stored.ring_position
+        || ', laps ' || stored.laps || ', highest position ' || greatest(identity.highest, identity.last)
+    FROM (
+        SELECT queues, ring_position, laps, turn_used FROM tenantfair_cursor
+        UNION ALL
+        SELECT NULL, scan_ring_position, scan_laps, least(scan_turn_used, scan_fruitless) FROM tenantfair_policy
+    ) AS stored
     JOIN identity
         ON identity.name = 'tenantfair_schedule.ring_position'
-    WHERE least(policy.scan_laps, policy.scan_ring_position, policy.scan_fruitless) < 0
+    WHERE least(stored.laps, stored.ring_position, stored.turn_used) < 0
         OR (
             identity.is_readable IS NOT FALSE
-            AND policy.scan_ring_position > greatest(identity.highest, identity.last)
+            AND stored.ring_position > greatest(identity.highest, identity.last)
         )
     UNION ALL
     SELECT

@@ -22,6 +22,13 @@ scopes AS (
         coalesce(unfinished.number, 0) AS unfinished,
         part.scope_key IS NOT NULL AS has_partition,
         part.max_active,
+        part.weight,
+        part.rate,
+        part.burst,
+        part.group_key,
+        part.weight BETWEEN 1 AND 256
+            AND tenantfair_rate_is_well_formed(part.rate, part.rate_micros, part.burst)
+            AND part.group_key IS NOT DISTINCT FROM parent.group_key AS has_valid_options,
         part.partition_version,
         part.admission_epoch,
         part.created_at,
@@ -33,6 +40,8 @@ scopes AS (
     FROM unfinished
     FULL JOIN tenantfair_partition AS part
         ON part.scope_key = unfinished.scope_key
+    LEFT JOIN tenantfair_partition AS parent
+        ON parent.scope_key = part.group_key
     FULL JOIN places
         ON places.scope_key = coalesce(unfinished.scope_key, part.scope_key)
 ),
@@ -87,8 +96,13 @@ broken AS (
             (
                 'partition_shape',
                 0,
-                scopes.max_active < 1 OR least(scopes.partition_version, scopes.admission_epoch) < 0,
+                scopes.max_active < 1 OR least(scopes.partition_version, scopes.admission_epoch) < 0
+                OR NOT scopes.has_valid_options,
                 scopes.label || ' has cap ' || coalesce(scopes.max_active::text, 'null')
+                || ', weight ' || scopes.weight
+                || ', rate ' || coalesce(scopes.rate, 'null')
+                || ', burst ' || coalesce(scopes.burst::text, 'null')
+                || ', parent ' || quote_nullable(nullif(scopes.group_key, scopes.scope_key))
                 || ', version ' || scopes.partition_version
                 || ', epoch ' || scopes.admission_epoch
             ),

@@ -6,6 +6,7 @@ WITH needed (relation, attribute) AS (
         ('tenantfair_partition', 'scope_key'),
         ('tenantfair_schedule', 'scope_key'),
         ('tenantfair_schedule', 'ring_position'),
+        ('tenantfair_cursor', 'queues'),
         ('tenantfair_run', 'id'),
         ('tenantfair_run', 'run_id')
 ),
@@ -32,7 +33,10 @@ broken AS (
         'row_security',
         relation.relname
     FROM pg_class AS relation
-    WHERE relation.oid IN (SELECT to_regclass(needed.relation) FROM needed)
+    WHERE relation.oid IN (
+            SELECT to_regclass(needed.relation) FROM needed
+            UNION ALL VALUES (to_regclass('tenantfair_nudge')), (to_regclass('tenantfair_alarm'))
+        )
         AND relation.relrowsecurity
 )
 SELECT

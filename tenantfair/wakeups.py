@@ -25,8 +25,9 @@ Due = datetime | timedelta | None
 def request(using: str | None = None, *, due: Iterable[Due] = (None,)) -> None:
     """Wake the workers of `using` once the current transaction commits, or now when there is none.
 
-    `due` says when each piece of the work is: at a time, after a delay, or at once. Nobody is woken for work
-    that is not due yet at the commit, nor for what a savepoint rolls back. A failure to send is never seen.
+    `due` says when each piece of the work is: at a time, after a delay, or at once. Workers are not woken for
+    work that their next poll will find before it is due, nor for what a savepoint rolls back. A failure to
+    send is never seen.
     """
     settings = get_settings()
     if not settings.listen:
@@ -36,7 +37,7 @@ def request(using: str | None = None, *, due: Iterable[Due] = (None,)) -> None:
     soonest = min(map(_seconds_until, due), default=None)
     if soonest is None:
         return
-    moment = time.monotonic() + soonest
+    moment = time.monotonic() + soonest - settings.poll_interval
     if connection.in_atomic_block:
         # One hint serves the enqueues of a savepoint and of those inside it, so a loop of them stays cheap.
         hint, is_current = internals.last_commit_hook(connection)

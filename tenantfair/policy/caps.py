@@ -9,6 +9,7 @@ from django.db import connections, models, transaction
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
+from tenantfair import wakeups
 from tenantfair.conf import Share, get_settings
 from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion
 from tenantfair.models import Partition, Policy
@@ -40,11 +41,12 @@ PRISTINE = DefaultPolicy(
 def announce(
     sender: type[models.Model], *, using: str, scope_key: str | None, cap: int | None, version: int
 ) -> None:
-    """Send `cap_changed` once the change is committed: at once outside a transaction."""
+    """Send `cap_changed` and wake idle workers after the commit; at once outside a transaction."""
     send = partial(
         cap_changed.send_robust, sender=sender, using=using, scope_key=scope_key, cap=cap, version=version
     )
     transaction.on_commit(send, using=using)
+    wakeups.request(using)
 
 
 def describe(row: Policy) -> DefaultPolicy:

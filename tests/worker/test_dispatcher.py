@@ -304,6 +304,19 @@ def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(
     assert [sweep_after(seconds) for seconds in (0, 4, 1, 5)] == [2, 0, 1, 2]
 
 
+def test_a_poll_ends_when_locks_block_a_whole_lap(other: Session) -> None:
+    for number in range(40):
+        run_in("queued", tenant_id=f"locked {number}")
+    other.execute("BEGIN")
+    other.execute("SELECT FROM tenantfair_run FOR UPDATE")
+
+    with Bench(threads=2) as bench:
+        bench.until_polled()
+
+    assert bench.launched == []
+    assert 2 <= len(bench.demands) <= 3
+
+
 def test_nothing_that_could_be_granted_is_no_claim() -> None:
     policy_in_force(max_active=1)
     run_in("scheduled")

@@ -26,7 +26,7 @@ def validate_priority(value: object) -> int:
     """Return `value` as a plain integer; raise `InvalidRun` unless the engine can order by it."""
     if isinstance(value, bool) or not isinstance(value, int) or not _LOWEST <= value <= _HIGHEST:
         raise InvalidRun(
-            f"priority must be a whole number between {_LOWEST} and {_HIGHEST}, not {value!r:.80}"
+            f"priority must be a whole number between {_LOWEST} and {_HIGHEST}. Got {value!r:.80}."
         )
     if value and not supports_priorities():
         raise InvalidRun(

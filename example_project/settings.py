@@ -64,6 +64,9 @@ if django.VERSION >= (6, 1):
 else:
     EMAIL_BACKEND = MAIL_BACKEND
 
-# All that tenantfair needs: the tasks go to its backend, and a customer has at most so many runs at a time.
+# All that tenantfair needs: its backend, and a cap on each customer's runs. SHARE is optional.
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
-TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=4)}
+TENANTFAIR = {
+    "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
+    "SHARE": env("SHARE", default="slots"),
+}

@@ -1,80 +1,132 @@
-"""One engine at work: a database of its own, migrated and recorded, with real workers beside it."""
+"""The example under one way of scheduling: a database of its own, with real workers."""
 
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+import json
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 import psycopg
 
-from example_project.demo import journal
-from example_project.demo.record import Record
+from example_project.demo.queries import load_sql
 from example_project.devserver.database import scratch_database
-from example_project.devserver.processes import Child, child, manage
+from example_project.devserver.processes import Child, ChildFailed, child, manage, pause
+from tenantfair.conf import MAX_CAP
 
-QUIET_MAIL = "django.core.mail.backends.dummy.EmailBackend"
+# How long to wait for a child process beyond the time that its work needs.
+PATIENCE_SECONDS = 120.0
+_POLL_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
 class Engine:
-    """A way of choosing whose run is next, by the settings that ask for it."""
+    """A way of choosing the next run. `share` is the SHARE setting, or None for a queue without tenants."""
 
     name: str
-    settings: str
+    share: str | None = None
+
+    @property
+    def environment(self) -> dict[str, str]:
+        if self.share is None:
+            return {"DJANGO_SETTINGS_MODULE": "example_project.demo.settings_legacy"}
+        return {"DJANGO_SETTINGS_MODULE": "example_project.settings", "SHARE": self.share}
 
 
-LEGACY = Engine("Legacy", "example_project.demo.settings_legacy")
-TENANT_FAIR = Engine("TenantFair", "example_project.settings")
+FIFO = Engine("FIFO")
+STARTS = Engine("starts", "starts")
+SLOTS = Engine("slots", "slots")
+
+
+class Job(NamedTuple):
+    """A run that is enqueued for `user` at second `at` of a schedule, and sleeps for `seconds`."""
+
+    at: float
+    user: str
+    seconds: float
+
+
+class Ran(NamedTuple):
+    """A job that has started. Times are seconds of the database's clock; `finished` may be None."""
+
+    user: str
+    enqueued: float
+    started: float
+    finished: float | None
+    completed: bool
 
 
 @dataclass
 class Site:
-    """The example, migrated into a database of its own; `workers` are running."""
+    """The example in a database of its own. `children` must keep running while the site is waited for."""
 
+    engine: Engine
     url: str
     environment: Mapping[str, str]
-    workers: list[Child] = field(default_factory=list)
+    children: list[Child] = field(default_factory=list)
 
-    def manage(self, *arguments: str, stdin: str | None = None) -> None:
+    def manage(self, *arguments: str) -> None:
         """Run one management command on this database."""
-        manage(*arguments, environment=self.environment, stdin=stdin)
+        manage(*arguments, environment=self.environment)
+
+    @contextmanager
+    def running(self, *arguments: str) -> Iterator[Child]:
+        """Run a management command during the block."""
+        with child(*arguments, environment=self.environment) as command:
+            self.children.append(command)
+            try:
+                yield command
+            finally:
+                self.children.remove(command)
 
     @contextmanager
     def working(self, *, processes: int, threads: int) -> Iterator[None]:
-        """Have workers run during the block; they are asked to stop together at its end."""
+        """Run workers during the block. They stop at its end without finishing their runs."""
+        command = ("tenantfair_worker", f"--concurrency={threads}", "--drain-timeout=0")
         with ExitStack() as stack:
             for _ in range(processes):
-                worker = child("tenantfair_worker", f"--concurrency={threads}", environment=self.environment)
-                self.workers.append(stack.enter_context(worker))
-            try:
-                yield
-            finally:
-                for each in self.workers:
-                    each.ask_to_stop()
-                self.workers.clear()
+                stack.enter_context(self.running(*command))
+            yield
 
-    def record(self) -> Record:
-        """Read what the database noted of all that happened."""
-        return journal.read(self.url)
+    def feeding(self, jobs: Iterable[Job]) -> AbstractContextManager[Child]:
+        """Start a process that enqueues each job at its time, and ends after the last one."""
+        lines = "".join(json.dumps(job) + "\n" for job in jobs)
+        return child("feed", environment=self.environment, stdin=lines)
 
-    @contextmanager
-    def connection(self) -> Iterator[psycopg.Connection]:
-        """Open a connection that sees each statement's own moment."""
-        with psycopg.connect(self.url, autocommit=True) as connection:
-            yield connection
+    def wait_until(self, condition: str, *parameters: object, seconds: float = 0) -> None:
+        """Poll the SQL file `condition`, which should hold within about `seconds`; else `ChildFailed`."""
+        deadline = time.monotonic() + seconds + PATIENCE_SECONDS
+        query = load_sql(condition)
+        with self.connection() as connection:
+            while connection.execute(query, parameters).fetchone() != (True,):
+                if time.monotonic() > deadline:
+                    raise ChildFailed(f"timed out under {self.engine.name}, waiting for {condition}")
+                pause(_POLL_SECONDS, *self.children)
+
+    def rows(self, name: str) -> list[tuple[Any, ...]]:
+        """Return the rows of the SQL file `name`."""
+        with self.connection() as connection:
+            return connection.execute(load_sql(name)).fetchall()
+
+    def jobs(self) -> list[Ran]:
+        """Return the jobs that have started."""
+        return [Ran(*row) for row in self.rows("jobs")]
+
+    def connection(self) -> psycopg.Connection:
+        """Open a connection in autocommit mode."""
+        return psycopg.connect(self.url, autocommit=True)
 
 
 @contextmanager
-def site(server_url: str, engine: Engine, *, purpose: str, cap: int, recorded: bool = True) -> Iterator[Site]:
+def site(server_url: str, engine: Engine, *, purpose: str, cap: int | None = None) -> Iterator[Site]:
     """Yield the example under `engine` in a new database, which is dropped when the block ends."""
     with scratch_database(server_url, f"{purpose}_{engine.name.lower()}") as url:
         environment = {
+            **engine.environment,
             "DATABASE_URL": url,
-            "DJANGO_SETTINGS_MODULE": engine.settings,
-            "MAX_ACTIVE_RUNS": str(cap),
-            "MAIL_BACKEND": QUIET_MAIL,
+            "MAX_ACTIVE_RUNS": str(cap or MAX_CAP),
+            "MAIL_BACKEND": "django.core.mail.backends.dummy.EmailBackend",
             "DEBUG": "0",
         }
         manage("migrate", "--verbosity=0", environment=environment)
-        if recorded:
-            journal.install(url)
-        yield Site(url, environment)
+        yield Site(engine, url, environment)

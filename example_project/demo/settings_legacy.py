@@ -1,7 +1,6 @@
-"""The same service on a queue that knows no tenants: whatever has waited longest goes first.
+"""The same service on a FIFO queue, which the demo and the replay compare with.
 
-It is what the demo and the replay compare with. The engine refuses tenant ids, so whose run it is stands in
-the run's arguments alone.
+This engine refuses tenant ids, so only a run's arguments say whose it is.
 """
 
 from example_project.settings import *  # noqa: F403

@@ -57,6 +57,7 @@ def _serve(server_url: str, port: int, noisy: int) -> None:
         }
         manage("migrate", "--verbosity=0", environment=environment)
         manage("load", f"--noisy={noisy}", environment=environment)
+        manage("limits", environment=environment)
         account = [f"--username={USER}", f"--email={USER}@example.com"]
         manage("createsuperuser", "--noinput", *account, environment=environment)
         # Static files of the admin are served in debug mode only.
@@ -69,6 +70,8 @@ def _serve(server_url: str, port: int, noisy: int) -> None:
             print(
                 f"\nCustomers  http://{address}/\n"
                 f"Admin      http://{address}/admin/   user {USER}, password {password}\n"
+                "Tenants    quiet-01 has a weight, noisy a rate, quiet-02 and quiet-03 a parent;"
+                " quiet-04 is paused\n"
                 "Ctrl-C stops everything.\n",
                 flush=True,
             )

@@ -60,18 +60,18 @@ def child(
     *arguments: str, environment: Mapping[str, str], stdin: str | None = None, quiet: bool = True
 ) -> Iterator["Child"]:
     """Run a management command beside the block and end it with the block; `quiet` keeps what it says."""
-    with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as log:
+    with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as log:
         given.write((stdin or "").encode())
         given.seek(0)
         process = subprocess.Popen(
             [sys.executable, str(MANAGE), *arguments],
             env={**os.environ, **environment},
             stdin=given,
-            stdout=log if quiet else None,
+            stdout=out if quiet else None,
             stderr=log if quiet else None,
             process_group=0,  # Ctrl-C reaches the starter alone, which then ends its children in order
         )
-        running = Child(arguments[0], process, log)
+        running = Child(arguments[0], process, out, log)
         try:
             yield running
         finally:
@@ -81,8 +81,8 @@ def child(
 class Child:
     """A management command that runs."""
 
-    def __init__(self, name: str, process: subprocess.Popen[bytes], log: IO[bytes]) -> None:
-        self._name, self._process, self._log = name, process, log
+    def __init__(self, name: str, process: subprocess.Popen[bytes], out: IO[bytes], log: IO[bytes]) -> None:
+        self._name, self._process, self._out, self._log = name, process, out, log
 
     @property
     def pid(self) -> int:
@@ -103,6 +103,13 @@ class Child:
         if code != 0:
             raise self._failure(f"ended with code {code}")
 
+    def output(self) -> str:
+        """Wait for its end and return its standard output; `ChildFailed` if it printed nothing."""
+        code = self._process.wait()
+        if text := _text(self._out):
+            return text
+        raise self._failure(f"ended with code {code} and no output")
+
     def ask_to_stop(self) -> None:
         """Send SIGTERM, unless it has ended."""
         if self._process.poll() is None:
@@ -118,9 +125,13 @@ class Child:
             self._process.wait()
 
     def _failure(self, what: str) -> ChildFailed:
-        self._log.seek(0)
-        lines = self._log.read().decode(errors="replace").splitlines()
+        lines = [*_text(self._out).splitlines(), *_text(self._log).splitlines()]
         return ChildFailed("\n".join([f"{self._name} {what}", *lines[-_LOG_LINES:]]))
+
+
+def _text(file: IO[bytes]) -> str:
+    file.seek(0)
+    return file.read().decode(errors="replace")
 
 
 def pause(seconds: float, *children: Child) -> None:

@@ -1,63 +1,61 @@
-"""What a replay prints: about the log, and the tenants' waits under both engines side by side."""
+"""What a replay prints: what is replayed, and the waits under each engine in seconds of the log."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
-from example_project.demo.replay.figures import Figures, jain, percentile
-from example_project.demo.replay.run import Pace, Replayed
+from example_project.demo.figures import percentile
+from example_project.demo.replay.run import Pace
 from example_project.demo.replay.swf import Log
+from example_project.demo.replay.waits import HEAVIEST, Waited, by_user, figures
 
-_NOTE = """\
-Note: this log gives no submit times; what stands in their place are start times. The waits below
-are those of jobs submitted when the originals started."""
-_SUMMARY = """\
-Slowdown is (wait + run) / run. Jain's index of the tenants' slowdowns is 1 when all are slowed down
-alike, which one queue for all brings about by making everybody wait for the busiest."""
+IDEAL = "ideal FIFO"
+_TITLES = (
+    "lighter half of the users, p95",
+    "median user, p95",
+    f"{HEAVIEST} heaviest users, p95",
+    "all jobs, mean",
+)
+_STARTS_NOTE = "This log records start times only, so they stand in for the submit times."
+_LEGEND = f"""\
+Users are ranked by the sum of their run times. "{IDEAL}" is computed for a queue without overhead:
+the further FIFO is from it, the more this machine has distorted the replay. A lower --speed helps."""
 
 
 def about(name: str, log: Log, pace: Pace) -> str:
     """Return what is replayed, and how."""
     users = len({job.user for job in log.jobs})
-    span = log.jobs[-1].submit - log.jobs[0].submit
+    cap = "no cap" if pace.cap is None else f"a cap of {pace.cap}"
     lines = [
-        f"{name}: {len(log.jobs):,} jobs of {users} users over {span / 3600:,.1f} hours,"
+        f"{name}: {len(log.jobs):,} jobs of {users} users over {log.span / 3600:,.1f} hours,"
         f" {len(log.problems)} bad lines skipped.",
-        f"Replayed {pace.speed:,.0f} times as fast by one worker with {pace.concurrency} threads.",
-        f"TenantFair admits at most {pace.cap} runs of a user at a time.",
+        *([_STARTS_NOTE] if log.submits_are_starts else []),
+        f"One worker with {pace.threads} threads and {cap}, at {pace.speed:,.0f} times the speed of the log.",
     ]
-    if span:
-        load = sum(job.run for job in log.jobs) / span / pace.concurrency
-        lines.append(f"While jobs are being submitted, {load:.0%} of the worker's time is asked for.")
-    return "\n".join([*lines, _NOTE] if log.submits_are_starts else lines)
+    if log.span:
+        lines.append(
+            f"The jobs arrive within {log.span / pace.compression / pace.speed:,.0f} s, at a load of"
+            f" {log.load(pace.threads) * pace.compression:.2f}"
+            f" (submit times divided by {pace.compression:.3g})."
+        )
+    return "\n".join(lines)
 
 
-def table(left: Replayed, right: Replayed) -> str:
-    """Return waits in seconds of compressed time and slowdowns, the tenant with the most jobs first."""
-    both = (left, right)
-    header = "".join(f"{name:>9}" for name in ("p50", "p95", "max", "slowdown"))
-    counts = {user: figures.jobs for each in both for user, figures in each.tenants.items()}
-    return "\n".join(
-        [
-            f"{'waits in seconds':24}" + "".join(f"   {each.engine.name:^36}" for each in both).rstrip(),
-            f"{'tenant':16}{'jobs':>8}" + f"   {header}" * 2,
-            *(
-                f"{user:16}{count:8,}" + "".join(f"   {_cells(each.tenants.get(user))}" for each in both)
-                for user, count in sorted(counts.items(), key=lambda item: (-item[1], item[0]))
-            ),
-            _summary("median slowdown", both, lambda values: f"{percentile(values, 0.5):.1f}"),
-            _summary("Jain's index", both, lambda values: f"{jain(values):.3f}"),
-            "",
-            _SUMMARY,
-        ]
-    )
+def summary(waits: Mapping[str, Sequence[Waited]], users: Sequence[str], speed: float) -> str:
+    """Return the table of waits by group of users, with a column for each engine."""
+    columns = [figures(each, users) for each in waits.values()]
+    rows = zip(_TITLES, zip(*columns, strict=True), strict=True)
+    return f"{_table('waits in seconds of the log', waits, rows, speed)}\n\n{_LEGEND}"
 
 
-def _cells(figures: Figures | None) -> str:
-    if figures is None:
-        return "-".rjust(9) * 4
-    waits = (figures.p50, figures.p95, figures.longest)
-    return "".join(f"{wait:9.3f}" for wait in waits) + f"{figures.slowdown:9.1f}"
+def per_user(waits: Mapping[str, Sequence[Waited]], users: Sequence[str], speed: float) -> str:
+    """Return the table of each user's p95 wait, the heaviest user first."""
+    columns = [by_user(each) for each in waits.values()]
+    rows = ((user, [percentile(column[user], 0.95) for column in columns]) for user in users)
+    return _table("p95 wait in seconds of the log", waits, rows, speed)
 
 
-def _summary(title: str, both: Sequence[Replayed], figure: Callable[[Sequence[float]], str]) -> str:
-    slowdowns = [sorted(figures.slowdown for figures in each.tenants.values()) for each in both]
-    return f"{title:24}" + "".join(f"{figure(values) if values else '-':>39}" for values in slowdowns)
+def _table(
+    title: str, names: Iterable[str], rows: Iterable[tuple[str, Sequence[float]]], speed: float
+) -> str:
+    header = f"{title:32}" + "".join(f"{name:>12}" for name in names)
+    lines = (f"{label:32}" + "".join(f"{wait * speed:12,.0f}" for wait in row) for label, row in rows)
+    return "\n".join([header, *lines])

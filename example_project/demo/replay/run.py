@@ -1,68 +1,60 @@
-"""One replay: the same jobs, at the same compressed times, under one engine and a real worker."""
+"""One replay: the jobs of a log at compressed times, with a real worker for each engine."""
 
-import json
-import time
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 
-from example_project.demo.engines import TENANT_FAIR, Engine, Site, site
-from example_project.demo.judge import Verdict, judge
-from example_project.demo.queries import load_sql
-from example_project.demo.replay.figures import Figures, Finished, by_tenant
-from example_project.demo.replay.swf import Job
-from example_project.devserver.processes import ChildFailed, pause
-
-# Jobs shorter than this many seconds of the log count as this long in a slowdown, as is the custom.
-SHORTEST = 10.0
-_PATIENCE = 60.0
+from example_project.demo.certificate import Verdicts
+from example_project.demo.engines import Engine, Job, site
+from example_project.demo.replay.swf import Log
+from example_project.demo.replay.waits import Waited
+from example_project.devserver.processes import ChildFailed
 
 
 @dataclass(frozen=True)
 class Pace:
-    """How fast the log is replayed, and by how much: `speed` seconds of the log pass in one."""
+    """How a log is replayed.
 
+    `compression` divides the submit times alone, which changes the load. `speed` then divides all times.
+    """
+
+    compression: float
     speed: float
-    concurrency: int
-    cap: int
+    threads: int
+    cap: int | None
+
+    def schedule(self, log: Log) -> list[Job]:
+        """Return the log's jobs in seconds of the replay."""
+        first = log.jobs[0].submit
+        return [
+            Job((job.submit - first) / self.compression / self.speed, job.user, job.run / self.speed)
+            for job in log.jobs
+        ]
 
 
-@dataclass(frozen=True)
-class Replayed:
-    """What came of it. `verdict` is None where no promise was made."""
+def replay(
+    engines: Sequence[Engine], jobs: Sequence[Job], pace: Pace, server_url: str, verdicts: Verdicts
+) -> dict[str, list[Waited]]:
+    """Run `jobs` under all engines at the same time, and return the waits by the engine's name.
 
-    engine: Engine
-    tenants: dict[str, Figures]
-    verdict: Verdict | None
-    unfinished: int
-
-
-def replay(engine: Engine, jobs: Sequence[Job], pace: Pace, server_url: str) -> Replayed:
-    """Run `jobs` through a worker under `engine`, in a database that is gone afterwards."""
-    with site(server_url, engine, purpose="replay", cap=pace.cap) as place:
-        with place.working(processes=1, threads=pace.concurrency):
-            place.manage("feed", stdin=_schedule(jobs, pace.speed))
-            _wait_for_the_last(place, sum(job.run for job in jobs) / pace.speed)
-        with place.connection() as connection:
-            rows = connection.execute(load_sql("replay_outcomes")).fetchall()
-        verdict = judge(place.record()) if engine is TENANT_FAIR else None
-    finished = [Finished(user, wait, run) for user, wait, run, completed in rows if completed]
-    tenants = by_tenant(finished, shortest=SHORTEST / pace.speed)
-    return Replayed(engine, tenants, verdict, len(jobs) - len(finished))
-
-
-def _schedule(jobs: Sequence[Job], speed: float) -> str:
-    first = jobs[0].submit
-    return "".join(
-        json.dumps({"at": (job.submit - first) / speed, "user": job.user, "seconds": job.run / speed}) + "\n"
-        for job in jobs
-    )
-
-
-def _wait_for_the_last(place: Site, work: float) -> None:
-    """Return once nothing is left to do; by itself that takes at most the sum of all run times."""
-    give_up = time.monotonic() + work + _PATIENCE
-    with place.connection() as connection:
-        while connection.execute(load_sql("unfinished")).fetchone()[0] > 0:
-            if time.monotonic() > give_up:
-                raise ChildFailed("the worker did not finish the replayed jobs in time")
-            pause(0.1, *place.workers)
+    In the same total time, engines that run side by side can go slower than engines that take turns. That
+    makes the worker's overhead a smaller part of each job.
+    """
+    with ExitStack() as stack:
+        sites = [
+            stack.enter_context(site(server_url, each, purpose="replay", cap=pace.cap)) for each in engines
+        ]
+        for service in sites:
+            stack.enter_context(service.working(processes=1, threads=pace.threads))
+        for service in sites:
+            stack.enter_context(verdicts.recording(service))
+        for feed in [stack.enter_context(service.feeding(jobs)) for service in sites]:
+            feed.wait()
+        waits = {}
+        for service in sites:
+            service.wait_until("all_finished", seconds=sum(job.seconds for job in jobs))
+            name, completed = service.engine.name, [job for job in service.jobs() if job.completed]
+            if len(completed) != len(jobs):
+                raise ChildFailed(f"{len(completed):,} of {len(jobs):,} jobs completed under {name}")
+            waits[name] = [Waited(job.user, job.started - job.enqueued) for job in completed]
+        return waits

@@ -44,6 +44,15 @@ class Log:
     header: str = ""
 
     @property
+    def span(self) -> float:
+        """The seconds from the first submit to the last."""
+        return self.jobs[-1].submit - self.jobs[0].submit
+
+    def load(self, threads: int) -> float:
+        """Return the share of the threads' time that the jobs need while they arrive; 0 without a span."""
+        return sum(job.run for job in self.jobs) / self.span / threads if self.span else 0.0
+
+    @property
     def submits_are_starts(self) -> bool:
         """Whether the log has no submit times of its own: by its header, or because nobody ever waited."""
         return bool(_STARTS_FOR_SUBMITS.search(self.header)) or not any(job.wait for job in self.jobs)

@@ -7,7 +7,7 @@ import re
 import signal
 import subprocess
 import sys
-from collections import Counter
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,13 +16,9 @@ import psycopg
 import pytest
 from django.db import connection
 
-from example_project.demo.judge import Bound, Verdict, Window
-from example_project.demo.main import THREADS, Load, failures
+from example_project.demo.backlog import THREADS
 
 ROOT = Path(__file__).resolve().parents[3]
-# The demo asks for 20 windows. Only those of the first lap are certain, one for each customer: later ones
-# count only if nobody finishes meanwhile.
-SMALL = ("--noisy=60", "--quiet=20", "--each=3")
 
 
 @contextmanager
@@ -50,62 +46,40 @@ def leftovers(demo: subprocess.Popen[str]) -> list[str]:
         return [name for (name,) in rows]
 
 
-@pytest.mark.parametrize("workers", [1, 2])
-def test_the_demo_shows_both_engines_and_ends_well(workers: int) -> None:
-    # Legacy claims do not wait for each other, so one can overtake the runs that another has just locked.
-    overtaken = (workers - 1) * THREADS
+def row(output: str, name: str, pattern: str) -> list[float]:
+    """Return the numbers in the table row `name`, where each # in `pattern` stands for one."""
+    found = re.search(rf"^ +{name} +" + pattern.replace("#", r"([\d.]+)"), output, re.MULTILINE)
+    assert found, output
+    return [float(number) for number in found.groups()]
 
-    with demo_with(*SMALL, f"--workers={workers}") as demo:
+
+def test_the_demo_shows_both_acts_and_is_certified() -> None:
+    with demo_with("--noisy=100", "--quiet=20", "--each=3", "--long=2") as demo:
         output, _ = demo.communicate(timeout=300)
 
     assert demo.returncode == 0, output
-    waits = dict(re.findall(r"^(quiet-\d\d) +(.*)$", output, re.MULTILINE))
-    assert len(waits) == 20
-    for quiet_before, line in enumerate(waits.values()):
-        legacy, fair = (int(line.split()[column].replace(",", "")) for column in (0, 5))
-        assert legacy >= 60 + 3 * quiet_before - overtaken
-        # One run for each customer before it, but the lap's last call shares out all of its demand.
-        assert quiet_before < fair <= quiet_before + THREADS
-    assert "Caps    never exceeded" in output
-    assert "Bound   exceeded in none" in output
-    assert "Both promises kept." in output
+    # FIFO claims do not wait for each other, so one can overtake the runs that the other worker has locked.
+    assert row(output, "FIFO", "# to # ")[0] >= 100 - THREADS
+    # One turn for the noisy customer and for each earlier quiet one.
+    assert row(output, "starts", "# to # ")[1] <= 20
+    long_under_starts, _, _, jain_under_starts = row(output, "starts", "#% +#% to #% +#")
+    long_under_slots, _, _, jain_under_slots = row(output, "slots", "#% +#% to #% +#")
+    assert long_under_slots < long_under_starts
+    assert jain_under_slots > jain_under_starts
+    assert "Alone, that tenant drains 32 runs" in output
+    assert re.search(r"judged [\d,]+ of [\d,]+ waits", output)
+    assert "No cap was exceeded" in output
     assert leftovers(demo) == []
-
-
-LOAD = Load(noisy=1, quiet=1, each=1, workers=1, cap=1, windows=2)
-FINE = Window("a", 2, Bound(1, 1, 2), Bound(1, 8, 2))
-ALONE = Window("a", 1, Bound(0, 0, 1), Bound(0, 0, 1))
-PASSED_OVER = Window("a", 2, Bound(2, 2, 2), Bound(1, 8, 2))
-
-
-@pytest.mark.parametrize(
-    ("verdict", "completed", "complaint"),
-    [
-        (Verdict(eligible=[FINE, FINE]), 2, None),
-        (Verdict(eligible=[FINE, FINE]), 1, "1 of 2 runs completed under Legacy"),
-        (Verdict(eligible=[FINE, FINE], over_cap=["a"]), 2, "a cap was exceeded"),
-        (Verdict(eligible=[FINE, PASSED_OVER]), 2, "passed over more often than the bound allows"),
-        (Verdict(eligible=[FINE, ALONE]), 2, "1 eligible windows with competitors, not 2"),
-        (Verdict(eligible=[FINE], ineligible=Counter(reason=9)), 2, "1 eligible windows with competitors"),
-    ],
-)
-def test_the_demo_fails_for_a_broken_promise_and_for_too_little_evidence(
-    verdict: Verdict, completed: int, complaint: str | None
-) -> None:
-    found = list(failures(LOAD, verdict, {"Legacy": completed}))
-
-    assert len(found) == (complaint is not None)
-    assert (complaint or "") in "".join(found)
 
 
 @pytest.mark.parametrize("sign", [signal.SIGTERM, signal.SIGINT])
 def test_a_demo_that_is_stopped_leaves_nothing_running(sign: signal.Signals) -> None:
     with demo_with("--noisy=2000") as demo:
-        assert demo.stdout is not None
-        for line in demo.stdout:
-            if line.startswith("Legacy"):
-                break
-        children = children_of(demo.pid)
+        deadline = time.monotonic() + 120
+        while len(children := children_of(demo.pid)) < 2:  # the two workers
+            assert demo.poll() is None
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
         assert len(leftovers(demo)) == 1
 
         demo.send_signal(sign)

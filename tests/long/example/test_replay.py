@@ -1,19 +1,21 @@
-"""The replay of job logs: reading them, summing them up, and one replay from end to end."""
+"""The replay of job logs: reading them, and replays from end to end."""
 
 from __future__ import annotations
 
 import gzip
 import os
+import re
 import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from django.core.management import CommandError, call_command
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from example_project.demo.replay.figures import Figures, Finished, by_tenant, jain, percentile
+from example_project.demo.management.commands.replay import Command
 from example_project.demo.replay.swf import BadLine, Job, UnreadableLog, parse_job, parse_log, read_log
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -160,62 +162,47 @@ def test_the_synthetic_log_has_300_lines_of_which_8_are_bad() -> None:
     assert not log.submits_are_starts
 
 
-def test_percentiles_are_nearest_ranks() -> None:
-    values = [1.0, 2.0, 3.0, 4.0]
+def test_the_synthetic_log_is_replayed_under_fifo_and_both_shares() -> None:
+    done = replay(SYNTHETIC, "--seconds", 3, "--concurrency", 4, "--load", 0.9, "--users")
 
-    assert [percentile(values, share) for share in (0.0, 0.5, 0.51, 0.95, 1.0)] == [1, 2, 3, 4, 4]
-
-
-def test_jain_s_index_is_1_for_equals_and_1_in_n_for_one_who_has_all() -> None:
-    assert jain([3, 3, 3]) == pytest.approx(1)
-    assert jain([5, 0, 0, 0]) == pytest.approx(1 / 4)
-    assert jain([]) == jain([0, 0]) == 1
-
-
-def test_a_tenant_s_figures_bound_the_slowdown_of_jobs_that_hardly_ran() -> None:
-    finished = [Finished("a", 1.0, 1.0), Finished("a", 3.0, 0.0), Finished("b", 0.0, 0.1)]
-
-    assert by_tenant(finished, shortest=0.5) == {
-        "a": Figures(jobs=2, p50=1.0, p95=3.0, longest=3.0, slowdown=4.0),
-        "b": Figures(jobs=1, p50=0.0, p95=0.0, longest=0.0, slowdown=1.0),
-    }
-
-
-def test_the_synthetic_log_is_replayed_under_both_engines() -> None:
-    done = replay(SYNTHETIC, "--seconds", 3, "--concurrency", 4, "--cap", 2)
-
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "287 jobs of 14 users" in done.stdout
     assert "8 bad lines skipped" in done.stdout
     assert "start times" not in done.stdout
     assert "line 36 skipped: 16 fields instead of 18" in done.stderr
-    assert "Legacy" in done.stdout
-    assert "TenantFair" in done.stdout
+    assert "at a load of 0.90" in done.stdout
+    assert re.search(
+        r"ideal FIFO +FIFO +starts +slots\nlighter half of the users, p95( +[\d,]+){4}\n", done.stdout
+    )
     assert "user-14" in done.stdout
-    assert "Jain's index" in done.stdout
-    assert "Caps    never exceeded" in done.stdout
-    assert "Bound   exceeded in none" in done.stdout
+    assert "No cap was exceeded" in done.stdout
 
 
-def test_a_replay_of_nothing_is_an_error(tmp_path: Path) -> None:
-    path = tmp_path / "empty.swf"
-    path.write_text("; Version: 2.2\n")
+@pytest.mark.parametrize(
+    ("text", "options", "message"),
+    [
+        ("; Version: 2.2", [], "holds no jobs"),
+        (GOOD, ["--load=0.9"], "--load needs jobs that take time and are not all submitted at once"),
+        (GOOD, ["--speed=0.001"], "would take over 50 minutes"),
+    ],
+)
+def test_a_replay_that_cannot_be_made_is_an_error(tmp_path, text, options, message):
+    path = tmp_path / "log.swf"
+    path.write_text(f"{text}\n")
 
-    done = replay(path)
-
-    assert done.returncode == 1
-    assert "holds no jobs" in done.stderr
+    with pytest.raises(CommandError, match=message):
+        call_command(Command(), path, *options)
 
 
 @pytest.mark.skipif(not NASA.exists(), reason=f"there is no {NASA.name}; TENANTFAIR_SWF may name one")
 def test_the_nasa_log_is_replayed_and_its_lack_of_submit_times_said() -> None:
-    done = replay(NASA, "--limit", 300, "--seconds", 4)
+    done = replay(NASA, "--limit", 300, "--seconds", 4, "--load", 0.9, "--share", "slots", "--cap", 4)
 
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "300 jobs" in done.stdout
     assert "start times" in done.stdout
-    assert "Caps    never exceeded" in done.stdout
-    assert "Bound   exceeded in none" in done.stdout
+    assert re.search(r"ideal FIFO +FIFO +slots\n", done.stdout)
+    assert "No cap was exceeded" in done.stdout
 
 
 @pytest.mark.skipif(not NASA.exists(), reason=f"there is no {NASA.name}; TENANTFAIR_SWF may name one")

@@ -9,7 +9,19 @@ import sys
 from pathlib import Path
 from urllib.request import urlopen
 
+import psycopg
+from django.db import connection
+
 ROOT = Path(__file__).resolve().parents[3]
+
+
+def options_in(database: str) -> list[tuple]:
+    """Return the tenants that have a scheduling option."""
+    with psycopg.connect(**connection.get_connection_params() | {"dbname": database}) as site:
+        return site.execute(
+            "SELECT scope_key, weight, rate, group_key, paused FROM tenantfair_partition"
+            " WHERE weight > 1 OR rate IS NOT NULL OR group_key <> scope_key OR paused ORDER BY 1"
+        ).fetchall()
 
 
 def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
@@ -34,6 +46,13 @@ def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
 
             assert address.startswith("http://127.0.0.1:"), said
             assert len(password) >= 12
+            assert options_in(f"tenantfair_site_{site.pid}") == [
+                ("noisy", 1, "120/m", None, False),
+                ("quiet-01", 3, None, None, False),
+                ("quiet-02", 1, None, "reseller", False),
+                ("quiet-03", 1, None, "reseller", False),
+                ("quiet-04", 1, None, None, True),
+            ]
             with urlopen(address, timeout=30) as page:
                 assert b'href="/customers/noisy/"' in page.read()
             with urlopen(f"{address}admin/login/", timeout=30) as page:

@@ -1,55 +1,51 @@
-"""`manage.py feed`: what a replay enqueues from, line by line, each at its time."""
+"""`manage.py feed`: enqueues a schedule of jobs, each at its time."""
 
 import json
 import sys
 import time
-from argparse import ArgumentParser
+from collections import deque
 from typing import Any
 from uuid import UUID
 
 from django.core.management.base import BaseCommand, CommandError
 
-from example_project.demo.replay.tasks import stand_in
+from example_project.demo.engines import PATIENCE_SECONDS, Job
+from example_project.demo.tasks import stand_in
 from tenantfair import runs
 from tenantfair.conf import get_settings
 
-_WARM_UP_SECONDS = 60.0
-
 
 class Command(BaseCommand):
-    """Enqueues a schedule read from standard input.
+    """Reads the schedule from standard input.
 
-    It first has the worker do one run that nobody counts, so that the first job does not wait for its start.
+    It first waits for one run that is not measured, so that no job's wait includes the worker's start.
     """
 
-    help = "Enqueue stand-ins for jobs: JSON lines with at, user and seconds, in the order of `at`."
+    help = "Enqueue stand-ins for jobs: JSON lines of [at, user, seconds], in the order of `at`."
     requires_system_checks = ()
 
-    def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("--no-warm-up", action="store_true", help="do not wait for a worker first")
-
-    def handle(self, *args: Any, no_warm_up: bool, **options: Any) -> None:
-        schedule = [json.loads(line) for line in sys.stdin]
-        if not no_warm_up:
-            _wait_for_worker(runs.enqueue_many([_stand_in("", 0)])[0])
+    def handle(self, *args: Any, **options: Any) -> None:
+        schedule = deque(Job(*json.loads(line)) for line in sys.stdin)
+        _wait_for(runs.enqueue_many([_stand_in(Job(0, "", 0))])[0])
         began = time.monotonic()
         while schedule:
-            time.sleep(max(began + schedule[0]["at"] - time.monotonic(), 0))
+            time.sleep(max(began + schedule[0].at - time.monotonic(), 0))
             elapsed = time.monotonic() - began
-            due = [job for job in schedule if job["at"] <= elapsed]
-            schedule = schedule[len(due) :]
-            runs.enqueue_many(_stand_in(job["user"], job["seconds"]) for job in due)
+            due = []
+            while schedule and schedule[0].at <= elapsed:
+                due.append(_stand_in(schedule.popleft()))
+            runs.enqueue_many(due)
 
 
-def _stand_in(user: str, seconds: float) -> runs.NewRun:
+def _stand_in(job: Job) -> runs.NewRun:
     named = get_settings().tenant_mode == "required"
-    tenant = (user or runs.TENANTLESS) if named else None
-    return runs.NewRun(task=stand_in, args=[user, seconds], tenant_id=tenant)
+    tenant = (job.user or runs.TENANTLESS) if named else None
+    return runs.NewRun(task=stand_in, args=[job.user, job.seconds], tenant_id=tenant)
 
 
-def _wait_for_worker(run_id: UUID) -> None:
-    give_up = time.monotonic() + _WARM_UP_SECONDS
+def _wait_for(run_id: UUID) -> None:
+    deadline = time.monotonic() + PATIENCE_SECONDS
     while runs.get(run_id).state != "completed":
-        if time.monotonic() > give_up:
-            raise CommandError("no worker took up the first run")
+        if time.monotonic() > deadline:
+            raise CommandError("no worker completed the first run")
         time.sleep(0.05)

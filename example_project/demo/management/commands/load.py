@@ -10,6 +10,7 @@ from django.core.management.base import BaseCommand
 
 from example_project.statements.models import Customer
 from example_project.statements.uploads import submit_many
+from tenantfair import policy
 from tenantfair.conf import get_settings
 from tenantfair.management.values import integer
 
@@ -40,6 +41,7 @@ class Command(BaseCommand):
     def handle(self, *args: Any, noisy: int, quiet: int, each: int, **options: Any) -> None:
         shares = {"noisy": noisy} | {f"quiet-{number:02}": each for number in range(1, quiet + 1)}
         required = get_settings().tenant_mode == "required"
+        policy.synchronize()
         for slug, count in shares.items():
             name = slug.replace("-", " ").capitalize()
             customer, _ = Customer.objects.get_or_create(

@@ -1,36 +1,49 @@
-"""`manage.py replay PATH`: a real job log, under both engines."""
+"""`manage.py replay PATH`: a real job log under FIFO and under each SHARE."""
 
 import os
 from argparse import ArgumentParser, ArgumentTypeError
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
-from example_project.demo.engines import LEGACY, TENANT_FAIR, Engine
-from example_project.demo.replay.printing import about, table
-from example_project.demo.replay.run import Pace, Replayed, replay
+from example_project.demo.certificate import Verdicts
+from example_project.demo.engines import FIFO, SLOTS, STARTS
+from example_project.demo.replay import printing
+from example_project.demo.replay.run import Pace, replay
 from example_project.demo.replay.swf import Log, UnreadableLog, read_log
-from example_project.demo.report import verdict_lines
+from example_project.demo.replay.waits import by_work, ideal_fifo
 from example_project.devserver.processes import ChildFailed, Stopped, stoppable
-from tenantfair.management.values import DAY, duration, integer
+from tenantfair.conf import MAX_CAP
+from tenantfair.management.values import DAY, MINUTE, duration, integer
 
-# Much faster, and the waits would be those for the worker's own doings.
-_JOBS_A_SECOND = 50
+# At a much higher rate, the worker's overhead would cause most of the waiting.
+_JOBS_A_SECOND = 60
 _SECONDS = 20
+# A certificate records for an hour at most.
+_LONGEST = 50 * MINUTE
+_SHARES = {engine.share: engine for engine in (STARTS, SLOTS)}
 
 
 class Command(BaseCommand):
-    """Makes the log's users tenants, compresses its time, and compares."""
+    """Makes the log's users tenants, compresses its time, and compares their waits."""
 
-    help = "Replay a job log in Standard Workload Format (plain or .gz) under TenantFair and under Legacy."
-    # They may ask the database, and this command works in databases of its own only.
+    help = "Replay a job log in Standard Workload Format (plain or .gz) under FIFO, starts and slots."
+    # The checks may query the default database, and this command uses only databases of its own.
     requires_system_checks = ()
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("path", type=Path, help="the log")
         parser.add_argument("--limit", type=integer(1), metavar="N", help="replay the first N jobs only")
+        parser.add_argument(
+            "--share", action="append", choices=_SHARES, help="the SHARE to compare with FIFO (both)"
+        )
+        parser.add_argument(
+            "--load",
+            type=_positive,
+            metavar="X",
+            help="scale the submit times alone, so that the jobs need this share of the threads' time",
+        )
         pace = parser.add_mutually_exclusive_group()
         pace.add_argument("--speed", type=_positive, metavar="X", help="let X seconds of the log pass in one")
         pace.add_argument(
@@ -41,18 +54,15 @@ class Command(BaseCommand):
         )
         parser.add_argument(
             "--concurrency",
-            type=integer(1),
-            default=4,
+            type=integer(1, 1000),
+            default=16,
             metavar="N",
             help="threads of the worker (%(default)s)",
         )
         parser.add_argument(
-            "--cap",
-            type=integer(1),
-            default=2,
-            metavar="N",
-            help="runs of one tenant at a time (%(default)s)",
+            "--cap", type=integer(1, MAX_CAP), metavar="N", help="runs of one user at a time (no cap)"
         )
+        parser.add_argument("--users", action="store_true", help="also print each user's p95 wait")
 
     def handle(self, *args: Any, path: Path, limit: int | None, **options: Any) -> None:
         try:
@@ -61,42 +71,42 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from error
         for number, reason in log.problems:
             self.stderr.write(f"line {number} skipped: {reason}")
-        pace = Pace(_speed(log, options["speed"], options["seconds"]), options["concurrency"], options["cap"])
-        self.stdout.write(about(path.name, log, pace))
+        pace = _pace(log, options)
+        jobs = pace.schedule(log)
+        if max(job.at + job.seconds for job in jobs) > _LONGEST:
+            raise CommandError(
+                f"the replay would take over {_LONGEST // MINUTE} minutes; give --limit or a higher --speed"
+            )
+        self.stdout.write(printing.about(path.name, log, pace))
+        self.stdout.flush()
+        engines = [FIFO, *(_SHARES[share] for share in dict.fromkeys(options["share"] or _SHARES))]
+        verdicts = Verdicts()
         try:
             with stoppable():
-                results = [self._replay(engine, log, pace) for engine in (LEGACY, TENANT_FAIR)]
+                waits = replay(engines, jobs, pace, os.environ["DATABASE_URL"], verdicts)
         except ChildFailed as error:
             raise CommandError(str(error)) from error
         except Stopped as stop:
             raise SystemExit(stop.code) from stop
-        self.stdout.write("\n" + table(*results))
-        self._judge(results)
-
-    def _replay(self, engine: Engine, log: Log, pace: Pace) -> Replayed:
-        self.stdout.write(f"{engine.name} ...")
-        self.stdout.flush()
-        return replay(engine, log.jobs, pace, os.environ["DATABASE_URL"])
-
-    def _judge(self, results: Iterable[Replayed]) -> None:
-        """Print what became of the promises; `CommandError` when one was broken or a job is missing."""
-        broken = []
-        for result in results:
-            if result.unfinished:
-                broken.append(f"{result.unfinished} jobs did not complete under {result.engine.name}")
-            if result.verdict is not None:
-                self.stdout.write("\n" + "\n".join(verdict_lines(result.verdict)))
-                broken += [f"over its cap: {line}" for line in result.verdict.over_cap]
-                broken += [f"above its bound: {window.scope}" for window in result.verdict.breaches]
-        if broken:
-            raise CommandError("; ".join(broken))
+        waits = {printing.IDEAL: ideal_fifo(jobs, pace.threads), **waits}
+        users = by_work(jobs)
+        if options["users"]:
+            self.stdout.write("\n" + printing.per_user(waits, users, pace.speed))
+        self.stdout.write("\n" + printing.summary(waits, users, pace.speed))
+        self.stdout.write("\n" + verdicts.summary())
+        if failures := verdicts.failures():
+            raise CommandError("; ".join(failures))
 
 
-def _speed(log: Log, speed: float | None, seconds: float | None) -> float:
-    """How many seconds of the log pass in one."""
-    span = log.jobs[-1].submit - log.jobs[0].submit
-    longest = max(job.run for job in log.jobs)
-    return speed or max(span, longest) / (seconds or max(_SECONDS, len(log.jobs) / _JOBS_A_SECOND)) or 1.0
+def _pace(log: Log, options: dict[str, Any]) -> Pace:
+    threads, compression = options["concurrency"], 1.0
+    if options["load"] is not None:
+        if not log.load(threads):
+            raise CommandError("--load needs jobs that take time and are not all submitted at once")
+        compression = options["load"] / log.load(threads)
+    length = max(log.span / compression, *(job.run for job in log.jobs))
+    seconds = options["seconds"] or max(_SECONDS, len(log.jobs) / _JOBS_A_SECOND)
+    return Pace(compression, options["speed"] or length / seconds or 1.0, threads, options["cap"])
 
 
 def _positive(text: str) -> float:

@@ -1,4 +1,4 @@
-"""The stand-in for a job of the log."""
+"""A task that stands in for work of a given length."""
 
 import time
 
@@ -8,5 +8,5 @@ from tenantfair.compat import task
 
 @task
 def stand_in(user: str, seconds: float) -> None:
-    """Take as long as the job took, in compressed time; `user` says whose it is where runs have no tenant."""
+    """Sleep for `seconds`. `user` names the job's owner under FIFO, where runs have no tenant."""
     time.sleep(seconds)

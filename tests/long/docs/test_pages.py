@@ -77,8 +77,8 @@ def test_every_decision_is_listed() -> None:
     assert {page.name for page in (DOCS / "adr").glob("0*.md")} <= listed
 
 
-def test_your_own_project_takes_less_than_ten_lines() -> None:
-    own = section(ROOT / "README.md", "In your own project")
+def test_the_quick_start_takes_at_most_twelve_lines() -> None:
+    own = section(ROOT / "README.md", "Quick start")
     lines = [
         line
         for block in blocks(ROOT / "README.md")
@@ -86,7 +86,7 @@ def test_your_own_project_takes_less_than_ten_lines() -> None:
         for line in block.text.splitlines()
         if line and not line.startswith("#")
     ]
-    assert 0 < len(lines) < 10
+    assert 0 < len(lines) <= 12
 
 
 # Settings

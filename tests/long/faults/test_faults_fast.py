@@ -22,6 +22,7 @@ FAST = [
     "idle_transaction: idle in transaction",
     "transaction_mode: serializable",
     "network: reply lost",
+    "network: silent connection",
     "dns: name not found",
 ]
 

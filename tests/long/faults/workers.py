@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tenantfair.sql import load
 from tests.long.faults.proxy import Proxy
 from tests.long.faults.scenario import NotRun, Scenario, assert_sound, enter, scenario
 from tests.long.faults.server import FaultStage, World
@@ -135,7 +134,7 @@ def silent_connection(world: World, times: int) -> int:
             gate = stage.gate()
             (held,) = stage.add("hold", str(gate))
             stage.until_started(held)
-            rule = proxy.rule(load("due_work_exists")[:60].encode(), "silence")
+            rule = proxy.rule(b"tenantfair_next_claim_at(", "silence")
             assert rule.fired.wait(30)
             gate.open()
             _once_each(stage, [held])

@@ -20,7 +20,8 @@ def test_a_locked_table_is_logged_and_stops_the_health_file(stage, tmp_path):
     worker = stage.start_worker("--health-file", str(health))
     until(health.exists, "the worker is healthy")
     with stage.connect() as holder, holder.transaction():
-        holder.execute("LOCK TABLE tenantfair_run")
+        # An idle claim reads no run.
+        holder.execute("LOCK TABLE tenantfair_run, tenantfair_nudge")
         until(lambda: worker.said().count("lock timeout") >= 2, "the worker says why it waits")
         health.unlink()
         until(lambda: worker.said().count("lock timeout") >= 4, "the worker goes on trying")

@@ -11,6 +11,7 @@ import pytest
 from tests.long.processes.stage import ROOT, Stage, until
 
 TRIGGERS = "SELECT count(*) AS n FROM pg_trigger WHERE starts_with(tgname, 'tenantfair_certify_')"
+ALL_TRIGGERS = 13
 
 
 @pytest.fixture
@@ -25,7 +26,7 @@ def certify(stage: Stage) -> Iterator[subprocess.Popen[str]]:
         stderr=subprocess.STDOUT,
         text=True,
     ) as command:
-        until(lambda: triggers(stage) == 8, "it records")
+        until(lambda: triggers(stage) == ALL_TRIGGERS, "it records")
         yield command
         command.kill()
 
@@ -48,7 +49,7 @@ def test_signal_ends_the_recording_and_leaves_nothing(
 def test_killed_recorder_stops_nobody(stage: Stage, certify: subprocess.Popen[str]) -> None:
     certify.kill()
     certify.wait()
-    assert triggers(stage) == 8
+    assert triggers(stage) == ALL_TRIGGERS
     stage.enqueue("quick", count=3)
     stage.until_all("completed")
     done = stage.manage("tenantfair_certify", "--clean")

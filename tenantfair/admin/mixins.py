@@ -85,7 +85,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
-    ) -> Any:
+    ) -> HttpResponse:
         scope_key = getattr(context["adminform"].form.instance, "scope_key", None)
         context["pause_notes"] = pause_notes(None if context.get("object_id") is None else scope_key)
         return super().render_change_form(request, context, *args, **kwargs)

@@ -26,10 +26,10 @@ COLUMNS: Final = (
     "debt",
     "unfinished",
     "oldest_wait",
+    "held_by",
+    "scheduling",
     "ring_position",
     "grants",
-    "scheduling",
-    "held_by",
 )
 
 _LIMITS: Final = {

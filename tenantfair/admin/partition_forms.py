@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from django import forms
@@ -94,7 +94,7 @@ class OverrideForm(OptionFields, _PartitionForm):
             )
         return cleaned
 
-    def _values(self, of: dict[str, Any]) -> str:
+    def _values(self, of: Mapping[str, Any]) -> str:
         cap = override_text(of["max_active"])
         if not self.changed_options:
             return cap

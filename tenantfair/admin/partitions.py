@@ -138,7 +138,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
-    ) -> Any:
+    ) -> HttpResponse:
         """Add links to the scope's parent or to its first members, as far as this person may see them."""
         obj = context["adminform"].form.instance
         keys = self.get_queryset(request).order_by("scope_key").values_list("scope_key", flat=True)

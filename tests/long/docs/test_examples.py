@@ -175,6 +175,8 @@ def test_the_grants_are_enough_for_each_role() -> None:
         drain()
         cursor.execute("SET ROLE shop_admin")
         policy.put_override("acme", 2)
+        policy.configure("acme", weight=2, parent="holding")
+        policy.pause_queue("imports")
         call_command("tenantfair_inspect", "--scope", "acme")
         call_command("tenantfair_prune", "--older-than", "0s")
         cursor.execute("SET ROLE shop_web")

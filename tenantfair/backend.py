@@ -163,7 +163,7 @@ class TenantFairBackend(BaseTaskBackend):
     supports_get_result = True
 
     @classproperty
-    def supports_priority(cls) -> bool:  # type: ignore[override]
+    def supports_priority(cls) -> bool:
         """True unless the engine is the legacy one. A priority orders the due runs of one tenant."""
         return supports_priorities()
 

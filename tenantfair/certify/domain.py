@@ -17,10 +17,14 @@ from tenantfair.certify.record import NEVER, Change, Claim, Nudges, Options, Pol
 
 @dataclass(slots=True)
 class Tenant:
-    """`runs` are by state and queue. `in_line` is the tick at which it last went to the back of its group."""
+    """One tenant, with its runs by state and queue.
+
+    `joined` is the tick at which its group last changed, and `in_line` that at which it last went to the back.
+    """
 
     options: Options
     position: int = 0
+    joined: int = 0
     in_line: int = 0
     runs: dict[tuple[str, str], Times] = field(default_factory=dict)
 
@@ -153,7 +157,7 @@ class Domain:
             self._groups[before].discard(options.scope)
             if options.group is not None:
                 self._groups[options.group].add(options.scope)
-            tenant.in_line = self.tick()
+            tenant.joined = tenant.in_line = self.tick()
         tenant.options = options
         return {before, tenant.place}
 

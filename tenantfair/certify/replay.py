@@ -58,7 +58,7 @@ class _Judge:
         if claim.queues not in self.rotations:
             self.rotations[claim.queues] = Rotation(self._domain, self.verdict, self._older)
         rotation = self.rotations[claim.queues]
-        rotation.begin(call, continues_turn=self._continues_turn(call))
+        rotation.begin(call)
 
         changed, locked = self._contested(call.during, claim), self._contested(call.uncommitted, claim)
         others = Interference(self.apply(call.during), changed, locked)
@@ -83,13 +83,6 @@ class _Judge:
         places = self.apply(batch.changes)
         check_limits(batch.grants, claim, before, edited, domain, self.verdict)
         return places
-
-    def _continues_turn(self, call: Call) -> bool:
-        before = call.claim.before
-        first = next((batch for batch in call.batches if batch.grants), None)
-        if first is None or first.is_loan or not before.turn_used:
-            return False
-        return self._domain[self._domain[first.grants[0].scope].place].position == before.position
 
     def _contested(self, changes: Iterable[Change], claim: Claim) -> set[str]:
         """Return the places whose options, or runs that could start, are among the changes."""

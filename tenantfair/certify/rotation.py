@@ -33,7 +33,7 @@ class Rotation:
         self._timers: list[tuple[int, str]] = []
         self._looked_at: list[tuple[int, set[str]]] = []
 
-    def begin(self, call: Call, *, continues_turn: bool) -> None:
+    def begin(self, call: Call) -> None:
         """Open and end waits as the call's first snapshot shows the domain."""
         claim, waits, budget = call.claim, self.waits, self._domain.policy.budget
         if claim.before != self._cursor:
@@ -41,8 +41,7 @@ class Rotation:
             self.give_up(Reason.MISSING)
         alarms = [c.position for batch in call.batches for c in batch.changes if isinstance(c, Alarm)]
         has_more_alarms = len(alarms) >= min(budget, _ALARMS_OF_A_POSITION)
-        # A turn that is continued was counted before, but is new to the waits that begin now.
-        since = Counts(waits.turns - continues_turn, waits.runs, waits.finished_calls)
+        since = Counts(waits.turns, waits.runs, waits.finished_calls)
         waiting = {place: self.review(place, claim) for place in sorted(self._to_review(claim))}
         for place, scopes in waiting.items():
             position = self._domain[place].position
@@ -72,7 +71,8 @@ class Rotation:
         """End the waits at a place that are over, and return the tenants that wait there."""
         waiting, next_at = self._domain.waiting(place, claim)
         for wait in self.waits.at(place):
-            if wait.scope not in waiting or wait.position != self._domain[place].position:
+            has_moved = self._domain[wait.scope].joined > wait.tick
+            if wait.scope not in waiting or has_moved or wait.position != self._domain[place].position:
                 self.waits.end(wait.scope)
         if next_at < NEVER:
             heappush(self._timers, (next_at, place))

@@ -64,6 +64,11 @@ class Waits:
     def count(self, place: str, weight: int, runs: int, *, is_new_turn: bool) -> None:
         """Count a grant against every open wait."""
         self.turns += is_new_turn
+        # A turn that is continued was counted before, but is new to the waits that began with this call.
+        for wait in () if is_new_turn else reversed(self.by_scope.values()):
+            if wait.since.calls < self.finished_calls:
+                break
+            wait.since = wait.since._replace(grants=wait.since.grants - 1)
         self.runs += runs
         self._served += [Recent() for _ in range(weight - len(self._served))]
         tick = self._domain.tick()

@@ -67,3 +67,13 @@ def test_a_queue_cap_lets_mail_pass_the_tenants_own_imports(domain):
 def test_a_set_of_queues_needs_names(domain, queues):
     with pytest.raises(errors.InvalidParameterValue):
         domain.claim(queues=queues)
+
+
+def test_an_admitted_run_behind_hundreds_of_a_paused_queue_is_not_parked_away(domain):
+    """Parking reads a bounded number of admitted runs, so it does not see this one."""
+    domain.ready("a", 300, queue_name="bulk")
+    last = domain.ready("a", wake=-1, queue_name="mail")
+    domain.options(paused_queues='["bulk"]')
+
+    assert domain.claim(queues=["other"]).outcomes == []
+    assert domain.ids(domain.claim(5, queues=["mail"]).outcomes) == last

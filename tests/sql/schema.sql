@@ -449,7 +449,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_expired_before timestamp with time zone)
 --     RETURNS jsonb
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 c7b96e3ff3f74f18c39a74cca3c28f13
+--     body md5 e7ee3c4b175dd96d780f09f1a1a965f0
 
 -- FUNCTION tenantfair_partition_changed()
 --     RETURNS trigger
@@ -563,7 +563,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         eligible_at timestamp with time zone,
 --         claim_attempts integer)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 dec2d8c5634ee60c4acb7a0959b7c7ff
+--     body md5 ebd117d82cacaf79ebe6ebc6ee6b3747
 
 -- FUNCTION tenantfair_ring(p_after bigint, p_until bigint, p_queues text[])
 --     RETURNS TABLE(ring_position bigint)
@@ -662,7 +662,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_queued integer)
 --     RETURNS SETOF tenantfair_candidate
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 1de57a5541a3149074b9b668401e0ce7
+--     body md5 5e5591a3ba6ba202dcb94883786224ae
 
 -- FUNCTION tenantfair_tenant_is_well_formed(p_tenant_id text)
 --     RETURNS boolean
@@ -680,7 +680,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         reason text,
 --         claimed_at timestamp with time zone)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 233e58768605207e754a80a7dfc41f05
+--     body md5 adab62b5875db28d531d1d45730ddc8a
 
 -- FUNCTION tenantfair_trace_rows(p_plan tenantfair_plan,
 --         p_picked tenantfair_picked,

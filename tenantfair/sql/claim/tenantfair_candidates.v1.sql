@@ -26,7 +26,8 @@ $tenantfair_queued_candidates$;
 --
 -- Among admitted runs, poison comes first and then the oldest; at a demand of one the preferred class comes before
 -- both. At a higher demand the heads of the two classes, ready and expired, lead. There are eight admitted
--- candidates more than the share, in case other sessions hold some of them.
+-- candidates more than the share, in case other sessions hold some of them. They are chosen among the oldest of
+-- each class, so that a deep debt costs no more than a small one.
 CREATE OR REPLACE FUNCTION tenantfair_tenant_candidates(
     p_tenant tenantfair_partition, p_partition tid, p_policy tenantfair_policy, p_request tenantfair_request,
     p_share integer, p_queued integer
@@ -40,15 +41,22 @@ BEGIN
     WITH queued AS (
         SELECT * FROM tenantfair_queued_candidates(p_tenant, p_partition, p_policy, p_request, p_queued)
     ),
+    admitted AS NOT MATERIALIZED (
+        SELECT * FROM tenantfair_restartable(p_tenant.scope_key, p_request.now, p_request.expired_before) AS run
+        WHERE NOT p_tenant.paused AND NOT p_policy.paused_queues ? run.queue_name
+            AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
+    ),
     candidate AS (
         SELECT
             run.id, run.version, run.work_class, run.eligible_at,
             run.claim_attempts >= p_request.max_attempts AS is_poison,
             NULL::integer AS room,
             row_number() OVER (ORDER BY run.eligible_at, run.id) AS place
-        FROM tenantfair_restartable(p_tenant.scope_key, p_request.now, p_request.expired_before) AS run
-        WHERE NOT p_tenant.paused AND NOT p_policy.paused_queues ? run.queue_name
-            AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
+        FROM (
+            (SELECT * FROM admitted WHERE work_class = 'admitted_ready' ORDER BY eligible_at, id LIMIT p_share + 64)
+            UNION ALL
+            (SELECT * FROM admitted WHERE work_class = 'expired' ORDER BY eligible_at, id LIMIT p_share + 64)
+        ) AS run
         UNION ALL
         SELECT id, version, work_class, eligible_at, is_poison, room, row_number() OVER () FROM queued
     )

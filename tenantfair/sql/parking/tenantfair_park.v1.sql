@@ -67,7 +67,7 @@ BEGIN
         FROM turn
         CROSS JOIN LATERAL (
             SELECT
-                array_agg(work.queue_name) FILTER (WHERE work.ready_at <= p_now) AS queues,
+                array_agg(coalesce(work.queue_name, '')) FILTER (WHERE work.ready_at <= p_now) AS queues,
                 min(work.ready_at) FILTER (WHERE work.ready_at > p_now AND isfinite(work.ready_at)) AS due_at,
                 min(work.claimed_at) AS claimed_at,
                 bool_or(work.reason IS NOT NULL) AS is_limited,

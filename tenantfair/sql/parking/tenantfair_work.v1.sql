@@ -4,7 +4,7 @@
 -- One row for each lane of queued runs, for each queue with admitted runs that can start again, and for the oldest
 -- live claim. `due_at` is when the work is due. `ready_at` is when it can start if no transaction writes; infinity
 -- means never. `reason` names the limit that holds it back: paused, at_cap or rate_limited. A live claim has only
--- `claimed_at`. A pause of the whole domain is left to the caller.
+-- `claimed_at`. A null `queue_name` stands for any queue. A pause of the whole domain is left to the caller.
 
 CREATE OR REPLACE FUNCTION tenantfair_tenant_work(
     p_tenant tenantfair_partition, p_policy tenantfair_policy, p_now timestamptz, p_expired_before timestamptz
@@ -42,7 +42,15 @@ AS $tenantfair_tenant_work$
         NULL
     FROM (
         SELECT run.queue_name, min(run.eligible_at) AS eligible_at
-        FROM tenantfair_restartable(p_tenant.scope_key, 'infinity', p_expired_before) AS run
+        FROM (
+            -- The last row that is read stands for the unread ones, which may be due and in any queue.
+            SELECT
+                CASE WHEN row_number() OVER unsorted < 256 THEN run.queue_name END,
+                CASE WHEN row_number() OVER unsorted < 256 THEN run.eligible_at ELSE least(run.eligible_at, p_now) END
+            FROM tenantfair_restartable(p_tenant.scope_key, 'infinity', p_expired_before) AS run
+            WINDOW unsorted AS (ROWS CURRENT ROW)
+            LIMIT 256
+        ) AS run (queue_name, eligible_at)
         GROUP BY run.queue_name, run.eligible_at > p_now
     ) AS run
     UNION ALL

@@ -638,7 +638,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_request tenantfair_request)
 --     RETURNS tenantfair_visit[]
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 b89e25c86ff66cba1b1ffdd441dd753f
+--     body md5 3eecc025867c2585a702ce61853aaf1e
 
 -- FUNCTION tenantfair_schedule_guard()
 --     RETURNS trigger

@@ -113,7 +113,9 @@ BEGIN
                         WHERE nudge.ring_position > 0 AND nudge.ring_position = ring.ring_position OFFSET 63
                     )
                 END AS is_untidy
-            FROM tenantfair_partition WHERE scope_key = place.scope_key
+            -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
+            FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key
+            ORDER BY scope_key DESC LIMIT 1
             FOR NO KEY UPDATE SKIP LOCKED
         ) AS part ON true
         WHERE (coalesce(part.running, 0) >= coalesce(part.weight, 1)) = p_borrowers

@@ -50,7 +50,7 @@ def shapes(bench):
             granted = 0 if shape.at_cap and len(shape.ready) == 1 else 20
             # Both of akadze's modes keep caps, so a shape with caps is compared with the quicker one.
             modes = (True, False) if shape.at_cap else (True,)
-            sides = [partial(akadze.time_claims, 20, 3, granted, fair) for fair in modes]
+            sides = [partial(akadze.time_claims, 20, 2, granted, fair) for fair in modes]
             new, *theirs = bench.alternate(partial(ours.time_claims, 20, 3, granted), *sides, rounds=5)
             yield ratio(what, new, "akadze", min(theirs, key=median), at_most=1)
 

@@ -39,7 +39,8 @@ def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
     main(["--scale=0.005", *(f"--only={name}" for name in names)])
 
     printed = capsys.readouterr().out
-    rows = [line.strip("| ").split(" | ") for line in printed.splitlines() if line.startswith("| ")][1:]
+    lines = [line for line in printed.splitlines() if line.startswith("| ")][1:]
+    rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines]
     assert "a trial, not a result" in printed
     assert list(dict.fromkeys(row[0] for row in rows)) == names
     assert rows[-1][-1] == "not run"

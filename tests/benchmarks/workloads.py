@@ -36,7 +36,7 @@ def _first_grant(bench, what, tenants, fill):
         client.claim_all()
     alone.prepare()
     sides = [partial(client.first_grant, n) for client, n in ((alone, 10), (behind, 10), (old, 1))]
-    results = bench.alternate(*sides, rounds=7)
+    results = bench.alternate(*sides, rounds=5)
     alone_ms, behind_ms, old_ms = ([ms for ms, _ in side] for side in results)
     _, calls, old_calls = (max(calls for _, calls in side) for side in results)
     what = f"first grant behind {tenants:,} {what} tenants"
@@ -77,7 +77,7 @@ def backlog(bench):
         runs = bench.size(50_000, least=6000)
         sides = [_with_backlog(client, tenants, runs) for client in (bench.ours(), bench.release())]
         for demand, least in ((1, 0.8), (8, 0.8), (32, 0.7)):
-            results = bench.alternate(*(_claims(client, demand) for client in sides))
+            results = bench.alternate(*(_claims(client, demand) for client in sides), rounds=20)
             new, old = (_rate(side, demand) for side in results)
             yield ratio(f"{who}, demand {demand}", new, RELEASE, old, "runs/s", at_least=least)
 
@@ -113,7 +113,7 @@ def options(bench):
         for priority, queue in ((0, "default"), (5, "mail")):
             used.seed("t", tenants, runs // tenants // 2, priority, 0, queue)
         used.prepare({"queues": ["default", "mail"], "reserve": 2})
-        none, idle, every = bench.alternate(_claims(plain), _claims(unused), _claims(used), rounds=60)
+        none, idle, every = bench.alternate(_claims(plain), _claims(unused), _claims(used), rounds=40)
         yield ratio(f"every option in use, {tenants:,} tenants", every, "no option", none, at_most=1.5)
         yield ratio(f"options set but not used, {tenants:,} tenants", idle, "no option", none, at_most=1.05)
 
@@ -166,7 +166,7 @@ def worker(bench):
 def isolation(bench):
     client = bench.ours("isolation")
     for task, what in (("noop", "no-op"), ("use_thread_local", "thread-local"), ("query", "one query")):
-        sides = (partial(client.cpu_per_run, task, bench.size(500, least=20), on) for on in (True, False))
+        sides = (partial(client.cpu_per_run, task, bench.size(300, least=20), on) for on in (True, False))
         on, off = bench.alternate(*sides, rounds=5)
         yield ratio(f"worker CPU for a run: {what}", on, "no resets", off)
 

@@ -166,8 +166,8 @@ def worker(bench):
 def isolation(bench):
     client = bench.ours("isolation")
     for task, what in (("noop", "no-op"), ("use_thread_local", "thread-local"), ("query", "one query")):
-        sides = (partial(client.cpu_per_run, task, bench.size(300, least=20), on) for on in (True, False))
-        on, off = bench.alternate(*sides, rounds=5)
+        sides = (partial(client.cpu_per_run, task, bench.size(1000, least=20), on) for on in (True, False))
+        on, off = bench.alternate(*sides, rounds=3)
         yield ratio(f"worker CPU for a run: {what}", on, "no resets", off)
 
 

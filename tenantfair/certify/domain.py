@@ -19,7 +19,7 @@ from tenantfair.certify.record import NEVER, Change, Claim, Nudges, Options, Pol
 class Tenant:
     """One tenant, with its runs by state and queue.
 
-    `joined` is the tick at which its group last changed, and `in_line` that at which it last went to the back.
+    `joined` is the tick at which its group last changed, and `in_line` when it last went to the back.
     """
 
     options: Options

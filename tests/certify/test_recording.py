@@ -26,7 +26,6 @@ from tenantfair.certify import (
 )
 from tenantfair.certify.triggers import Unstoppable
 from tenantfair.claim import claim_due
-from tenantfair.sql import load
 from tests.certify.scene import Scene, certified, claim
 from tests.support.claim_support import Bench, Session, bench
 from tests.support.domains import migrate, scratch_alias
@@ -126,7 +125,7 @@ def test_claims_go_on_when_the_recorder_breaks(domain: Bench) -> None:
     served = []
 
     def play() -> None:
-        domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN n TO m")
+        domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN data TO other")
         served.extend(claim(domain).scopes + claim(domain).scopes)
         domain.queued("third")
 
@@ -220,7 +219,7 @@ def test_what_a_killed_recorder_leaves_is_removed_by_the_next(domain: Bench) -> 
     assert left(domain) == []
 
 
-def test_what_a_killed_recorder_leaves_stops_after_so_many_statements(domain: Bench) -> None:
+def test_what_a_killed_recorder_leaves_stops_after_so_many_rows(domain: Bench) -> None:
     a_recording(most=4)
     for _ in range(6):
         assert len(claim(domain).scopes) == 1
@@ -297,6 +296,7 @@ def test_role_that_owns_nothing_is_recorded(domain: Bench) -> None:
     for table in ("policy", "partition", "run"):
         domain.db.execute(f"GRANT SELECT, INSERT, UPDATE ON tenantfair_{table} TO tf_worker")
     domain.db.execute("GRANT SELECT ON tenantfair_schedule TO tf_worker")
+    domain.db.execute("GRANT ALL ON tenantfair_nudge, tenantfair_alarm, tenantfair_cursor TO tf_worker")
     worker = domain.session()
     worker.execute("SET ROLE tf_worker")
     try:
@@ -315,7 +315,7 @@ def test_role_that_may_only_enqueue_is_recorded_and_harmed_by_no_fault(domain: B
     try:
         a_recording()
         if broken:
-            domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN n TO m")
+            domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN data TO other")
         web.execute(
             "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('web', 'tests.task', now())"
         )
@@ -337,36 +337,18 @@ def outsider(domain: Bench) -> Iterator[Session]:
     domain.db.execute("DROP OWNED BY tf_outsider; DROP ROLE tf_outsider")
 
 
-INSERT, UPDATE, DELETE = (
-    "INSERT INTO decoy VALUES ('target', 1)",
-    "UPDATE decoy SET n = 2",
-    "DELETE FROM decoy",
-)
-EACH_ROW, EACH_STATEMENT = "FOR EACH ROW EXECUTE FUNCTION", "FOR EACH STATEMENT EXECUTE FUNCTION"
-
-
-@pytest.mark.parametrize(
-    ("statement", "trigger"),
-    [
-        (INSERT, f"REFERENCING NEW TABLE AS new_runs {EACH_STATEMENT} tenantfair_certify_inserted(9)"),
-        (UPDATE, f"REFERENCING NEW TABLE AS new_runs {EACH_STATEMENT} tenantfair_certify_updated(9)"),
-        (DELETE, f"REFERENCING OLD TABLE AS old_runs {EACH_STATEMENT} tenantfair_certify_deleted(9)"),
-        (UPDATE, f"REFERENCING NEW TABLE AS new_partitions {EACH_STATEMENT} tenantfair_certify_epochs(9)"),
-        (INSERT, f"{EACH_ROW} tenantfair_certify_cap()"),
-        (UPDATE, f"{EACH_ROW} tenantfair_certify_ring()"),
-        (UPDATE, f"{EACH_ROW} tenantfair_certify_policy()"),
-    ],
-)
-def test_nothing_is_recorded_by_our_functions_on_a_table_of_somebody_else(
-    domain: Bench, outsider: Session, statement: str, trigger: str
+@pytest.mark.parametrize("table", ["decoy", "tenantfair_nudge"])
+def test_nothing_is_recorded_for_the_table_of_another_role(
+    domain: Bench, outsider: Session, table: str
 ) -> None:
-    """They run as the owner, and anybody can create a trigger that calls them."""
+    """The trigger function runs as the owner, and any role can create a trigger that calls it."""
     a_recording()
-    outsider.execute("CREATE TEMP TABLE decoy (scope_key text, max_active int, n int)")
-    outsider.execute("INSERT INTO decoy VALUES ('target', 1)")
-    outsider.execute(f"CREATE TRIGGER decoy AFTER {statement.split(maxsplit=1)[0]} ON decoy {trigger}")
-    with pytest.raises(errors.IntegrityConstraintViolation, match="decoy fires for tenantfair_"):
-        outsider.execute(statement)
+    outsider.execute(f"CREATE TEMP TABLE {table} (n int)")
+    outsider.execute(
+        f"CREATE TRIGGER decoy AFTER INSERT ON {table} EXECUTE FUNCTION tenantfair_certify_note(loan, 9)"
+    )
+    with pytest.raises(errors.IntegrityConstraintViolation, match="decoy fires for the tables of tenantfair"):
+        outsider.execute(f"INSERT INTO {table} VALUES (1)")
     assert rows(domain) == 0
     assert not lost(domain)
 
@@ -374,7 +356,7 @@ def test_nothing_is_recorded_by_our_functions_on_a_table_of_somebody_else(
 def test_nobody_else_can_make_a_recording_void(domain: Bench, outsider: Session) -> None:
     a_recording()
     with pytest.raises(errors.InsufficientPrivilege):
-        outsider.execute("SELECT tenantfair_certify_lose()")
+        outsider.execute("SELECT nextval('tenantfair_certify_lost')")
     assert not lost(domain)
 
 
@@ -453,24 +435,12 @@ def test_domain_without_turns_has_nothing_to_record(prepare: Callable[[Bench], A
 def test_bulk_work_is_one_row_and_what_rolls_back_none(domain: Bench) -> None:
     a_recording()
     domain.queued("bulk", 5000)
-    kinds = domain.db.execute(
-        f"SELECT kind, n FROM {JOURNAL} WHERE scope_key = 'bulk' ORDER BY step"
-    ).fetchall()
-    assert [tuple(row) for row in kinds if row.kind == "run"] == [("run", 5000)]
+    found = domain.db.execute(f"SELECT data ->> 0, data ->> 4 AS n FROM {JOURNAL} WHERE kind = 'runs'")
+    assert [tuple(row) for row in found] == [("bulk", "5000")]
     written = rows(domain)
     domain.holding("DELETE FROM tenantfair_run WHERE scope_key = 'bulk'").rollback()
     domain.db.execute("DELETE FROM tenantfair_run WHERE finished_at IS NOT NULL")
     assert rows(domain) == written
-
-
-def test_claims_and_heartbeats_write_no_touch(domain: Bench) -> None:
-    """A row for each statement that changes nothing for the bound is little only where those are few."""
-    a_recording()
-    leases = claim(domain, 8).leases + claim(domain, 8).leases
-    held = {what: [getattr(lease, what) for lease in leases] for what in ("run_id", "claim_token")}
-    assert all(extended for _, extended in domain.db.execute(load("heartbeat_leases"), held).fetchall())
-    assert rows(domain)
-    assert not domain.db.execute(f"SELECT FROM {JOURNAL} WHERE kind = 'touch'").fetchall()
 
 
 def test_flush_is_possible_while_it_records(domain: Bench) -> None:

@@ -151,15 +151,10 @@ def _rotation(history: History) -> Iterator[str]:
                 since[visit.scope] += 1
                 if since[visit.scope] > 1 and visit.scope in history.steady:
                     yield f"{visit.scope!r} had two grants between two inspections of {target!r}"
-    for window in history.windows:
-        try:
-            verdicts = oracle.check_trace(window.trace, window.target, window.cohort, window.failures)
-        except oracle.Refused as refused:
-            yield f"the trace of {window.target!r} is refused: {refused}"
-            continue
-        for verdict in verdicts:
-            if verdict.judgement is oracle.Judgement.BREACH:
-                yield f"{window.target!r} waited for {verdict.seen}, the bound is {verdict.bound}"
+    try:
+        oracle.judge(history.trace)
+    except oracle.Refused as refused:
+        yield f"the trace is refused: {refused}"
 
 
 def _work(history: History) -> Iterator[str]:

@@ -1,299 +1,348 @@
-"""A judge of claims: does a scope wait longer than the published bound? Knows nothing of the package.
+"""Judges traces of claims by docs/explanation/fairness.md. Imports nothing of the package.
 
-A *window* of a target scope opens before the first call at which the target is on the ring and something of
-it could be granted, and closes at the target's first grant. With
-
-    A  scopes that get a grant in the window, the target included      H  scopes on the ring
-    L  inspections of the target in a row that may fail                S  inspections of a call
-    Q  outcomes of a grant
-
-it holds that
-
-    grants to others    <= (L + 1) * (A - 1)
-    outcomes of others  <= Q * (L + 1) * (A - 1)
-    calls               <= (L + 1) * ((A - 1) + ceil((H - A + 1) / S))
-
-A window in which the ring, the policy, a function or the target's admissibility changes, or a call is
-missing, is ineligible, whatever came of it. A trace that no claim can leave behind is refused, with the rule
-it breaks. Eligibility comes from the evidence next to the trace, never from what a visit says of itself.
+A trace is a list of calls, each with the whole domain before and after it. The oracle carries out each visit
+on a copy of the domain and asks anew who waits. It is slow, and shares no shortcut with the certificate,
+which sees no visits. Who waits and who is locked comes from the domain, never from what a visit says.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence, Set
+from copy import copy
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Any, NamedTuple
 
-# Laps and ring position: never the same twice while the cursor moves on, also on a ring of one.
-Cursor = tuple[int, int]
-# Ring position and scope of all scopes with unfinished runs, in order.
-Ring = tuple[tuple[int, str], ...]
-GRANTS = 32  # after which a call ends
+from tests.spec.model import Cursor, Domain, Moment, Row
 
 
 class Rule(StrEnum):
-    """What a refused judgement or trace breaks."""
-
-    COHORT_SIZE = "there are 1..H scopes in the cohort"
-    VISIT_BUDGET = "a call has at least one visit"
-    QUANTUM = "a grant has room for at least one outcome"
-    FAILURES = "the number of failures is not negative"
-    TARGET = "the target is one of the cohort"
-    COHORT = "the cohort is on the ring"
-    RING = "ring positions are positive, in order and without duplicates"
-    COMMITTED = "only what has committed counts"
-    CONTIGUOUS = "a call and a visit begin where the last one ended"
-    SUCCESSOR = "a visit goes to the next position of the ring"
-    ORDINALS = "visits are numbered from one without a gap"
-    BUDGET = "a call makes at most S visits"
-    FILLED = "a call ends when its demand is filled or it has made all its grants"
-    EARLY_STOP = "an unfilled call makes all its visits"
-    GRANT_SIZE = "a grant has 1..Q outcomes and no more than the demand left"
-    EPOCH = "a grant moves the epoch by one"
-    FAILED_VISIT = "a failed visit has no outcome and moves no epoch"
-    EVIDENCE = "the visits agree with the epochs and outcomes in the database"
-    OUTSIDER = "no scope outside the cohort gets a grant in the window"
-    ROTATION = "a competitor gets one grant at most between two inspections of the target"
-    TARGET_FAILURES = "at most L inspections of the target fail in a row"
+    CONTIGUOUS = "a call begins where the last one ended, and stores where its visits led"
+    LAP = "a lap's end changes only at the wrap, or when no tenant is left waiting"
+    SKIPPED = "the cursor passes no waiting tenant without a visit"
+    IN_VAIN = "a visit starts the waiting tenant, unless it is locked or a member is ahead of it"
+    TURN = "a turn is at most the weight, or eight rounds in a call that reaches every waiting tenant"
+    LOAN = "nothing is lent while a tenant below its share waits, or from the reserve"
+    BUDGET = "a call stays within its demand, its scan budget and 32 grants"
+    EARLY_STOP = "while a tenant waits, a call ends only when it is filled or its budget is used"
+    OWNER = "a visit starts due runs of its own tenant or group, in the call's queues"
+    CAP = "no run starts above the cap of its tenant, group or queue"
+    RATE = "no run is admitted without a token"
+    PAUSE = "no run starts during a pause"
+    EVIDENCE = "the stored runs, epochs and buckets are what the visits made them"
+    BOUND = "no wait is longer than its bound"
 
 
 class Refused(Exception):
-    def __init__(self, rule: Rule, where: object = "") -> None:
-        super().__init__(f"{rule} ({where})" if where != "" else str(rule))
+    def __init__(self, rule: Rule, where: object) -> None:
+        super().__init__(f"{rule} ({where})")
         self.rule = rule
 
 
-def _require(holds: object, rule: Rule, where: object = "") -> None:
+class Visit(NamedTuple):
+    """The tenant or parent whose position was inspected, and the ids of the runs that it was granted."""
+
+    place: str
+    runs: Sequence[int] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Call:
+    """`walk` has the positions with a nudge or a due alarm, and `asleep` those whose alarm must wait."""
+
+    before: Domain
+    after: Domain
+    visits: Sequence[Visit]
+    now: Any
+    expired_before: Any
+    demand: int
+    queues: frozenset[str] | None = None
+    reserve: int = 0
+    walk: Set[int]
+    asleep: Set[int] = frozenset()
+
+
+class Counts(NamedTuple):
+    turns: int
+    runs: int
+    calls: int
+
+
+@dataclass
+class Wait:
+    """One wait. `weights` has the greatest weight of each place that had a turn in it."""
+
+    scope: str
+    place: str
+    budget: int
+    # M of the bound: the members that stood before it, when it began and after each lock miss.
+    elders: int
+    is_beyond_lap: bool
+    # Its group and its place in that, after the last call. An edit of them begins a new wait.
+    line: tuple[str | None, int] | None = None
+    is_served: bool = False
+    misses: int = 0
+    visits: int = 0
+    turns: int = 0
+    runs: int = 0
+    finished_calls: int = 0
+    weights: Counter[str] = field(default_factory=Counter)
+    walk: set[int] = field(default_factory=set)
+
+    @property
+    def seen(self) -> Counts:
+        return Counts(self.turns, self.runs, self.finished_calls + 1)
+
+    @property
+    def bound(self) -> Counts:
+        rounds = 1 + self.misses + self.elders + self.is_beyond_lap
+        others, weights = len(self.weights), self.weights.total()
+        idle = len(self.walk) + (self.place in self.weights) - others
+        return Counts(rounds * others, 8 * rounds * weights, rounds * (weights + -(-idle // self.budget)))
+
+
+def judge(trace: Iterable[Call]) -> list[Wait]:
+    """Return every wait of a trace, those that are still open last. Raises `Refused`."""
+    cursors: dict[frozenset[str] | None, _Rotation] = {}
+    ended: list[Wait] = []
+    for call in trace:
+        rotation = cursors.setdefault(call.queues, _Rotation(ended))
+        had_turn = _Replay(call, rotation).run()
+        for other in cursors.values():
+            if other is not rotation:
+                other.end(had_turn)
+    for rotation in cursors.values():
+        rotation.end(set(rotation.waits))
+    return ended
+
+
+def _line(domain: Domain, scope: str) -> tuple[str | None, int]:
+    return domain.tenants[scope].group, domain.tenants[scope].member_turn
+
+
+def _require(holds: object, rule: Rule, where: object) -> None:
     if not holds:
         raise Refused(rule, where)
 
 
-@dataclass(frozen=True)
-class Event:
-    """What makes the window it falls into ineligible; `ring` and `visits` are what holds from then on."""
-
-    reason: str
-    ring: Ring | None = None
-    visits: int | None = None
-
-
-@dataclass(frozen=True)
-class Visit:
-    ordinal: int
-    before: int
-    after: int
-    scope: str
-    disposition: str
-    outcomes: int
-    epoch_delta: int
-
-
-@dataclass(frozen=True)
-class Call:
-    """`epochs` and `outcomes` count per scope what the database holds of the call; `admissible` are the
-    scopes that could be granted something just before it. Without `visits` only its trace is unknown."""
-
-    demand: int
-    before: Cursor
-    after: Cursor
-    visits: tuple[Visit, ...] | None
-    admissible: Set[str]
-    epochs: Mapping[str, int]
-    outcomes: Mapping[str, int]
-    committed: bool = True
-
-
-@dataclass(frozen=True)
-class Trace:
-    """Calls and events in the order of the database, which says too where the cursor began and ended."""
-
-    ring: Ring
-    start: Cursor
-    entries: Sequence[Call | Event]
-    end: Cursor
-    visits: int = 32
-    quantum: int = 8
-
-
-@dataclass(frozen=True)
-class Counts:
-    grants: int
-    outcomes: int
-    calls: int
-
-
-class Judgement(StrEnum):
-    WITHIN = "within bound"
-    BREACH = "breach"
-    INELIGIBLE = "ineligible"
-
-
-@dataclass(frozen=True)
-class Verdict:
-    judgement: Judgement
-    seen: Counts
-    bound: Counts | None = None
-    reason: str = ""
-
-    @property
-    def ratio(self) -> float:
-        """The largest share of its bound that one of the counts takes up; 0 without a bound."""
-        pairs = zip(vars(self.seen).values(), vars(self.bound or self.seen).values(), strict=True)
-        return max(seen / (bound or 1) for seen, bound in pairs) if self.bound else 0.0
-
-
-def bounds(A: int, H: int, L: int, S: int, Q: int) -> Counts:
-    """Return what may go before the target's grant; the calls include the one with it. Raises Refused."""
-    _require(1 <= A <= H, Rule.COHORT_SIZE, f"A={A} H={H}")
-    _require(L >= 0, Rule.FAILURES, f"L={L}")
-    _require(S >= 1, Rule.VISIT_BUDGET, f"S={S}")
-    _require(Q >= 1, Rule.QUANTUM, f"Q={Q}")
-    grants = (L + 1) * (A - 1)
-    return Counts(grants, Q * grants, (L + 1) * (A - 1 + -(-(H - A + 1) // S)))
-
-
-def compare(seen: Counts, bound: Counts, *, closed: bool = True) -> Verdict:
-    """Hold the counts of an eligible window against a bound. One that is still open can only fail."""
-    over = seen.grants > bound.grants or seen.outcomes > bound.outcomes or seen.calls > bound.calls
-    if over or (not closed and seen.calls == bound.calls):
-        return Verdict(Judgement.BREACH, seen, bound)
-    if closed:
-        return Verdict(Judgement.WITHIN, seen, bound)
-    return Verdict(Judgement.INELIGIBLE, seen, reason="the window has not closed")
-
-
-def check_trace(trace: Trace, target: str, cohort: Set[str], failures: int) -> list[Verdict]:
-    """Return the verdict of every window of the target, in order. Raises Refused.
-
-    `cohort` are the scopes that may be granted something in a window, the target included. The bound is that
-    of the scopes which were: naming more of them makes nothing easier. `failures` is L.
-    """
-    bounds(len(cohort), len(trace.ring), failures, trace.visits, trace.quantum)
-    _require(target in cohort, Rule.TARGET, target)
-    _require(cohort <= {scope for _, scope in trace.ring}, Rule.COHORT)
-    return _Judge(trace, target, cohort, failures).verdicts
-
-
 @dataclass
-class _Window:
-    """What has been counted since a window opened, and why it is ineligible if it is."""
+class _Rotation:
+    """What lasts from one call of a cursor to the next."""
 
-    size: int
-    grants: Counter[str] = field(default_factory=Counter)
-    since_target: set[str] = field(default_factory=set)
-    outcomes: int = 0
-    calls: int = 0
-    failures: int = 0
-    reason: str = ""
+    ended: list[Wait]
+    waits: dict[str, Wait] = field(default_factory=dict)
+    cursor: Cursor | None = None
+    turn_runs: int = 0
+    turn_weight: int = 0
 
-
-class _Judge:
-    window: _Window | None = None
-
-    def __init__(self, trace: Trace, target: str, cohort: Set[str], failures: int) -> None:
-        self.target, self.cohort, self.failures = target, cohort, failures
-        self.ring, self.visits, self.quantum = _checked(trace.ring), trace.visits, trace.quantum
-        self.verdicts: list[Verdict] = []
-        cursor = trace.start
-        for entry in trace.entries:
-            if isinstance(entry, Event):
-                self.event(entry)
-                continue
-            _require(entry.before == cursor, Rule.CONTIGUOUS, f"{entry.before} after {cursor}")
-            self.call(entry)
-            cursor = entry.after
-        _require(cursor == trace.end, Rule.CONTIGUOUS, f"ends at {cursor}, not {trace.end}")
-        if self.window:
-            self.conclude(self.window, closed=False)
-
-    def event(self, event: Event) -> None:
-        self.ring = self.ring if event.ring is None else _checked(event.ring)
-        self.visits = self.visits if event.visits is None else event.visits
-        self.spoil(event.reason)
-
-    def spoil(self, reason: str) -> None:
-        if self.window:
-            self.window.reason = self.window.reason or reason
-
-    def call(self, call: Call) -> None:
-        _require(call.committed, Rule.COMMITTED)
-        # What nobody recorded may have opened a window.
-        admissible = call.visits is None or self.target in call.admissible
-        if self.window is None and admissible and self.target in self.ring.values():
-            self.window = _Window(size=len(self.ring))
-        if not admissible:
-            self.spoil("the target was not admissible")
-        if self.window:
-            self.window.calls += 1
-        if call.visits is None:
-            self.spoil("a call was not recorded")
-            if self.window and call.epochs.get(self.target, 0):
-                self.conclude(self.window)
-            return
-        (laps, cursor), left, grants = call.before, call.demand, 0
-        epochs: Counter[str] = Counter()
-        outcomes: Counter[str] = Counter()
-        for ordinal, visit in enumerate(call.visits, 1):
-            _require(visit.ordinal == ordinal, Rule.ORDINALS, visit)
-            _require(ordinal <= self.visits, Rule.BUDGET, visit)
-            _require(left and grants < GRANTS, Rule.FILLED, visit)
-            _require(visit.before == cursor, Rule.CONTIGUOUS, visit)
-            _check_result(visit, min(self.quantum, left))
-            self.count(visit)
-            ahead = [place for place in self.ring if place > cursor]
-            following = min(ahead or self.ring, default=None)
-            _require(visit.after == following and self.ring[following] == visit.scope, Rule.SUCCESSOR, visit)
-            laps, cursor = laps + (not ahead), visit.after
-            left, grants = left - visit.outcomes, grants + (visit.outcomes > 0)
-            epochs[visit.scope] += visit.epoch_delta
-            outcomes[visit.scope] += visit.outcomes
-        complete = not left or grants == GRANTS or not self.ring or len(call.visits) == self.visits
-        _require(complete, Rule.EARLY_STOP, f"{len(call.visits)} of {self.visits} visits")
-        _require(call.after == (laps, cursor), Rule.CONTIGUOUS, f"ends at {call.after}, not {(laps, cursor)}")
-        durable = Counter(call.epochs), Counter(call.outcomes)
-        _require((epochs, outcomes) == durable, Rule.EVIDENCE, durable)
-
-    def count(self, visit: Visit) -> None:
-        """Count a visit in the open window, which a grant of the target closes."""
-        window = self.window
-        if window is None:
-            return
-        if visit.scope == self.target:
-            window.since_target.clear()
-            if visit.outcomes:
-                self.conclude(window)
-                return
-            window.failures += 1
-            _require(window.failures <= self.failures or window.reason, Rule.TARGET_FAILURES, visit)
-        elif visit.outcomes:
-            _require(visit.scope in self.cohort or window.reason, Rule.OUTSIDER, visit)
-            _require(visit.scope not in window.since_target or window.reason, Rule.ROTATION, visit)
-            window.since_target.add(visit.scope)
-            window.grants[visit.scope] += 1
-            window.outcomes += visit.outcomes
-
-    def conclude(self, window: _Window, *, closed: bool = True) -> None:
-        seen = Counts(window.grants.total(), window.outcomes, window.calls)
-        verdict = Verdict(Judgement.INELIGIBLE, seen, reason=window.reason)
-        if not window.reason:
-            bound = bounds(1 + len(window.grants), window.size, self.failures, self.visits, self.quantum)
-            verdict = compare(seen, bound, closed=closed)
-        self.verdicts.append(verdict)
-        self.window = None
+    def end(self, scopes: Set[str], *, is_served: bool = False) -> None:
+        for scope in sorted(scopes & self.waits.keys()):
+            wait = self.waits.pop(scope)
+            wait.is_served = is_served
+            _require(all(map(int.__le__, wait.seen, wait.bound)), Rule.BOUND, wait)
+            self.ended.append(wait)
 
 
-def _checked(ring: Ring) -> dict[int, str]:
-    """Return the scopes by position."""
-    found = dict(ring)
-    _require(list(ring) == sorted(found.items()) and min(found, default=1) > 0, Rule.RING, ring)
-    _require(len(set(found.values())) == len(found), Rule.RING, ring)
-    return found
+class _Replay(Moment):
+    """One call, carried out on a copy of the domain."""
 
+    def __init__(self, call: Call, rotation: _Rotation) -> None:
+        tenants = {scope: copy(tenant) for scope, tenant in call.before.tenants.items()}
+        domain = replace(call.before, tenants=tenants, rows=[copy(row) for row in call.before.rows])
+        super().__init__(domain, call.now, call.expired_before)
+        self.call, self.rotation, self.waits = call, rotation, rotation.waits
+        self.first = domain.cursors.get(call.queues, Cursor())
+        self.next_lap_end = max((tenant.position for tenant in tenants.values()), default=0) + 32
+        self.laps, self.at = self.first.laps, self.first.position
+        self.lap_end = self.first.lap_end or self.next_lap_end
+        self.is_turn_open = self.first.turn_used > 0
+        self.left = min(call.demand, 256)
+        self.grants = self.turns = 0
+        self.has_rounds = False
+        self.visited: set[str] = set()
+        self.started: set[str] = set()
 
-def _check_result(visit: Visit, most: int) -> None:
-    if visit.disposition == "grant":
-        _require(1 <= visit.outcomes <= most, Rule.GRANT_SIZE, visit)
-        _require(visit.epoch_delta == 1, Rule.EPOCH, visit)
-    elif visit.outcomes or visit.epoch_delta:
-        raise Refused(Rule.FAILED_VISIT, visit)
+    def run(self) -> set[str]:
+        """Judge the call, and return the tenants that were started or went to the back of their group."""
+        call, rotation = self.call, self.rotation
+        if rotation.cursor is None:
+            rotation.turn_runs, rotation.turn_weight = self.first.turn_used, self.first.turn_used + 1
+        _require(rotation.cursor in (None, self.first), Rule.CONTIGUOUS, self.first)
+        self.begin_waits()
+        for visit in call.visits:
+            _require(len(visit.runs) <= self.left > 0 and self.grants < 32, Rule.BUDGET, visit)
+            if self.is_borrower(visit.place) and not self.domain.tenants[visit.place].locked:
+                self.lend(visit)
+            else:
+                self.take_turn(visit)
+            self.start(visit)
+            self.end_waits()
+        self.check_end()
+        self.check_evidence()
+        for wait in self.waits.values():
+            wait.finished_calls += 1
+            wait.line = _line(call.after, wait.scope)
+        return self.started | {
+            scope
+            for scope, tenant in call.after.tenants.items()
+            if tenant.member_turn != call.before.tenants[scope].member_turn
+        }
+
+    # Who waits
+
+    def position(self, place: str) -> int:
+        return self.domain.tenants[place].position
+
+    def serves(self, row: Row) -> bool:
+        return self.call.queues is None or row.queue in self.call.queues
+
+    def running(self, place: str) -> int:
+        if self.domain.share != "slots":
+            return 0
+        members = self.domain.members(place)
+        claims = (row for row in self.domain.rows if row.claimed_at is not None and row.scope in members)
+        return sum(row.claimed_at >= self.expired_before and self.serves(row) for row in claims)
+
+    def is_borrower(self, place: str) -> bool:
+        return self.running(place) >= self.domain.tenants[place].weight
+
+    def waiting(self) -> dict[str, str]:
+        """Return the tenants that could start a run in their turn, each with its place."""
+        scopes = set() if self.domain.paused else {row.scope for row in self.startable() if self.serves(row)}
+        places = {scope: self.domain.turn_of(scope) for scope in sorted(scopes)}
+        return {scope: place for scope, place in places.items() if not self.is_borrower(place)}
+
+    def is_locked(self, scope: str) -> bool:
+        tenants = self.domain.tenants
+        rows = (row for row in self.startable([scope]) if self.serves(row))
+        return (
+            tenants[scope].locked or tenants[self.domain.turn_of(scope)].locked or any(r.locked for r in rows)
+        )
+
+    def begin_waits(self) -> None:
+        tenants = self.domain.tenants
+        self.rotation.end(
+            {scope for scope, wait in self.waits.items() if wait.line != _line(self.domain, scope)}
+        )
+        for scope, place in self.end_waits().items():
+            if scope not in self.waits and self.position(place) not in self.call.asleep:
+                line = sorted(self.domain.members(place), key=lambda name: (tenants[name].member_turn, name))
+                is_beyond_lap = self.position(place) > self.lap_end
+                self.waits[scope] = Wait(scope, place, self.domain.budget, line.index(scope), is_beyond_lap)
+        for wait in self.waits.values():
+            wait.budget = min(wait.budget, self.domain.budget)
+            wait.walk |= self.call.walk | {self.position(wait.place)}
+
+    def end_waits(self) -> dict[str, str]:
+        waiting = self.waiting()
+        self.rotation.end({scope for scope, wait in self.waits.items() if waiting.get(scope) != wait.place})
+        return waiting
+
+    def unvisited(self) -> set[str]:
+        return {wait.place for wait in self.waits.values()} - self.visited
+
+    # Visits
+
+    def take_turn(self, visit: Visit) -> None:
+        self.turns += 1
+        _require(self.turns <= self.domain.budget, Rule.BUDGET, visit)
+        is_continued = self.advance(self.position(visit.place))
+        self.visited.add(visit.place)
+        self.check_size(visit, is_continued=is_continued)
+
+        started = {row.scope for row in self.domain.rows if row.id in visit.runs}
+        self.rotation.end(started, is_served=True)
+        for wait in self.waits.values():
+            wait.walk.add(self.position(visit.place))
+            if wait.place == visit.place:
+                if self.is_locked(wait.scope):
+                    wait.misses += 1
+                    wait.elders += len(self.domain.members(wait.place)) - 1
+                wait.visits += 1
+                _require(wait.visits <= wait.misses + wait.elders, Rule.IN_VAIN, wait)
+            if visit.runs:
+                wait.turns += not is_continued or not wait.finished_calls
+                wait.runs += len(visit.runs)
+                wait.weights |= {visit.place: self.domain.tenants[visit.place].weight}
+
+    def advance(self, position: int) -> bool:
+        """Move the cursor to a position, and return whether that continues the open turn."""
+        after = self.at - self.is_turn_open
+        is_continued = self.is_turn_open and position == self.at <= self.lap_end
+        if after < position <= self.lap_end:
+            passed = set(range(after + 1, position))
+        else:
+            passed = {*range(after + 1, self.lap_end + 1), *range(1, position)}
+            self.laps, self.lap_end = self.laps + 1, self.next_lap_end
+        skipped = [wait for wait in self.waits.values() if self.position(wait.place) in passed]
+        _require(not skipped, Rule.SKIPPED, skipped)
+        self.at, self.is_turn_open = position, False
+        return is_continued
+
+    def check_size(self, visit: Visit, *, is_continued: bool) -> None:
+        rotation, runs, weight = self.rotation, len(visit.runs), self.domain.tenants[visit.place].weight
+        rotation.turn_runs = runs + is_continued * rotation.turn_runs
+        rotation.turn_weight = max(weight, is_continued * rotation.turn_weight)
+        if self.domain.share == "slots":
+            _require(not runs or runs + self.running(visit.place) <= weight, Rule.TURN, visit)
+        if rotation.turn_runs > rotation.turn_weight:
+            self.has_rounds = True
+            _require(not is_continued and (runs <= 8 * weight or not self.unvisited()), Rule.TURN, visit)
+
+    def lend(self, visit: Visit) -> None:
+        below_share = [
+            scope
+            for scope, place in self.waiting().items()
+            if not any(map(self.is_locked, self.domain.members(place)))
+        ]
+        _require(not below_share and len(visit.runs) <= self.left - self.call.reserve, Rule.LOAN, visit)
+
+    def start(self, visit: Visit) -> None:
+        domain = self.domain
+        rows = {row.id: row for row in domain.rows}
+        for row in map(rows.get, visit.runs):
+            is_own = row and domain.turn_of(row.scope) == visit.place
+            _require(is_own and self.is_due(row) and self.serves(row), Rule.OWNER, visit)
+            limit = "paused" if domain.paused else self.limit(row)
+            if limit:
+                raise Refused({"paused": Rule.PAUSE, "rate_limited": Rule.RATE}.get(limit, Rule.CAP), row)
+            is_poison = row.attempts >= domain.max_attempts
+            if not (row.admitted or is_poison):
+                self.spend(row.scope)
+            row.wake_at, row.claimed_at, row.admitted = None, None if is_poison else self.now, not is_poison
+        for scope in {rows[run].scope for run in visit.runs}:
+            domain.tenants[scope].epoch += 1
+            self.started.add(scope)
+        self.left -= len(visit.runs)
+        self.grants += bool(visit.runs)
+
+    def spend(self, scope: str) -> None:
+        tenants, parent = self.domain.tenants, self.domain.turn_of(scope)
+        intervals = {parent: tenants[parent].interval, scope: tenants[scope].interval or self.domain.interval}
+        for name, interval in intervals.items():
+            if interval:
+                tenants[name].empty_at = self.empty_at(tenants[name], interval) + interval
+
+    # The end of the call
+
+    def check_end(self) -> None:
+        stored = self.rotation.cursor = self.call.after.cursors.get(self.call.queues, Cursor())
+        _require((stored.laps, stored.position) == (self.laps, self.at), Rule.CONTIGUOUS, stored)
+        left = self.unvisited()
+        is_used_up = not self.left or self.grants == 32 or self.turns == self.domain.budget
+        _require(is_used_up or not left, Rule.EARLY_STOP, left)
+        _require(stored.lap_end == self.lap_end or (stored.lap_end is None and not left), Rule.LAP, stored)
+        _require(not (self.has_rounds and left), Rule.TURN, left)
+
+    def check_evidence(self) -> None:
+        def facts(domain: Domain) -> dict[object, object]:
+            runs = {row.id: (row.wake_at, row.claimed_at, row.admitted) for row in domain.rows}
+            return runs | {
+                scope: (tenant.epoch, interval and self.empty_at(tenant, interval))
+                for scope, tenant in domain.tenants.items()
+                for interval in [tenant.interval or domain.interval]
+            }
+
+        difference = facts(self.domain).items() ^ facts(self.call.after).items()
+        _require(not difference, Rule.EVIDENCE, difference)

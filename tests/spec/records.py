@@ -89,16 +89,6 @@ class Called:
 
 
 @dataclass(frozen=True)
-class Window:
-    """A trace for the judge of rotation: its target, who may be granted, how often the target may fail."""
-
-    trace: oracle.Trace
-    target: str
-    cohort: Set[str]
-    failures: int
-
-
-@dataclass(frozen=True)
 class Due:
     """A tenant had due work and a free slot `since`; it was granted `at`, or never; `within` is in time."""
 
@@ -148,7 +138,7 @@ class History:
     calls: Sequence[Called] = ()
     epochs: Mapping[str, int] | None = None
     steady: Set[str] = frozenset()
-    windows: Sequence[Window] = ()
+    trace: Sequence[oracle.Call] = ()
     due: Sequence[Due] = ()
     held: Sequence[Held] = ()
     troubles: Sequence[Trouble] = ()

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.spec import oracle
+from tests.spec import scenarios
 from tests.spec.history import HISTORY, judge
 from tests.spec.records import (
     Accepted,
@@ -21,8 +21,8 @@ from tests.spec.records import (
     Inspected,
     Promoted,
     Trouble,
-    Window,
 )
+from tests.spec.witness import ModelWitness
 
 # Two tenants, one run each at a time: a at place 1, b at place 2; the second call goes round twice.
 CALLS = (
@@ -30,20 +30,7 @@ CALLS = (
     Called((0, 2), (0, 2), [], committed=False),
     Called((0, 2), (2, 1), [Inspected(2, 1, "a", 1), Inspected(1, 2, "b", 1), Inspected(2, 1, "a")]),
 )
-RING: oracle.Ring = ((1, "a"), (2, "b"))
-TRACE = oracle.Trace(
-    RING,
-    (0, 0),
-    [
-        oracle.Call(
-            1, (0, 0), (0, 1), (oracle.Visit(1, 0, 1, "a", "grant", 1, 1),), {"a", "b"}, {"a": 1}, {"a": 1}
-        ),
-        oracle.Call(
-            1, (0, 1), (0, 2), (oracle.Visit(1, 1, 2, "b", "grant", 1, 1),), {"a", "b"}, {"b": 1}, {"b": 1}
-        ),
-    ],
-    (0, 2),
-)
+scenarios.backlog(WITNESS := ModelWitness())
 SOUND = History(
     executed=(
         Executed("a1", "a", "t1", 1, 2),
@@ -79,7 +66,7 @@ SOUND = History(
     calls=CALLS,
     epochs={"a": 2, "b": 1},
     steady={"a", "b"},
-    windows=(Window(TRACE, "b", {"a", "b"}, 0),),
+    trace=WITNESS.trace,
     due=(Due("a", 0.2, 0.5, 1), Due("b", 0.2, 2.5, 3)),
     held=(Held("b1", True, 10, None, 60, 1), Held("a2", False, 10, 72, 60, 1)),
     troubles=(Trouble("55P03", claim_waited=0.26), Trouble(idle_in_transaction=0.2)),
@@ -126,7 +113,7 @@ FORGED: list[tuple[str, dict[str, Any]]] = [
             )
         },
     ),
-    ("I20", {"windows": (replace(SOUND.windows[0], trace=replace(TRACE, entries=TRACE.entries[:1])),)}),
+    ("I20", {"trace": without(WITNESS.trace, 1)}),
     ("I21", called(visits=altered(CALLS[2].visits, 0, outcomes=257))),
     (
         "I21",

@@ -69,7 +69,7 @@ class Command(DomainCommand):
             type=row_limit,
             default=0,
             metavar="L",
-            help="how many inspections of a scope in a row may be in vain, because code of yours locks its"
+            help="how often a tenant may be missed in one wait because code of yours locks its"
             " rows (default: 0)",
         )
         parser.add_argument(

@@ -23,7 +23,7 @@ PARTS = {
         Part("faults", "tests.long.faults.proof", alone=False),
         Part("oracle", "tests.long.proof.oracle", alone=False),
         Part("cases", "tests.long.proof.cases", alone=False),
-        Part("certificate", "tests.certify.proof", alone=False),
+        Part("certificate", "tests.long.proof.certificate", alone=False),
         Part("model", "tests.long.proof.model"),
         Part("machine", "tests.long.proof.machine"),
         Part("soak", "tests.long.faults.soak"),

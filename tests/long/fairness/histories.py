@@ -1,0 +1,35 @@
+"""Random histories under the judges of fairness. Each function returns how many waits were judged."""
+
+from collections import Counter
+
+from tenantfair.certify import Reason
+from tests.certify.scene import certified
+from tests.spec import oracle
+from tests.spec.scenarios import random_history
+from tests.spec.witness import DatabaseWitness, ModelWitness
+from tests.support.claim_support import bench
+
+CALLS = 60
+
+
+def judge_model(seed):
+    witness = ModelWitness()
+    random_history(witness, seed, calls=CALLS, locks=bool(seed % 2))
+    return len(oracle.judge(witness.trace))
+
+
+def judge_database(seed):
+    """Both judges accept the claim, and the certificate has each served wait with the oracle's counts."""
+    locks = bool(seed % 2)
+    with bench() as domain:
+        witness = DatabaseWitness(domain)
+        certificate = certified(
+            lambda: random_history(witness, seed, calls=CALLS, locks=locks), failures=1000 * locks
+        )
+    waits = oracle.judge(witness.trace)
+    assert certificate.violations == [], certificate.violations
+    assert certificate.ineligible.keys() <= {Reason.OPEN}, certificate.ineligible
+    served = Counter((wait.scope, *wait.seen) for wait in waits if wait.is_served)
+    unknown = served - Counter((window.scope, *window.seen) for window in certificate.windows)
+    assert not unknown, unknown
+    return certificate.judged

@@ -20,10 +20,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, fields
 from datetime import timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -50,17 +50,18 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.priorities import supports_priorities, task_priority
 from tenantfair.signatures import require_arguments_fit
+from tenantfair.task_options import MAX_RETRY_LIMIT, options_of
 from tenantfair.tenant_schemas import public_schema, tenant_connection
+from tenantfair.tenant_task import TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
     TenantKey,
     Tenantless,
     chosen_tenant,
     current_tenant,
-    validate_tenant,
 )
 
-__all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant"]
+__all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_options"]
 
 if TYPE_CHECKING:
     from tenantfair.runs import RunView
@@ -69,7 +70,6 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_MAX_RETRY_LIMIT = 32_767
 _STATUS = {
     "claimed": TaskResultStatus.RUNNING,
     "completed": TaskResultStatus.SUCCESSFUL,
@@ -79,44 +79,6 @@ _STATUS = {
 }
 # The django-tenants tenant that the connection had when the running task started.
 _schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", default=None)
-
-
-@dataclass(frozen=True, kw_only=True, eq=False)
-class TenantTask(AnyTask):
-    """A task bound to a tenant. It equals the task it was made from: the tenant is whose, not what."""
-
-    tenant: str | Tenantless | None = field(default=None, compare=False)
-
-    def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
-        """Return a copy with other defaults, as `Task.using()`, or for another tenant."""
-        changed = super().using(**changes)
-        return cast("TenantTask", changed if tenant is None else for_tenant(changed, tenant))
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Task) and all(
-            getattr(self, each.name) == getattr(other, each.name) for each in fields(Task)
-        )
-
-    __hash__ = Task.__hash__
-
-
-def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:
-    """Return `task` bound to a tenant: `for_tenant(task, "acme").enqueue(...)`.
-
-    `runs.TENANTLESS` asks for the tenantless scope by name. `InvalidTask` for what cannot name a tenant, None
-    and the empty string included: a key that is missing must not mean whichever tenant is current.
-    """
-    if not issubclass(type(task), Task):
-        raise InvalidTask(f"for_tenant() takes a Task, not a {type(task).__name__}: decorate it with @task")
-    if tenant is not TENANTLESS:
-        try:
-            tenant = validate_tenant(tenant)
-        except InvalidTenant as error:
-            raise InvalidTask(str(error)) from error
-    return cast(
-        "Task[P, R]",
-        TenantTask(**{each.name: getattr(task, each.name) for each in fields(Task)}, tenant=tenant),
-    )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -146,9 +108,9 @@ class Options:
             raise InvalidTaskBackend(
                 f"{where}['tenant'] must be a callable or its dotted path, not {tenant!r}"
             )
-        if limit is not None and (type(limit) is not int or not 0 <= limit <= _MAX_RETRY_LIMIT):
+        if limit is not None and (type(limit) is not int or not 0 <= limit <= MAX_RETRY_LIMIT):
             raise InvalidTaskBackend(
-                f"{where}['retry_limit'] must be an integer in 0..{_MAX_RETRY_LIMIT}, not {limit!r}"
+                f"{where}['retry_limit'] must be an integer in 0..{MAX_RETRY_LIMIT}, not {limit!r}"
             )
         if database is not None and not (isinstance(database, str) and database in django_settings.DATABASES):
             raise InvalidTaskBackend(f"{where}['database'] must name a key of DATABASES, not {database!r}")
@@ -158,6 +120,7 @@ class Options:
 class TenantFairBackend(BaseTaskBackend):
     """Enqueues runs in the caller's transaction and reads their results."""
 
+    task_class = TenantTask
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
@@ -199,7 +162,7 @@ class TenantFairBackend(BaseTaskBackend):
                     args=result.args,
                     kwargs=result.kwargs,
                     tenant_id=self._tenant_of(task),
-                    retry_limit=self._checked.retry_limit,
+                    retry_limit=self._checked.retry_limit if options_of(task).retry_limit is None else None,
                 ),
                 using=self._database,
             )

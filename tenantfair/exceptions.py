@@ -14,6 +14,7 @@ TenantFairError
 ├── NotInitialized              the policy has not been initialised by a worker start yet
 ├── InactiveEngine              the domain runs another admission mode
 ├── StaleVersion                compare-and-set lost; nothing changed
+├── DoNotRetry                  raised by a task: its run fails without another attempt
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── RunNotFound                 no run has this id
@@ -30,6 +31,7 @@ from uuid import UUID
 __all__ = [
     "ClaimUnavailable",
     "ConfigurationError",
+    "DoNotRetry",
     "InactiveEngine",
     "InvalidCap",
     "InvalidOption",
@@ -152,6 +154,10 @@ class StaleVersion(TenantFairError):
         self.actual = actual
         found = "there is no such row" if actual is None else f"found {actual}"
         super().__init__(f"expected version {expected}, {found}")
+
+
+class DoNotRetry(TenantFairError):
+    """A task raises this to fail its run at once, whatever retries it has left."""
 
 
 class TransactionLeftOpen(TenantFairError):

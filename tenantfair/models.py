@@ -256,6 +256,7 @@ class Run(models.Model):
     backend = models.TextField(_("backend alias"), db_default="default")
     claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - no claim, no name
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - no poison, no reason
+    unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
 
     args = models.JSONField(_("arguments"), default=list, db_default=Value([], models.JSONField()))
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))
@@ -295,6 +296,11 @@ class Run(models.Model):
                     "checkpoint_seq",
                     "retry_limit",
                 ),
+            ),
+            models.UniqueConstraint(
+                name="tenantfair_run_unique_key",
+                fields=["unique_key", "scope_key", "task_path"],
+                condition=Q(finished_at__isnull=True, unique_key__isnull=False),
             ),
         ]
         # Every index whose condition a claimed row still meets costs one entry per claim, so conditions

@@ -17,6 +17,7 @@ from django.db import connections, migrations, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
+from django.db.models import UniqueConstraint
 
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import SchemaMismatch
@@ -167,7 +168,10 @@ def _needed() -> Iterator[tuple[str, str]]:
     for model in apps.get_app_config(APP).get_models():
         table = model._meta.db_table
         yield from (("column", f"{table}.{field.column}") for field in model._meta.concrete_fields)
-        yield from (("constraint", constraint.name) for constraint in model._meta.constraints)
+        for constraint in model._meta.constraints:
+            # PostgreSQL has no partial unique constraint, so Django creates an index for it.
+            is_index = isinstance(constraint, UniqueConstraint) and constraint.condition is not None
+            yield "index" if is_index else "constraint", constraint.name
         yield from (("index", index.name) for index in model._meta.indexes)
     yield from OTHERS
 

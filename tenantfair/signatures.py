@@ -17,4 +17,4 @@ def require_arguments_fit(function: Callable[..., Any], positional: int, names: 
     try:
         signature(function, follow_wrapped=False).bind(*[None] * positional, **dict.fromkeys(names))
     except TypeError as error:
-        raise TypeError(f"{function.__qualname__}(): {error}") from None
+        raise TypeError(f"{getattr(function, '__qualname__', 'function')}(): {error}") from None

@@ -12,6 +12,7 @@ import sys
 from contextlib import ExitStack
 from contextvars import Context
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 from django.dispatch import Signal
@@ -32,6 +33,7 @@ from tenantfair.logs import log_safely
 from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.signatures import require_arguments_fit
+from tenantfair.task_options import options_of
 from tenantfair.tenants import set_run_tenant
 
 logger = logging.getLogger("tenantfair.execution")
@@ -56,6 +58,7 @@ def execute(
     - A task that this host cannot find: `Abandoned`.
     - Stored arguments that are no list and mapping, or do not fit the task: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
+    - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, for a second attempt would end the same.
     - The run is known to be somebody else's before it begins: `Released`, without a call.
@@ -185,11 +188,14 @@ class _Execution:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
         if self.attempt.monitor.excuses(error):
             return Released(self.attempt.lease, started=False)
+        if not options_of(self.task).allows_retry(error):
+            return self._fail(error)
         shown = bounded(error)
-        lease, record = self.attempt.lease, payloads.error_record(shown)
+        lease, record, delay = self.attempt.lease, payloads.error_record(shown), None
         if lease.failures + 1 > lease.retry_limit:
             self._finish_failed(shown, record)
         else:
+            delay = self._retry_delay()
             log_safely(
                 logger,
                 logging.WARNING,
@@ -200,7 +206,23 @@ class _Execution:
                 exc_info=shown,
                 extra=about("attempt_failed", lease, self.worker_id),
             )
-        return Retry(lease, record, None)
+        return Retry(lease, record, delay)
+
+    def _retry_delay(self) -> timedelta | None:
+        """Return the wait that the task's `retry_backoff` asks for; None, the default, if that fails."""
+        lease = self.attempt.lease
+        try:
+            return options_of(self.task).retry_delay(lease.failures + 1)
+        except Exception as error:
+            log_safely(
+                logger,
+                logging.ERROR,
+                "Run %s: retry_backoff failed, so the default back-off applies",
+                lease.run_id,
+                exc_info=bounded(error),
+                extra=about("backoff_failed", lease, self.worker_id),
+            )
+            return None
 
     def _finish_failed(self, shown: BaseException, record: dict[str, str]) -> None:
         lease = self.attempt.lease

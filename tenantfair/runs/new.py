@@ -17,6 +17,7 @@ from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.priorities import task_priority, validate_priority
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import _arguments
+from tenantfair.task_options import MAX_RETRY_LIMIT, options_of
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 _PLAIN: Final = (tuple, list)
@@ -101,7 +102,7 @@ class Preparation:
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name, task.get_backend().queues)
         if new.retry_limit is not None:
-            limit = _arguments.count(new.retry_limit, what="retry_limit", low=0, high=32_767)
+            limit = _arguments.count(new.retry_limit, what="retry_limit", low=0, high=MAX_RETRY_LIMIT)
         if new.priority is not None:
             priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
@@ -139,6 +140,9 @@ class Preparation:
         queue = _queue(task, task.queue_name, backend.queues)
         said = getattr(backend, "run_defaults", None)
         database, limit = said if isinstance(said, RunDefaults) else (None, None)
+        options = options_of(task)
+        if options.retry_limit is not None:
+            limit = options.retry_limit
         known = _Known(
             task,
             task.module_path,

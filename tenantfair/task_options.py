@@ -1,0 +1,116 @@
+"""The options that a task's definition sets for all of its runs, and what they decide."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, fields
+from datetime import timedelta
+from inspect import iscoroutinefunction
+from typing import Any, Final, TypeAlias
+from uuid import UUID
+
+from tenantfair.exceptions import DoNotRetry, InvalidRun
+
+Seconds: TypeAlias = float | timedelta
+Backoff: TypeAlias = Seconds | Callable[[int], Seconds]
+ExceptionTypes: TypeAlias = type[BaseException] | tuple[type[BaseException], ...]
+UniqueKey: TypeAlias = str | int | UUID
+
+MAX_RETRY_LIMIT: Final = 32_767
+_MAX_SECONDS: Final = timedelta(days=365).total_seconds()
+_LONGEST_DOUBLING: Final = timedelta(hours=1).total_seconds()
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TaskOptions:
+    """A task's options after validation. Durations are seconds; None leaves an option to its default."""
+
+    retry_limit: int | None = None
+    retry_on: tuple[type[BaseException], ...] | None = None
+    retry_backoff: float | Callable[[int], Seconds] | None = None
+    timeout: float | None = None
+    unique_key: Callable[..., UniqueKey | None] | None = None
+
+    @classmethod
+    def of(cls, **given: Any) -> TaskOptions:
+        """Validate the options as a user writes them; `InvalidRun` names the one that cannot work."""
+        return cls(**{name: _CHECKS[name](value) for name, value in given.items() if value is not None})
+
+    def allows_retry(self, error: BaseException) -> bool:
+        """Return whether `error` may be followed by another attempt. A group counts by its members."""
+        if isinstance(error, DoNotRetry):
+            return False
+        if isinstance(error, BaseExceptionGroup):
+            if self.retry_on is not None and isinstance(error, self.retry_on):
+                return error.subgroup(DoNotRetry) is None
+            return all(map(self.allows_retry, error.exceptions))
+        return self.retry_on is None or isinstance(error, self.retry_on)
+
+    def retry_delay(self, failures: int) -> timedelta | None:
+        """Return the wait after the run's `failures`-th failure, or None for the default back-off.
+
+        It raises what a `retry_backoff` function raises, and `InvalidRun` if that returns no duration.
+        """
+        backoff = self.retry_backoff
+        if backoff is None:
+            return None
+        if callable(backoff):
+            return timedelta(seconds=_seconds(backoff(failures), "the result of retry_backoff"))
+        return timedelta(seconds=min(backoff * 2 ** min(failures - 1, 40), max(backoff, _LONGEST_DOUBLING)))
+
+
+OPTION_NAMES: Final = tuple(field.name for field in fields(TaskOptions))
+_NO_OPTIONS: Final = TaskOptions()
+
+
+def options_of(task: object) -> TaskOptions:
+    """Return the options of any task; one that was defined without them has the defaults."""
+    found = getattr(task, "options", None)
+    return found if isinstance(found, TaskOptions) else _NO_OPTIONS
+
+
+def _seconds(value: object, what: str) -> float:
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not 0 <= seconds <= _MAX_SECONDS:
+        raise InvalidRun(f"{what} is seconds or a timedelta, from 0 to 365 days, not {value!r:.80}")
+    return float(seconds)
+
+
+def _retry_limit(value: object) -> int:
+    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value <= MAX_RETRY_LIMIT:
+        raise InvalidRun(f"retry_limit is an integer in 0..{MAX_RETRY_LIMIT}, not {value!r:.80}")
+    return int(value)
+
+
+def _retry_on(value: Any) -> tuple[type[BaseException], ...]:
+    classes = tuple(value) if isinstance(value, (tuple, list, set, frozenset)) else (value,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in classes):
+        raise InvalidRun(f"retry_on is an exception class or a tuple of them, not {value!r:.80}")
+    return classes
+
+
+def _retry_backoff(value: Any) -> float | Callable[[int], Seconds]:
+    return _function(value, "retry_backoff") if callable(value) else _seconds(value, "retry_backoff")
+
+
+def _timeout(value: object) -> float:
+    seconds = _seconds(value, "timeout")
+    if not seconds:
+        raise InvalidRun("timeout must be more than 0; leave it out for no time limit")
+    return seconds
+
+
+def _function(value: Any, what: str) -> Callable[..., Any]:
+    if not callable(value) or iscoroutinefunction(value):
+        raise InvalidRun(f"{what} on a task is a synchronous function, not {value!r:.80}")
+    function: Callable[..., Any] = value
+    return function
+
+
+_CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
+    "retry_limit": _retry_limit,
+    "retry_on": _retry_on,
+    "retry_backoff": _retry_backoff,
+    "timeout": _timeout,
+    "unique_key": lambda value: _function(value, "unique_key"),
+}

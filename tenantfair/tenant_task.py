@@ -1,0 +1,144 @@
+"""The task class of the backend: Django's `Task` with a tenant and with options.
+
+`tenantfair.backend` exports these names. Like that module, this one imports no models.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, fields
+from typing import Any, ParamSpec, TypeVar, cast
+
+from django.utils.module_loading import import_string
+
+from tenantfair.compat import AnyTask, InvalidTask, Task
+from tenantfair.exceptions import InvalidRun, InvalidTenant
+from tenantfair.signatures import require_arguments_fit
+from tenantfair.task_options import OPTION_NAMES, Backoff, ExceptionTypes, Seconds, TaskOptions, UniqueKey
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T", bound=AnyTask)
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class TenantTask(AnyTask):
+    """A task that may have a tenant and options. Neither counts when tasks are compared."""
+
+    tenant: str | Tenantless | None = field(default=None, compare=False)
+    # Fields, because Django passes the extra keywords of `@task` to the constructor.
+    retry_limit: int | None = field(default=None, repr=False)
+    retry_on: ExceptionTypes | None = field(default=None, repr=False)
+    retry_backoff: Backoff | None = field(default=None, repr=False)
+    timeout: Seconds | None = field(default=None, repr=False)
+    unique_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
+    options: TaskOptions = field(init=False, repr=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "options", _validated({name: getattr(self, name) for name in OPTION_NAMES}))
+        super().__post_init__()
+
+    def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
+        """Return a copy with other defaults, as `Task.using()`, or for another tenant."""
+        changed = super().using(**changes)
+        return cast("TenantTask", changed if tenant is None else for_tenant(changed, tenant))
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Task) and all(
+            getattr(self, each.name) == getattr(other, each.name) for each in fields(Task)
+        )
+
+    __hash__ = Task.__hash__
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the task as its path and what differs from its definition, which may hold lambdas."""
+        defined = _arguments(import_string(self.module_path))
+        changes = {
+            name: value
+            for name, value in _arguments(self).items()
+            if name != "func" and not (name in OPTION_NAMES and value is defined.get(name))
+        }
+        return _unpickle, (type(self), self.module_path, changes)
+
+
+def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:
+    """Return `task` bound to a tenant: `for_tenant(task, "acme").enqueue(...)`.
+
+    `runs.TENANTLESS` asks for the tenantless scope by name. `InvalidTask` for what cannot name a tenant, None
+    and the empty string included: a key that is missing must not mean whichever tenant is current.
+    """
+    if not issubclass(type(task), Task):
+        raise InvalidTask(f"for_tenant() takes a Task, not a {type(task).__name__}: decorate it with @task")
+    if tenant is not TENANTLESS:
+        try:
+            tenant = validate_tenant(tenant)
+        except InvalidTenant as error:
+            raise InvalidTask(str(error)) from error
+    return _changed(task, tenant=tenant)
+
+
+def task_options(
+    *,
+    retry_limit: int | None = None,
+    retry_on: ExceptionTypes | None = None,
+    retry_backoff: Backoff | None = None,
+    timeout: Seconds | None = None,
+    unique_key: Callable[..., UniqueKey | None] | None = None,
+) -> Callable[[T], T]:
+    """Return a decorator that sets options on a task. It goes above `@task`.
+
+    - `retry_limit`: how many attempts may fail before the run fails.
+    - `retry_on`: the exception classes that are retried. Any other exception fails the run at once.
+    - `retry_backoff`: the wait before the first retry, doubled for each later one up to an hour; or a
+      function that takes the number of failures so far and returns the wait.
+    - `timeout`: the time limit of one attempt.
+    - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
+
+    Durations are seconds or timedeltas. `InvalidTask` names an option that cannot work.
+    """
+    given = {
+        "retry_limit": retry_limit,
+        "retry_on": retry_on,
+        "retry_backoff": retry_backoff,
+        "timeout": timeout,
+        "unique_key": unique_key,
+    }
+    _validated(given)
+
+    def decorate(task: T) -> T:
+        if not issubclass(type(task), Task):
+            raise InvalidTask(f"task_options() takes a Task, not a {type(task).__name__}: put it above @task")
+        return _changed(task, **{name: value for name, value in given.items() if value is not None})
+
+    return decorate
+
+
+def _validated(given: dict[str, Any]) -> TaskOptions:
+    try:
+        options = TaskOptions.of(**given)
+    except InvalidRun as error:
+        raise InvalidTask(str(error)) from error
+    if callable(options.retry_backoff):
+        try:
+            require_arguments_fit(options.retry_backoff, 1, ())
+        except TypeError as error:
+            raise InvalidTask(f"a retry_backoff function takes the number of failures: {error}") from None
+        except ValueError:
+            pass  # a built-in without a signature
+    return options
+
+
+def _arguments(task: AnyTask) -> dict[str, Any]:
+    """Return the constructor's arguments for a copy of `task`."""
+    source = task if isinstance(task, TenantTask) else Task
+    return {each.name: getattr(task, each.name) for each in fields(source) if each.init}
+
+
+def _changed(task: T, **changes: Any) -> T:
+    cls = type(task) if isinstance(task, TenantTask) else TenantTask
+    return cast("T", cls(**_arguments(task) | changes))
+
+
+def _unpickle(cls: type[TenantTask], path: str, changes: dict[str, Any]) -> TenantTask:
+    return cls(**_arguments(import_string(path)) | changes)

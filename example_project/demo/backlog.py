@@ -58,11 +58,14 @@ def act(uploads: Uploads, server_url: str, verdicts: Verdicts) -> Iterator[str]:
 
 def _book(engine: Engine, uploads: Uploads, server_url: str, verdicts: Verdicts) -> list[Served]:
     with site(server_url, engine, purpose="demo", cap=uploads.cap) as service:
-        service.manage(
-            "load", f"--noisy={uploads.noisy}", f"--quiet={uploads.quiet}", f"--each={uploads.each}"
-        )
-        with verdicts.recording(service), service.working(processes=uploads.workers, threads=THREADS):
-            service.wait_until("all_finished", seconds=uploads.total / 10)
+        # An empty load sets up the policy. The recording can then start before the first wait does.
+        service.manage("load", "--noisy=0", "--quiet=0")
+        with verdicts.recording(service):
+            service.manage(
+                "load", f"--noisy={uploads.noisy}", f"--quiet={uploads.quiet}", f"--each={uploads.each}"
+            )
+            with service.working(processes=uploads.workers, threads=THREADS):
+                service.wait_until("all_finished", seconds=uploads.total / 10)
         customers = [Served(*row) for row in service.rows("customers")]
     booked = sum(customer.booked for customer in customers)
     if booked != uploads.total:

@@ -45,6 +45,7 @@ class Visit(NamedTuple):
 
     place: str
     runs: Sequence[int] = ()
+    moves_cursor: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,7 +173,7 @@ class _Replay(Moment):
         self.begin_waits()
         for visit in call.visits:
             _require(len(visit.runs) <= self.left > 0 and self.grants < 32, Rule.BUDGET, visit)
-            if self.is_borrower(visit.place) and not self.domain.tenants[visit.place].locked:
+            if self.is_loan(visit):
                 self.lend(visit)
             else:
                 self.take_turn(visit)
@@ -243,6 +244,12 @@ class _Replay(Moment):
         return {wait.place for wait in self.waits.values()} - self.visited
 
     # Visits
+
+    def is_loan(self, visit: Visit) -> bool:
+        # The former position of a member starts nothing. Its group's turn can make it look like a borrower.
+        if self.domain.turn_of(visit.place) != visit.place and visit.moves_cursor:
+            return False
+        return self.is_borrower(visit.place) and not self.domain.tenants[visit.place].locked
 
     def take_turn(self, visit: Visit) -> None:
         self.turns += 1

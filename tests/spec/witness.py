@@ -89,7 +89,11 @@ class ModelWitness:
         walk = {nudge.position for nudge in call.nudges}
         call.run()
         visits = [
-            Visit(seen.scope, [outcome.id for outcome in call.outcomes if outcome.visit == seen.visit])
+            Visit(
+                seen.scope,
+                [outcome.id for outcome in call.outcomes if outcome.visit == seen.visit],
+                seen.cursor_after != seen.cursor_before,
+            )
             for seen in call.inspections
         ]
         self.trace.append(Call(before=before, after=self._copy(), visits=visits, walk=walk, **request))
@@ -176,7 +180,9 @@ class DatabaseWitness:
         ids = list(zip(found.outcomes, self._bench.ids(found.outcomes), strict=True))
         visits = [
             Visit(
-                seen.scope_key, [run for outcome, run in ids if outcome.visit_ordinal == seen.visit_ordinal]
+                seen.scope_key,
+                [run for outcome, run in ids if outcome.visit_ordinal == seen.visit_ordinal],
+                seen.cursor_after != seen.cursor_before,
             )
             for seen in found.inspections
         ]

@@ -26,7 +26,9 @@ def judge_database(seed):
         certificate = certified(
             lambda: random_history(witness, seed, calls=CALLS, locks=locks), failures=1000 * locks
         )
-    waits = oracle.judge(witness.trace)
+    oracle.judge(witness.trace)
+    # A call during a pause of the domain writes nothing, so for the certificate the waits go on across it.
+    waits = oracle.judge(call for call in witness.trace if not call.before.paused)
     assert certificate.violations == [], certificate.violations
     assert certificate.ineligible.keys() <= {Reason.OPEN}, certificate.ineligible
     served = Counter((wait.scope, *wait.seen) for wait in waits if wait.is_served)

@@ -146,8 +146,10 @@ class TenantFairBackend(BaseTaskBackend):
 
         `InvalidTask`: no tenant, a bad tenant id, or a task that no worker could find. `TypeError` and
         `InvalidPayload`: arguments that cannot be stored or do not fit the function. Nothing is written then.
-        `task_enqueued` is sent at once, in the caller's transaction.
+        `task_enqueued` is sent at once, in the caller's transaction. If the task's unique key is taken, the
+        result is that of the run which has it, and no signal is sent.
         """
+        from tenantfair import runs
         from tenantfair.execution import change
         from tenantfair.runs.enqueuing import create
         from tenantfair.runs.new import NewRun
@@ -156,7 +158,7 @@ class TenantFairBackend(BaseTaskBackend):
         result = self._queued(task, list(args), dict(kwargs))
         require_arguments_fit(task.func, task.takes_context + len(result.args), tuple(result.kwargs))
         try:
-            run_id, enqueued_at = create(
+            run_id, enqueued_at, is_new = create(
                 NewRun(
                     task=task,
                     args=result.args,
@@ -169,6 +171,11 @@ class TenantFairBackend(BaseTaskBackend):
         except (InvalidRun, InvalidTenant) as error:
             raise InvalidTask(str(error)) from error
         change(result, id=str(run_id), enqueued_at=enqueued_at)
+        if not is_new:
+            with suppress(RunNotFound):  # finished and pruned in this moment
+                view = runs.get(run_id, using=self._database)
+                return _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
+            return result
         signals.task_enqueued.send_robust(sender=type(self), task_result=result)
         return result
 

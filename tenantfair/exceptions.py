@@ -19,6 +19,7 @@ TenantFairError
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── RunNotFound                 no run has this id
 ├── RunExists                   a run with this id is already there; nothing was written
+├── UniqueKeyTaken              a failed run cannot be retried while another run has its unique key
 ├── RunBusy                     another session holds the run's row, or its tenant's count
 ├── RunNotActive                the run's state does not allow the operation
 └── StaleClaim                  the fence was lost; nothing was written
@@ -51,6 +52,7 @@ __all__ = [
     "StaleVersion",
     "TenantFairError",
     "TransactionLeftOpen",
+    "UniqueKeyTaken",
 ]
 
 
@@ -182,6 +184,21 @@ class RunExists(TenantFairError):
     def __init__(self, run_id: UUID) -> None:
         self.run_id = run_id
         super().__init__(str(run_id))
+
+
+class UniqueKeyTaken(TenantFairError):
+    """A failed run cannot be retried, because an unfinished run has its unique key; nothing was changed.
+
+    `taken_by` is that run's id, or None if this transaction cannot see it.
+    """
+
+    def __init__(self, run_id: UUID, taken_by: UUID | None) -> None:
+        self.run_id = run_id
+        self.taken_by = taken_by
+        super().__init__(run_id, taken_by)
+
+    def __str__(self) -> str:
+        return f"{self.run_id} cannot be retried: {self.taken_by or 'another run'} has its unique key"
 
 
 class RunBusy(TenantFairError):

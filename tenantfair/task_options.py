@@ -60,13 +60,13 @@ class TaskOptions:
 
 
 OPTION_NAMES: Final = tuple(field.name for field in fields(TaskOptions))
-_NO_OPTIONS: Final = TaskOptions()
+NO_OPTIONS: Final = TaskOptions()
 
 
 def options_of(task: object) -> TaskOptions:
     """Return the options of any task; one that was defined without them has the defaults."""
     found = getattr(task, "options", None)
-    return found if isinstance(found, TaskOptions) else _NO_OPTIONS
+    return found if isinstance(found, TaskOptions) else NO_OPTIONS
 
 
 def _seconds(value: object, what: str) -> float:

@@ -124,8 +124,6 @@ def _validated(given: dict[str, Any]) -> TaskOptions:
             require_arguments_fit(options.retry_backoff, 1, ())
         except TypeError as error:
             raise InvalidTask(f"a retry_backoff function takes the number of failures: {error}") from None
-        except ValueError:
-            pass  # a built-in without a signature
     return options
 
 

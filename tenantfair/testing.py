@@ -1,40 +1,54 @@
-"""For a host's own tests: run what has been enqueued, in the test's thread and transaction.
+"""For a host's own tests: see what has been enqueued, and run it in the test's thread and transaction.
 
 def test_import(self):
     for_tenant(import_statement, "acme").enqueue(statement.pk)
+    assert_enqueued(import_statement, tenant_id="acme")
     drain()
     self.assertEqual(Booking.objects.count(), 3)
 """
 
 from __future__ import annotations
 
+import json
 import logging
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime, timedelta
+from typing import Any
 
 from django.db import connections
+from django.db.models import F
 from psycopg.pq import TransactionStatus
 
-from tenantfair import claim, policy, runs
+from tenantfair import claim, payloads, policy, runs
 from tenantfair.claim.base import Lease
 from tenantfair.claim.queues import validate_queues
+from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.conf import get_settings
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
-from tenantfair.runs import Outcome, Retry
+from tenantfair.models import Run
+from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, _arguments
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.outcomes import longest_retry_backoff
+from tenantfair.runs.views import database_now, views
 from tenantfair.tenant_schemas import schema_restored
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
 
-__all__ = ["drain"]
+__all__ = ["assert_enqueued", "assert_not_enqueued", "drain", "enqueued"]
 
 _BATCH = 32
+_MOST_SHOWN = 20
 
 
 def drain(
-    *, using: str | None = None, limit: int = 1000, queues: Iterable[str] | None = None
+    *,
+    using: str | None = None,
+    limit: int = 1000,
+    queues: Iterable[str] | None = None,
+    now: datetime | timedelta | None = None,
 ) -> list[Outcome]:
     """Claim and run all that is due, by the same claim and policy as a worker; return the outcomes in order.
 
@@ -43,6 +57,10 @@ def drain(
     raise `RuntimeError`, for some run comes back for ever. Works inside `TestCase`: a task's statement that
     fails there takes back what that attempt wrote, so that the test can go on.
 
+    `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
+    started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
+    real clock.
+
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued.
 
     Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
@@ -50,9 +68,10 @@ def drain(
     """
     alias = using if using is not None else get_settings().database
     names = validate_queues(queues)
+    until = _moment(now, alias)
     policy.synchronize(using=alias)
     outcomes: list[Outcome] = []
-    for leases in _batches(alias, names):
+    for leases in _batches(alias, names, until):
         for lease in leases:
             if len(outcomes) == limit:
                 raise RuntimeError(
@@ -60,7 +79,76 @@ def drain(
                 )
             outcomes.append(_run(lease, alias))
             runs.finish([_backed_off(outcomes[-1])], using=alias)
+            if until is not None:
+                _count_delay_from_due_time(outcomes[-1], alias)
     return outcomes
+
+
+def enqueued(
+    task: AnyTask | None = None,
+    *,
+    tenant_id: TenantKey | Tenantless | None = None,
+    args: Sequence[Any] | None = None,
+    kwargs: Mapping[str, Any] | None = None,
+    using: str | None = None,
+) -> list[RunView]:
+    """Return the runs that match all that is given, finished ones included, in the order of their enqueue.
+
+    A task bound by `for_tenant()` gives the tenant too. Arguments are compared whole, as JSON stores them.
+    """
+    if task is not None and not isinstance(task, Task):
+        raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
+    if using is None and task is not None:
+        using = getattr(getattr(task.get_backend(), "run_defaults", None), "database", None)
+    found = Run.objects.using(_arguments.database(using)).order_by("pk")
+    if task is not None:
+        found = found.filter(task_path=task.module_path)
+    if (tenant := getattr(task, "tenant", None) if tenant_id is None else tenant_id) is not None:
+        found = found.filter(scope_key="" if tenant is TENANTLESS else validate_tenant(tenant))
+    for name, value in (("args", args), ("kwargs", kwargs)):
+        if value is not None:
+            found = found.filter(**{name: json.loads(payloads.encode(value, what=name))})
+    return views(found)
+
+
+def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: Any) -> list[RunView]:
+    """Assert that exactly `count` runs match, and return them. The filters are those of `enqueued()`."""
+    found = enqueued(task, **filters)
+    if len(found) != count:
+        wanted = {"task": task and task.module_path, "tenant_id": getattr(task, "tenant", None), **filters}
+        shown = ", ".join(f"{name}={value!r}" for name, value in wanted.items() if value is not None)
+        others = found or enqueued(using=filters.get("using"))
+        lines = [
+            f"  {run.task_path} tenant_id={run.tenant_id!r} args={run.args!r:.200} kwargs={run.kwargs!r:.200}"
+            for run in others[:_MOST_SHOWN]
+        ]
+        heading = f"expected {count} run(s) with {shown or 'any task'}, found {len(found)}"
+        raise AssertionError("\n".join([f"{heading}; enqueued:" if lines else heading, *lines]))
+    return found
+
+
+def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
+    """Assert that no run matches. The filters are those of `enqueued()`."""
+    assert_enqueued(task, count=0, **filters)
+
+
+def _moment(now: datetime | timedelta | None, alias: str) -> datetime | None:
+    """Return drain's `now` in UTC; `InvalidRun` if it is no time or delay."""
+    moment, delay = _arguments.due(now, what="now")
+    return moment if delay is None else _clock(alias) + delay
+
+
+def _clock(alias: str) -> datetime:
+    return _arguments.moment(database_now(alias), what="now")
+
+
+def _count_delay_from_due_time(outcome: Outcome, alias: str) -> None:
+    """Move a run that started ahead of its time on by as much, or it would be due again for ever."""
+    if isinstance(outcome, (Retry, Abandoned)) or (isinstance(outcome, Snoozed) and outcome.until is None):
+        ahead = _arguments.moment(outcome.lease.eligible_at, what="now") - _clock(alias)
+        if ahead > timedelta(0):
+            due = Run.objects.using(alias).filter(run_id=outcome.lease.run_id, wake_at__isnull=False)
+            due.update(wake_at=F("wake_at") + ahead)
 
 
 def _backed_off(outcome: Outcome) -> Outcome:
@@ -70,11 +158,13 @@ def _backed_off(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def _batches(alias: str, queues: list[str] | None) -> Iterator[Sequence[Lease]]:
+def _batches(alias: str, queues: list[str] | None, until: datetime | None) -> Iterator[Sequence[Lease]]:
     """Claim until a call grants nothing and reports that nothing is left, or locks block a whole lap."""
     since: tuple[int, int] | None = None
     while True:
-        batch = claim.claim_due(_BATCH, using=alias, allow_in_transaction=True, queues=queues)
+        # Never before the real clock, by which the runs that tasks enqueue are due.
+        now = until if until is not None and until > _clock(alias) else None
+        batch = claim.claim_due(_BATCH, using=alias, now=now, allow_in_transaction=True, queues=queues)
         for run in batch.poisoned:
             report_poisoned(logger, run, "drain")
         yield batch.leases

@@ -18,7 +18,7 @@ from tenantfair import runs
 from tenantfair.admin.markup import code, state_badge
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
-from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
+from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
 
 
@@ -115,6 +115,8 @@ def _do(
             action.operation(run.run_id)
         except RunBusy:
             counted["busy"] += 1
+        except UniqueKeyTaken:
+            counted["taken"] += 1
         except (RunNotActive, RunNotFound):
             counted["unfit"] += 1
         else:
@@ -135,6 +137,13 @@ def _report(
             counted["busy"],
         )
         page.message_user(request, text % counted["busy"], messages.WARNING)
+    if counted["taken"]:
+        text = ngettext(
+            "%d run was left alone: an unfinished run has its unique key.",
+            "%d runs were left alone: unfinished runs have their unique keys.",
+            counted["taken"],
+        )
+        page.message_user(request, text % counted["taken"], messages.WARNING)
     if counted["unfit"]:
         text = ngettext(
             "%d run was left alone: its state does not allow it.",

@@ -187,7 +187,9 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
             ),
         ]
         if payload := self._payload(request):
-            sections.append((_("Payload"), {"fields": tuple(f"{field}_shown" for field in payload)}))
+            # A unique key is made from the arguments, so it needs the same permission.
+            key = ("unique_key",) if obj is not None and obj.unique_key else ()
+            sections.append((_("Payload"), {"fields": (*key, *(f"{field}_shown" for field in payload))}))
         return sections
 
     def change_view(

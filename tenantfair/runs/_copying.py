@@ -25,18 +25,25 @@ _UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 def copy(alias: str, rows: Sequence[Columns]) -> None:
-    """Insert `rows` in their order, due from one reading of the database clock.
+    """Insert `rows`, which have no unique keys, in their order, due from one reading of the database clock.
 
     Runs in the caller's transaction and breaks it when an id is taken.
     """
     connection = connections[alias]
+    now = clock(alias)
     with connection.cursor() as cursor:
-        cursor.execute("SELECT clock_timestamp() AT TIME ZONE 'UTC'")
-        now: datetime = cursor.fetchone()[0]
         for first in range(0, len(rows), _STATEMENT_ROWS):
             with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:
                 for start in range(first, min(first + _STATEMENT_ROWS, len(rows)), _CHUNK_ROWS):
                     stream.write(_lines(rows[start : start + _CHUNK_ROWS], now))
+
+
+def clock(alias: str) -> datetime:
+    """Return the database's clock in UTC, as a naive datetime."""
+    with connections[alias].cursor() as cursor:
+        cursor.execute("SELECT clock_timestamp() AT TIME ZONE 'UTC'")
+        now: datetime = cursor.fetchone()[0]
+    return now
 
 
 @contextmanager
@@ -64,7 +71,7 @@ def _lines(rows: Sequence[Columns], now: datetime) -> str:
     lines = [
         f"{run_id.hex}\t{tenant or ''}\t{path}\t{args}\t{kwargs}\t{queue}\t{backend}\t{limit}\t"
         f"{priority}\t{stamp if after is None is delay else _due(now, after, delay)}\t{stamp}\t{stamp}\n"
-        for run_id, tenant, path, args, kwargs, queue, backend, limit, priority, after, delay in rows
+        for run_id, tenant, path, args, kwargs, queue, backend, limit, priority, after, delay, _ in rows
     ]
     return "".join(lines).replace("\\", "\\\\")
 

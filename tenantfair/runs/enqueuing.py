@@ -12,9 +12,10 @@ from django.db import connections, transaction
 
 from tenantfair import wakeups
 from tenantfair.exceptions import RunExists
-from tenantfair.runs import _copying
+from tenantfair.runs import _copying, _keyed
 from tenantfair.runs.new import Columns, NewRun, Preparation
 from tenantfair.sql import statement
+from tenantfair.task_options import UniqueKey
 from tenantfair.tenants import TenantKey, Tenantless
 
 
@@ -29,6 +30,7 @@ def enqueue(
     queue_name: str | None = None,
     retry_limit: int | None = None,
     priority: int | None = None,
+    unique_key: UniqueKey | None = None,
     using: str | None = None,
 ) -> UUID:
     """Create one run of `task` and return its id.
@@ -37,6 +39,9 @@ def enqueue(
     goes where the task's backend keeps its runs. Raises `InvalidTenant`, `InvalidPayload` or `InvalidRun`
     before anything is written, and `RunExists` when `run_id` is taken; the caller's transaction stays usable
     in every case.
+
+    While an unfinished run of this tenant and task has `unique_key`, its id is returned and nothing is
+    written. If an open transaction has written that run, the call waits for the transaction to end.
     """
     new = NewRun(
         task=task,
@@ -48,18 +53,21 @@ def enqueue(
         queue_name=queue_name,
         retry_limit=retry_limit,
         priority=priority,
+        unique_key=unique_key,
     )
-    return create(new, using=using)[0]
+    return create(new, using=using).run_id
 
 
-def create(new: NewRun, *, using: str | None = None) -> tuple[UUID, datetime]:
-    """Do what `enqueue` does, and return the run's id and the time it was enqueued at."""
+def create(new: NewRun, *, using: str | None = None) -> _keyed.Enqueued:
+    """Do what `enqueue` does, and return the run's id, when it was enqueued, and whether it is new."""
     preparation = Preparation()
     columns = preparation.columns(new)
     alias = preparation.database(using)
+    if columns.unique_key is not None:
+        return _keyed.insert(alias, [columns])[0]
     enqueued_at = _insert(alias, columns)
     wakeups.request(alias, due=[columns.run_after or columns.delay])
-    return columns.run_id, enqueued_at
+    return _keyed.Enqueued(columns.run_id, enqueued_at, is_new=True)
 
 
 def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UUID]:
@@ -67,6 +75,7 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
 
     All are checked before the first is written. `RunExists` names one id that is taken or given twice.
     Without `using` all tasks must belong to one database, for there is one transaction; else `InvalidRun`.
+    A run whose unique key is taken, also by an earlier one of `runs`, gets the id of the run that has it.
     """
     preparation = Preparation()
     prepared = [preparation.columns(new) for new in runs]
@@ -74,6 +83,8 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
     if len(set(ids)) < len(ids):
         raise RunExists(Counter(ids).most_common(1)[0][0])
     alias = preparation.database(using)
+    if any(columns.unique_key for columns in prepared):
+        return [found.run_id for found in _keyed.insert(alias, prepared)]
     if prepared:
         with _copying.duplicates_as_run_exists(), transaction.atomic(using=alias):
             _copying.copy(alias, prepared)

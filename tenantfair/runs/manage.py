@@ -6,20 +6,21 @@ then stands, in one short transaction or inside the caller's. None of them needs
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 from uuid import UUID
 
-from django.db import OperationalError, connections, transaction
+from django.db import IntegrityError, OperationalError, connections, transaction
 from django.db.models import JSONField, Value
 from django.db.models.functions import Cast, Now
 
 from tenantfair import payloads, wakeups
 from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
+from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
-from tenantfair.runs import _arguments, _statements
+from tenantfair.runs import _arguments, _keyed, _statements
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, view
 from tenantfair.sql import load
@@ -95,7 +96,8 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
 def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
     """Queue a poisoned or failed run again, due now, with all its attempts and retries before it.
 
-    A healthy unfinished run stays as it is; a completed or cancelled one is `RunNotActive`.
+    A healthy unfinished run stays as it is; a completed or cancelled one is `RunNotActive`. Raises
+    `UniqueKeyTaken` while another unfinished run has the failed run's unique key.
     """
 
     def decide(run: Run, state: State) -> Changes:
@@ -133,12 +135,23 @@ def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
         if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
             raise RunBusy(wanted) from error
         raise
+    except IntegrityError as error:
+        if getattr(getattr(error.__cause__, "diag", None), "constraint_name", None) == _keyed.INDEX:
+            # Without the cause, whose message shows the key.
+            raise UniqueKeyTaken(wanted, _key_holder(wanted, alias)) from None
+        raise
+
+
+def _key_holder(run_id: UUID, alias: str) -> UUID | None:
+    keys = Run.objects.using(alias).filter(run_id=run_id).values_list(*_keyed.Key._fields)
+    holders = _keyed.holders(alias, [_keyed.Key(*key) for key in keys])
+    return next((holder.run_id for holder in holders.values()), None)
 
 
 def _change_once(run_id: UUID, alias: str, decide: Decision) -> RunView:
     alone = not _statements.in_transaction(alias)
-    with transaction.atomic(using=alias):
-        run, state = _locked(run_id, alias, alone=alone)
+    with transaction.atomic(using=alias), _short_lock_waits(alias, alone=alone):
+        run, state = _locked(run_id, alias)
         changes = decide(run, state)
         only = Run.objects.using(alias).filter(pk=run.pk)
         if changes is not None:
@@ -151,18 +164,24 @@ def _change_once(run_id: UUID, alias: str, decide: Decision) -> RunView:
     return found
 
 
-def _locked(run_id: UUID, alias: str, *, alone: bool) -> tuple[Run, State]:
-    """Return the run, locked, and its state once it is.
+@contextmanager
+def _short_lock_waits(alias: str, *, alone: bool) -> Iterator[None]:
+    """Bound the waits for the run's row and its unique key; use it inside an atomic block.
 
     The caller's own lock_timeout is in force again afterwards. Where the transaction is ours `alone`, its
     commit is bounded, too: it may meet a transaction that holds the tenant's count.
     """
     with connections[alias].cursor() as cursor:
         cursor.execute(load("bound_lock_wait"))
-        before, bounded = cursor.fetchone()
-        run = Run.objects.using(alias).select_for_update(no_key=True).filter(run_id=run_id).first()
-        after = bounded if alone else before
-        cursor.execute("SELECT set_config('lock_timeout', %s::text, true)", [after])
+        before, _ = cursor.fetchone()
+        yield
+        if not alone:
+            cursor.execute("SELECT set_config('lock_timeout', %s::text, true)", [before])
+
+
+def _locked(run_id: UUID, alias: str) -> tuple[Run, State]:
+    """Return the run, locked, and its state once it is."""
+    run = Run.objects.using(alias).select_for_update(no_key=True).filter(run_id=run_id).first()
     if run is None:
         raise RunNotFound(run_id)
     states = Run.objects.using(alias).filter(pk=run.pk).annotate(derived=STATE_EXPRESSION)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import sys
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from types import NoneType
@@ -17,11 +18,14 @@ from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.priorities import task_priority, validate_priority
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import _arguments
-from tenantfair.task_options import MAX_RETRY_LIMIT, options_of
+from tenantfair.signatures import require_arguments_fit
+from tenantfair.task_options import MAX_RETRY_LIMIT, NO_OPTIONS, TaskOptions, UniqueKey, options_of
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
+# The largest integer whose digits fit into a key.
+_KEY_BITS: Final = 840
 # The names of the running script, in its own process and in a child of multiprocessing.
 _SCRIPTS: Final = ("__main__", "__mp_main__")
 _WHERE_TASKS_GO: Final = (
@@ -43,7 +47,7 @@ class NewRun:
 
     `run_after` is an aware datetime, or a timedelta counted from the database's clock. `retry_limit` is the
     number of attempts that may fail before the run fails. `priority`, -100..100, orders the due runs of one
-    tenant, highest first.
+    tenant, highest first. While an unfinished run of the tenant and task has `unique_key`, none is created.
     """
 
     task: Any
@@ -55,6 +59,7 @@ class NewRun:
     queue_name: str | None = None
     retry_limit: int | None = None
     priority: int | None = None
+    unique_key: UniqueKey | None = None
 
 
 class Columns(NamedTuple):
@@ -71,6 +76,7 @@ class Columns(NamedTuple):
     priority: int
     run_after: datetime | None
     delay: timedelta | None
+    unique_key: str | None
 
 
 class _Known(NamedTuple):
@@ -83,6 +89,7 @@ class _Known(NamedTuple):
     retry_limit: int
     priority: int
     database: str
+    options: TaskOptions | None
 
 
 class Preparation:
@@ -97,7 +104,7 @@ class Preparation:
     def columns(self, new: NewRun) -> Columns:
         """Return the row for `new`; `InvalidRun`, `InvalidTenant` or `InvalidPayload` says what is wrong."""
         known = self._tasks.get(id(new.task)) or self._known(new.task)
-        task, path, queue, backend, limit, priority, _ = known
+        task, path, queue, backend, limit, priority, _, options = known
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name, task.get_backend().queues)
@@ -106,6 +113,13 @@ class Preparation:
         if new.priority is not None:
             priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
+        key = new.unique_key
+        if options is not None:
+            _require_fit(task.func, task.takes_context + len(new.args), new.kwargs, "the task")
+            if key is None and options.unique_key is not None:
+                _require_fit(options.unique_key, len(new.args), new.kwargs, "the task's unique_key function")
+                # Decoded again, so that every way to enqueue gives the function what the task will get.
+                key = options.unique_key(*json.loads(args), **json.loads(kwargs))
         return Columns(
             new_run_id() if new.run_id is None else _arguments.run_id(new.run_id),
             self._tenant(new.tenant_id, task),
@@ -117,6 +131,7 @@ class Preparation:
             limit,
             priority,
             *_arguments.due(after, what="run_after"),
+            None if key is None else _unique_key(key),
         )
 
     def database(self, using: str | None) -> str:
@@ -151,6 +166,8 @@ class Preparation:
             self._settings.retry_limit if limit is None else limit,
             task_priority(task),
             database or self._settings.database,
+            # A task without options may be enqueued for a signature that only the workers have yet.
+            None if options == NO_OPTIONS else options,
         )
         self._tasks[id(task)] = known
         return known
@@ -199,6 +216,26 @@ def _require_findable(task: AnyTask) -> None:
         raise InvalidRun(f"there is no Task object at {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
     if task.func.__module__ in _SCRIPTS:
         raise InvalidRun(f"no worker can import {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
+
+
+def _require_fit(
+    function: Callable[..., Any], positional: int, kwargs: Mapping[str, Any] | None, what: str
+) -> None:
+    try:
+        require_arguments_fit(function, positional, tuple(kwargs or ()))
+    except TypeError as error:
+        raise InvalidRun(f"the arguments do not fit {what}: {error}") from None
+
+
+def _unique_key(value: object) -> str:
+    """Return the key as it is stored: an integer or a UUID as its text."""
+    if isinstance(value, UUID):
+        return str(value)
+    if isinstance(value, int) and not isinstance(value, bool) and value.bit_length() <= _KEY_BITS:
+        return str(int(value))
+    if not isinstance(value, str):
+        raise InvalidRun(f"unique_key is a string, an integer or a UUID, not this {type(value).__name__}")
+    return _arguments.label(value, what="unique_key")
 
 
 def _queue(task: AnyTask, name: object, queues: Container[str]) -> str:

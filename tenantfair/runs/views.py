@@ -92,6 +92,7 @@ class RunView:
     finished_at: datetime | None
     updated_at: datetime
     priority: int = 0
+    unique_key: str | None = field(default=None, repr=False)
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]
@@ -108,9 +109,14 @@ def get(run_id: UUID | str, *, using: str | None = None) -> RunView:
 
 def view(queryset: QuerySet[Run]) -> RunView | None:
     """Return the only row of `queryset` as a `RunView`, or None."""
+    return next(iter(views(queryset.order_by("pk")[:1])), None)
+
+
+def views(queryset: QuerySet[Run]) -> list[RunView]:
+    """Return the rows of `queryset` as `RunView`s."""
     # The model has a column named state as well, so the derived state travels under another name.
-    row = queryset.values(*_STORED, saved_state=F("state"), derived=STATE_EXPRESSION).first()
-    return None if row is None else RunView(state=row.pop("derived"), **row)
+    rows = queryset.values(*_STORED, saved_state=F("state"), derived=STATE_EXPRESSION)
+    return [RunView(state=row.pop("derived"), **row) for row in rows]
 
 
 def database_now(alias: str) -> datetime:

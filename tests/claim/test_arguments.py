@@ -132,6 +132,7 @@ def test_only_read_committed_may_claim(domain: Bench, isolation: str) -> None:
     caller = domain.session()
     caller.execute(f"BEGIN ISOLATION LEVEL {isolation}")
     found = domain.claim(by=caller)
+    assert found.outcomes == []
     assert (found.error.error_reason, found.error.disposition) == (
         "unsupported_isolation",
         "transaction_mode",
@@ -152,7 +153,7 @@ def test_pristine_policy_is_not_initialized(domain: Bench) -> None:
 def test_policy_that_is_not_ready(domain: Bench) -> None:
     domain.queued("a")
     domain.db.execute("UPDATE tenantfair_policy SET admission_mode = 'legacy'")
-    assert domain.claim().error.error_reason == "inactive_engine"
+    assert [row.error_reason for row in domain.claim().rows] == ["inactive_engine"]
     domain.pristine()
     domain.db.execute("UPDATE tenantfair_policy SET admission_mode = 'tenant_fair'")
     assert domain.claim().error.error_reason == "malformed_policy"

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from django.db import OperationalError, connection, transaction
+from django.db import OperationalError, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import runs
 from tenantfair.claim import ClaimBatch, claim_due
+from tenantfair.claim.durability import confirmed
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.models import Run
 from tenantfair.sql import load
 from tests.support.factories import policy_in_force, run_in
 from tests.support.rows import LOCKED_HERE, in_background, result, sessions
@@ -218,6 +221,27 @@ def test_leases_whose_wait_for_the_disk_failed_are_handed_to_nobody() -> None:
 
     run.refresh_from_db()
     assert run.claim_token is not None
+
+
+def test_a_claim_is_confirmed_only_while_the_database_has_it() -> None:
+    run_in("queued", tenant_id=None)
+    batch = claim_due(1)
+    assert len(confirmed(connections["default"], batch).leases) == 1
+
+    Run.objects.update(claim_token=uuid.uuid4())
+
+    assert confirmed(connections["default"], batch).leases == []
+
+
+def test_the_confirmation_locks_a_row_so_that_its_commit_has_to_wait() -> None:
+    """PostgreSQL does not flush at the commit of a transaction that has no id."""
+    run_in("queued", tenant_id=None)
+    batch = claim_due(1)
+
+    with transaction.atomic(), connection.cursor() as cursor:
+        confirmed(connections["default"], batch)
+        cursor.execute("SELECT pg_current_xact_id_if_assigned()")
+        assert cursor.fetchone()[0] is not None
 
 
 @pytest.mark.parametrize("commits", ["synchronous", "asynchronous"])

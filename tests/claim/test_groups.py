@@ -99,3 +99,11 @@ def test_the_nudges_of_a_group_that_always_has_work_do_not_pile_up(domain):
     for _ in range(150):
         domain.finish(*domain.ids(domain.claim().outcomes))
     assert domain.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0] <= 66
+
+
+def test_a_member_that_leaves_frees_its_slot_for_the_group(domain):
+    first, second = keys(domain, 2, 1)
+    domain.override("parent", 1)
+    assert (domain.claim(5).scopes, domain.awake()) == ([first], set())
+    domain.options(first, group_key=None)
+    assert domain.claim(5).scopes == [second]

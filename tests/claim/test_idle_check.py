@@ -87,6 +87,14 @@ def test_yes_to_the_one_thing_that_can_be_granted(domain: Bench, work: object) -
     assert worth_a_claim(domain.db)
 
 
+@pytest.mark.parametrize("column", ["wake_at", "claimed_at"])
+def test_yes_once_the_alarm_of_a_parked_tenant_is_due(domain: Bench, column: str) -> None:
+    domain.insert("a", tenant_admitted_at=at(-1), **{column: at(1)})
+    park_everybody(domain)
+    assert not worth_a_claim(domain.db)
+    assert domain.db.execute("SELECT tenantfair_next_claim_at(%s, NULL) <= %s", [at(99)] * 2).fetchone()[0]
+
+
 def test_a_missing_policy_row_is_yes(domain: Bench) -> None:
     """The claim then says malformed_policy, and the worker puts the row back."""
     domain.db.execute("DELETE FROM tenantfair_policy")

@@ -112,3 +112,11 @@ def test_the_partition_is_locked_before_its_runs_are_counted(domain: Bench) -> N
             domain.db.execute("SELECT FROM tenantfair_partition FOR NO KEY UPDATE NOWAIT")
 
     assert domain.while_stopped(try_the_lock, "pick").scopes == ["a"]
+
+
+def test_the_policy_cannot_change_while_a_claim_uses_it(domain: Bench) -> None:
+    domain.queued("a")
+    free: list[object] = []
+    try_the_lock = "SELECT FROM tenantfair_policy FOR NO KEY UPDATE SKIP LOCKED"
+    found = domain.while_stopped(lambda: free.extend(domain.db.execute(try_the_lock)), "plan")
+    assert (found.scopes, free) == (["a"], [])

@@ -145,6 +145,13 @@ def test_admitted_row_that_is_put_off_under_the_visit_is_stale_though_it_keeps_i
     assert (found.dispositions[0], found.outcomes) == ("stale", [])
 
 
+def test_expired_claim_that_is_renewed_under_the_visit_stays_with_its_holder(domain: Bench) -> None:
+    (run,) = domain.expired("a")
+    token = domain.run(run).claim_token
+    found = domain.while_stopped(lambda: domain.change(run, claimed_at=at(0)), "lock_run")
+    assert (found.outcomes, domain.run(run).claim_token) == ([], token)
+
+
 # How many
 
 

@@ -115,9 +115,10 @@ def test_counters_are_taken_in_scope_order(session: Another, db: Session, other:
         enqueue(db, scope)
     commit = in_background(db.execute, "COMMIT")
     until_blocked(other, db)
-    other.execute("SELECT FROM tenantfair_schedule WHERE scope_key <> 'B' FOR NO KEY UPDATE NOWAIT")
+    free = other.execute("SELECT FROM tenantfair_schedule FOR NO KEY UPDATE SKIP LOCKED").rowcount
     holder.execute("ROLLBACK")
     result(commit)
+    assert free == 3
     assert counts(other) == {"b": 2, "a": 2, "B": 2, "é": 2}
 
 

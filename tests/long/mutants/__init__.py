@@ -1,5 +1,4 @@
-"""Mutants: small changes to the shipped code that each break one rule, which named tests must notice.
+"""Mutation tests: each mutant breaks one safety rule in one function, and a named test must notice.
 
-`python -m tests.long.mutants` makes a copy of the project, applies one mutant at a time and runs the tests
-that it names. A mutant that lets them all pass has survived: nothing tests the rule that it breaks.
+`python -m tests.long.mutants` runs them all. The mutants are listed in `catalog`.
 """

@@ -1,48 +1,128 @@
-"""What a mutant is, and how it is applied to the text of its file."""
+"""A mutant, and the three kinds of code that it can change. No file is written."""
 
 from __future__ import annotations
 
+import ast
+import inspect
+import pkgutil
+import re
+import sys
+import textwrap
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
+from types import CodeType, FunctionType
+from unittest.mock import patch
+
+from tenantfair.sql import load, manifest
 
 
 class NotApplicable(Exception):
-    """The text that a mutant changes is not there, or is there too often: its anchor has to be renewed."""
+    """The code that a mutant changes has been edited, so the mutant needs an update."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Mutant:
-    """One change to one file of the package.
+@dataclass(frozen=True)
+class Change:
+    """Replaces `old`, which must occur `times` times in the source of `target`. White space is ignored."""
 
-    `old` occurs exactly once in the file, or is the first one behind `after`, which does. More `times` than
-    one say that so many places change together, because one of them alone would be harmless. `breaks` is the
-    rule and where it stands: decision, item of the conformance list. `killed_by` are node ids below `tests/`.
-    """
-
-    name: str
-    file: str
+    target: str
     old: str
     new: str
-    breaks: str
-    killed_by: tuple[str, ...]
-    after: str = ""
     times: int = 1
 
-    @property
-    def is_sql(self) -> bool:
-        return self.file.endswith(".sql")
+    def source(self) -> str:
+        raise NotImplementedError
 
-    def applied_to(self, text: str) -> str:
-        """Return `text` with the change made; `NotApplicable` when it does not fit."""
-        if self.old == self.new:
-            raise NotApplicable(f"{self.name} changes nothing")
-        start = 0
-        if self.after:
-            if text.count(self.after) != 1:
-                raise NotApplicable(
-                    f"{self.name}: {self.file} has {text.count(self.after)} times {self.after!r}"
-                )
-            start = text.index(self.after) + len(self.after)
-        found = text.count(self.old, start)
-        if found < self.times or (found > self.times and not self.after):
-            raise NotApplicable(f"{self.name}: {self.file} has {found} times {self.old!r}, not {self.times}")
-        return text[:start] + text[start:].replace(self.old, self.new, self.times)
+    def applied(self) -> AbstractContextManager[object]:
+        """Return a context in which this process and its test database run the changed code."""
+        raise NotImplementedError
+
+    def changed_source(self) -> str:
+        tokens = re.findall(r"\w+|\S", self.old)
+        pattern = r"\s*".join(rf"\b{each}\b" if re.match(r"\w", each) else re.escape(each) for each in tokens)
+        changed, found = re.subn(pattern, lambda _: self.new, self.source())
+        if found != self.times:
+            raise NotApplicable(f"{self.target} has {self.old!r} {found} times, not {self.times}")
+        return changed
+
+
+class SqlFunction(Change):
+    """Changes the body of a function of `tenantfair.sql.manifest`."""
+
+    def source(self) -> str:
+        return manifest.functions()[self.target].body
+
+    @contextmanager
+    def applied(self) -> Iterator[None]:
+        from tests.support import claim_support, markers
+
+        shipped, body = manifest.functions()[self.target], self.changed_source()
+        changed = shipped._replace(body=body, definition=shipped.definition.replace(shipped.body, body))
+        with (
+            claim_support.connect() as session,
+            markers.replaced(session, changed.definition),
+            # A test that pauses this function installs its own copy, which it takes from the manifest.
+            patch.dict(manifest.functions(), {self.target: changed}),
+        ):
+            yield
+
+
+class SqlStatement(Change):
+    """Changes a statement that Python loads from a file of its own."""
+
+    def source(self) -> str:
+        return load(self.target)
+
+    @contextmanager
+    def applied(self) -> Iterator[None]:
+        changed = self.changed_source()
+
+        def load_changed(name: str) -> str:
+            return changed if name == self.target else load(name)
+
+        with ExitStack() as stack:
+            for name, module in list(sys.modules.items()):
+                if (
+                    name not in (__name__, load.__module__)
+                    and getattr(module, "__dict__", {}).get("load") is load
+                ):
+                    stack.enter_context(patch.object(module, "load", load_changed))
+            yield
+
+
+class PythonFunction(Change):
+    """Changes a function, method or property, named by its dotted path.
+
+    The source is matched as `ast.unparse()` prints it: without comments, and with single quotes.
+    """
+
+    def source(self) -> str:
+        return ast.unparse(ast.parse(textwrap.dedent(inspect.getsource(self._function()))))
+
+    @contextmanager
+    def applied(self) -> Iterator[None]:
+        # The code object is swapped, so that modules which imported the function by name see the change too.
+        function = self._function()
+        shipped = function.__code__
+        constants = compile(self.changed_source(), f"<mutant of {self.target}>", "exec").co_consts
+        (function.__code__,) = (
+            each for each in constants if isinstance(each, CodeType) and each.co_name == shipped.co_name
+        )
+        try:
+            yield
+        finally:
+            function.__code__ = shipped
+
+    def _function(self) -> FunctionType:
+        found = pkgutil.resolve_name(self.target)
+        return inspect.unwrap(found.fget if isinstance(found, property) else found)
+
+
+@dataclass(frozen=True)
+class Mutant:
+    """`change` breaks `rule`, and so `test` must fail. `test` is a node id below `tests/`."""
+
+    name: str
+    rule: str
+    change: Change
+    test: str

@@ -4,37 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.long.mutants.catalog import ALL
-from tests.long.mutants.servers import databases
-from tests.long.mutants.verdict import Verdict, verdicts
+from tests.long.mutants.catalog import MUTANTS
+from tests.long.mutants.judge import verdicts
 from tests.long.proof.record import Row
 
 PART = "mutants"
-JOBS = 2
-_QUICK_STEP = 10
+WHAT = "broken safety rules, each noticed by its test"
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
     """Yield the verdict on every mutant that is not `done`; `quick` takes every tenth."""
-    chosen = [mutant for mutant in ALL[:: _QUICK_STEP if quick else 1] if mutant.name not in done]
+    chosen = [mutant for mutant in MUTANTS[:: 10 if quick else 1] if mutant.name not in done]
     if not chosen:
         return
-    with databases(JOBS) as urls:
-        for verdict in verdicts(chosen, urls):
-            yield _row(verdict)
-
-
-def _row(verdict: Verdict) -> Row:
-    mutant = verdict.mutant
-    killed = verdict.word == "killed"
-    return Row(
-        PART,
-        mutant.name,
-        f"mutants of the {'SQL' if mutant.is_sql else 'Python'}: killed by the tests of the rule",
-        1,
-        1,
-        "",
-        0 if killed else 1,
-        verdict.seconds / JOBS,
-        "" if killed else f"{verdict.word}: {mutant.breaks}{f'; {verdict.error}' if verdict.error else ''}",
-    )
+    for mutant, outcome, detail, seconds in verdicts(chosen):
+        note = "" if outcome == "killed" else f"{outcome}: {detail or mutant.rule}"
+        yield Row(PART, mutant.name, WHAT, 1, 1, "", int(outcome != "killed"), seconds, note)

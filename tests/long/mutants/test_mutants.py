@@ -1,113 +1,62 @@
-"""Every mutant fits the code as it is and names tests that are there; the runner knows a survivor."""
+"""Every mutant applies to today's code and names an existing test, and the judge can tell a survivor."""
 
-from __future__ import annotations
-
-import ast
-import os
-from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
+import subprocess
+import sys
 from dataclasses import replace
-from functools import cache
 
-from tests.long.mutants.catalog import ALL, PYTHON, SQL
-from tests.long.mutants.mutant import Mutant, NotApplicable
-from tests.long.mutants.verdict import verdicts
-from tests.long.mutants.workshop import ROOT
+import pytest
 
+from tests.long.mutants.catalog import MUTANTS
+from tests.long.mutants.judge import ROOT, verdicts
+from tests.long.mutants.mutant import NotApplicable, PythonFunction, SqlFunction
 
-def applied(mutant: Mutant) -> str:
-    return mutant.applied_to((ROOT / "tenantfair" / mutant.file).read_text(encoding="utf-8"))
+BY_NAME = {mutant.name: mutant for mutant in MUTANTS}
 
 
-def fitting(mutants: Iterable[Mutant]) -> Iterator[tuple[Mutant, str]]:
-    """The mutants that fit their files, which one test sees to, with the changed text."""
-    for mutant in mutants:
-        with suppress(NotApplicable):
-            yield mutant, applied(mutant)
+def test_names_and_changes_are_unique():
+    assert len(BY_NAME) == len({mutant.change for mutant in MUTANTS}) == len(MUTANTS)
 
 
-@cache
-def names_in(file: str) -> frozenset[str]:
-    """The tests of a file below `tests/`: `test_a`, `TestB::test_c`."""
-    body = ast.parse((ROOT / "tests" / file).read_text(encoding="utf-8")).body
-    functions = (ast.FunctionDef, ast.AsyncFunctionDef)
-    return frozenset(
-        [node.name for node in body if isinstance(node, functions)]
-        + [
-            f"{group.name}::{node.name}"
-            for group in body
-            if isinstance(group, ast.ClassDef)
-            for node in group.body
-            if isinstance(node, functions)
-        ]
-    )
+@pytest.mark.django_db
+@pytest.mark.parametrize("name", BY_NAME)
+def test_the_mutant_applies(name):
+    change = BY_NAME[name].change
+    assert change.changed_source() != change.source()
+    # Python or PostgreSQL compiles it here.
+    with change.applied():
+        pass
 
 
-def test_there_are_as_many_as_promised_and_each_has_a_name_of_its_own() -> None:
-    assert len(SQL) >= 40
-    assert len(PYTHON) >= 60
-    assert [name for name, times in Counter(mutant.name for mutant in ALL).items() if times > 1] == []
+def test_every_named_test_exists():
+    tests = sorted({f"tests/{mutant.test}" for mutant in MUTANTS})
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", *tests]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
 
 
-def test_every_mutant_fits_the_file_that_it_changes() -> None:
-    """After a change of the package: renew the text of those that are named here."""
-    misfits = []
-    for mutant in ALL:
-        try:
-            applied(mutant)
-        except NotApplicable as error:
-            misfits.append(str(error))
-    assert not misfits, "\n".join(misfits)
+def test_a_change_ignores_white_space_and_matches_whole_words_once():
+    class Sample(SqlFunction):
+        def source(self):
+            return "SELECT least(\n    cap,\n    caps\n), 1, 1"
+
+    assert Sample("f", "least(cap, caps)", "0").changed_source() == "SELECT 0, 1, 1"
+    assert "0,\n    caps" in Sample("f", "cap", "0").changed_source()
+    for old in ("1", "greatest"):
+        with pytest.raises(NotApplicable):
+            Sample("f", old, "0").changed_source()
 
 
-def test_every_mutant_changes_its_file_in_a_way_of_its_own() -> None:
-    changed = Counter((mutant.file, text) for mutant, text in fitting(ALL))
-    assert [file for (file, _), times in changed.items() if times > 1] == []
-
-
-def test_mutated_python_compiles() -> None:
-    for mutant, text in fitting(PYTHON):
-        compile(text, mutant.name, "exec")
-
-
-def test_every_named_test_is_there_and_every_mutant_names_its_rule() -> None:
-    missing = [
-        (mutant.name, test)
-        for mutant in ALL
-        for test in mutant.killed_by
-        if test.partition("::")[2] not in names_in(test.partition("::")[0])
+def test_only_an_assertion_that_fails_because_of_the_mutant_is_a_kill():
+    cap = BY_NAME["cap"]
+    unrelated = PythonFunction("tenantfair.claim.parking.due_work_exists", "== 0", "== 1")
+    expected = [
+        (cap, "killed"),
+        (BY_NAME["fence-complete"], "killed"),
+        (BY_NAME["cas-policy"], "killed"),
+        (replace(cap, change=unrelated), "survived"),
+        (replace(cap, change=replace(cap.change, new="1 / 0 - cardinality")), "error"),
+        (replace(cap, change=replace(cap.change, old="no such text")), "error"),
+        (replace(cap, test=f"{cap.test}_that_does_not_exist"), "error"),
     ]
-    assert missing == []
-    assert [mutant.name for mutant in ALL if not mutant.killed_by or not mutant.breaks] == []
-
-
-QUICK = Mutant(
-    name="a comment",
-    file="payloads.py",
-    old="if depth == self.max_depth:",
-    new="if depth == self.max_depth:  # as deep as it may be",
-    breaks="nothing",
-    killed_by=("test_payloads.py::test_the_error_of_a_cycle_is_its_depth",),
-)
-
-
-def test_a_mutant_that_changes_nothing_survives_and_only_a_failed_test_is_a_kill() -> None:
-    chosen = [
-        QUICK,
-        replace(QUICK, name="no depth", new="if depth < 0:"),
-        replace(QUICK, name="no import", new="if depth == self.max_depth"),
-        replace(QUICK, name="no such text", old="if depth == self.least_depth:"),
-        replace(QUICK, name="no such test", killed_by=("test_payloads.py::test_that_nobody_wrote",)),
-    ]
-    # No database is made, because the test needs none.
-    found = {verdict.mutant.name: verdict for verdict in verdicts(chosen, [os.environ["DATABASE_URL"]] * 2)}
-
-    assert {name: verdict.word for name, verdict in found.items()} == {
-        "a comment": "SURVIVED",
-        "no depth": "killed",
-        "no import": "error",
-        "no such text": "error",
-        "no such test": "error",
-    }, [verdict.error for verdict in found.values()]
-    assert found["no depth"].killer == QUICK.killed_by[0]
+    found = list(verdicts([mutant for mutant, _ in expected]))
+    assert [(each.mutant, each.outcome) for each in found] == expected, [each.detail for each in found]

@@ -24,9 +24,9 @@ PARTS = {
         Part("oracle", "tests.long.proof.oracle", alone=False),
         Part("cases", "tests.long.proof.cases", alone=False),
         Part("certificate", "tests.long.proof.certificate", alone=False),
+        Part("mutants", "tests.long.mutants.proof", alone=False, in_quick=False),
         Part("model", "tests.long.proof.model"),
         Part("machine", "tests.long.proof.machine"),
         Part("soak", "tests.long.faults.soak"),
-        Part("mutants", "tests.long.mutants.proof", in_quick=False),
     )
 }

@@ -1,0 +1,7 @@
+"""All mutants: one for each safety rule."""
+
+from tests.long.mutants.catalog import admission, counts, options, parking, runs, turns, worker
+
+MUTANTS = tuple(
+    mutant for area in (admission, turns, parking, options, counts, runs, worker) for mutant in area.MUTANTS
+)

@@ -1,0 +1,161 @@
+"""Mutants of weights, shared slots, groups, rates, pauses, priorities and queues."""
+
+from tests.long.mutants.mutant import Mutant, SqlFunction
+
+MUTANTS = (
+    Mutant(
+        "weight",
+        "A turn has as many starts as the tenant's weight.",
+        SqlFunction("tenantfair_plan_turns", "v_rounds * v_visit.weight", "v_rounds"),
+        "claim/test_equal_starts.py::test_weight_three_against_one_splits_the_starts[8]",
+    ),
+    Mutant(
+        "open-turn",
+        "A turn that the demand cut short continues in the next call.",
+        SqlFunction("tenantfair_advance", "WHEN NOT p_is_filled OR", "WHEN true OR"),
+        "claim/test_equal_starts.py::test_weight_three_against_one_splits_the_starts[1]",
+    ),
+    Mutant(
+        "slots",
+        "Where slots are shared, a tenant's live claims count against its share.",
+        SqlFunction("tenantfair_running", "SELECT count(*)", "SELECT least(count(*), 1)"),
+        "claim/test_slots.py::test_threads_go_to_the_fewest_running_per_weight",
+    ),
+    Mutant(
+        "slots-before-loans",
+        "Nothing is lent while a tenant below its share waits.",
+        SqlFunction(
+            "tenantfair_scan",
+            "(coalesce(part.running, 0) >= coalesce(part.weight, 1)) = p_borrowers",
+            "coalesce(part.running, 0) >= coalesce(part.weight, 1) OR NOT p_borrowers",
+        ),
+        "claim/test_slots.py::test_nothing_is_lent_while_a_tenant_below_its_share_waits_beyond_the_scan_budget",
+    ),
+    Mutant(
+        "loans-per-weight",
+        "A loan goes to the borrower with the fewest live claims per weight.",
+        SqlFunction("tenantfair_plan_loans", "/ borrower.weight", ""),
+        "claim/test_slots.py::test_threads_go_to_the_fewest_running_per_weight",
+    ),
+    Mutant(
+        "loans-in-turn",
+        "Equal borrowers get loans in turn.",
+        SqlFunction("tenantfair_plan_loans", "borrower.lent_at NULLS FIRST,", ""),
+        "claim/test_slots.py::test_equal_borrowers_take_the_odd_thread_in_turn",
+    ),
+    Mutant(
+        "reserve",
+        "The reserve is not lent.",
+        SqlFunction("tenantfair_walk", "v_demand - p_reserve", "v_demand"),
+        "claim/test_slots.py::test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer",
+    ),
+    Mutant(
+        "group-turn",
+        "A group has one turn, however many members it has.",
+        SqlFunction(
+            "tenantfair_scan",
+            "coalesce(part.weight, 1), coalesce(part.running, 0)",
+            "greatest(part.weight, (SELECT count(*) FROM tenantfair_members(place.scope_key))),"
+            " coalesce(part.running, 0)",
+        ),
+        "claim/test_groups.py::test_forty_keys_under_one_parent_get_one_fifth_against_four_tenants[50]",
+    ),
+    Mutant(
+        "group-rotation",
+        "The members of a group take its turn in rotation.",
+        SqlFunction("tenantfair_group_candidates", "member.member_turn,", ""),
+        "claim/test_groups.py::test_the_parents_rate_holds_for_the_members_together",
+    ),
+    Mutant(
+        "group-cap",
+        "A parent's cap holds for its members together.",
+        SqlFunction(
+            "tenantfair_group_admission",
+            "member.group_key = p_parent.scope_key",
+            "member.scope_key = p_parent.scope_key",
+        ),
+        "claim/test_groups.py::test_a_slot_under_the_parents_cap_goes_to_the_next_member",
+    ),
+    Mutant(
+        "group-rate",
+        "A member's start spends a token of its parent.",
+        SqlFunction("tenantfair_charge_groups", "v_admitted > 0", "false"),
+        "claim/test_groups.py::test_the_parents_rate_holds_for_the_members_together",
+    ),
+    Mutant(
+        "group-pause",
+        "A parent's pause stops its members' admitted runs too.",
+        SqlFunction("tenantfair_group_candidates", "IF p_parent.paused", "IF false"),
+        "claim/test_groups.py::test_the_parents_pause_stops_queued_and_admitted_runs",
+    ),
+    Mutant(
+        "rate",
+        "Each admission spends a token.",
+        SqlFunction("tenantfair_spend", "p_admitted * c_token", "least(p_admitted, 1) * c_token"),
+        "claim/test_limits.py::test_admissions_never_exceed_the_burst_plus_the_rate",
+    ),
+    Mutant(
+        "burst",
+        "A tenant saves no more tokens than its burst.",
+        SqlFunction("tenantfair_allowance", "least(p_free, p_burst,", "least(p_free, p_burst + 1,"),
+        "claim/test_limits.py::test_admissions_never_exceed_the_burst_plus_the_rate",
+    ),
+    Mutant(
+        "pause-tenant",
+        "A paused tenant admits no run.",
+        SqlFunction("tenantfair_allowance", "WHEN p_paused THEN 0", ""),
+        "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[tenant-queued]",
+    ),
+    Mutant(
+        "pause-tenant-admitted",
+        "A paused tenant's admitted runs do not start again.",
+        SqlFunction("tenantfair_tenant_candidates", "NOT p_tenant.paused", "true"),
+        "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[tenant-expired]",
+    ),
+    Mutant(
+        "pause-queue",
+        "No run of a paused queue starts.",
+        SqlFunction("tenantfair_queue_room", "p_policy.paused_queues ? p_queue", "false"),
+        "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[queue-queued]",
+    ),
+    Mutant(
+        "pause-domain",
+        "No run starts while the domain is paused.",
+        SqlFunction("tenantfair_walk", "WHEN p_policy.paused", "WHEN false"),
+        "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[domain-queued]",
+    ),
+    Mutant(
+        "priority",
+        "A tenant's runs of a higher priority start first.",
+        SqlFunction("tenantfair_queue_head", "head.priority DESC,", ""),
+        "claim/test_queues.py::test_priority_orders_a_tenants_due_runs_across_its_queues",
+    ),
+    Mutant(
+        "queue-filter",
+        "A claim for some queues admits no run of another.",
+        SqlFunction("tenantfair_queue_head", "lane.queue_name = ANY (p_request.queues)", "true"),
+        "claim/test_queues.py::test_another_queues_backlog_is_passed_once_and_left_for_its_workers[queued]",
+    ),
+    Mutant(
+        "queue-filter-admitted",
+        "A claim for some queues takes over no run of another.",
+        SqlFunction("tenantfair_tenant_candidates", "run.queue_name = ANY (p_request.queues)", "true"),
+        "claim/test_queues.py::test_another_queues_backlog_is_passed_once_and_left_for_its_workers[expired]",
+    ),
+    Mutant(
+        "queue-cursor",
+        "Each set of queues has a cursor of its own.",
+        SqlFunction(
+            "tenantfair_walk",
+            "tenantfair_load_cursor(p_policy, p_request.queues)",
+            "tenantfair_load_cursor(p_policy, NULL)",
+        ),
+        "claim/test_queues.py::test_workers_of_different_queues_that_alternate_starve_no_tenant",
+    ),
+    Mutant(
+        "queue-cap",
+        "A queue's cap holds for each tenant, over all priorities.",
+        SqlFunction("tenantfair_queue_head", "head.place_in_queue <= head.room", "true"),
+        "claim/test_queues.py::test_a_queue_cap_lets_mail_pass_the_tenants_own_imports",
+    ),
+)

@@ -1,0 +1,178 @@
+"""Mutants of parking: each source of a nudge or an alarm, the sweep and the idle check."""
+
+from tests.long.mutants.mutant import Mutant, SqlFunction, SqlStatement
+
+MUTANTS = (
+    Mutant(
+        "park",
+        "A tenant that can be granted nothing leaves the walk.",
+        SqlFunction("tenantfair_end_visits", "IF v_parked IS NULL", "IF true"),
+        "claim/test_parking.py::test_the_grant_that_leaves_nothing_parks_the_tenant",
+    ),
+    Mutant(
+        "park-one-statement",
+        "Parking reads a tenant's work and deletes its nudges in one snapshot.",
+        SqlFunction(
+            "tenantfair_park",
+            "-- step: park",
+            """
+            IF NOT EXISTS (
+                SELECT FROM tenantfair_schedule AS ring
+                CROSS JOIN tenantfair_work(ring.scope_key, p_policy, p_now, p_expired_before) AS work
+                WHERE ring.ring_position = ANY (p_positions) AND work.ready_at <= p_now
+            ) THEN
+                -- step: park
+                DELETE FROM tenantfair_nudge WHERE ring_position = ANY (p_positions);
+                RETURN NULL;
+            END IF;
+            """,
+        ),
+        "claim/test_parking.py::test_a_write_between_the_visit_and_its_parking_is_allowed_for",
+    ),
+    Mutant(
+        "park-unread-runs",
+        "Parking assumes that admitted runs which it did not read can start.",
+        SqlFunction(
+            "tenantfair_tenant_work", "THEN run.queue_name END", "THEN run.queue_name ELSE run.queue_name END"
+        ),
+        "claim/test_queues.py::test_an_admitted_run_behind_hundreds_of_a_paused_queue_is_not_parked_away",
+    ),
+    Mutant(
+        "nudge-enqueue",
+        "An enqueue nudges its tenant.",
+        SqlFunction(
+            "tenantfair_run_inserted",
+            "SELECT scope_key, 1, coalesce(wake_at, '-infinity')",
+            "SELECT scope_key, 1, '9999-01-01'",
+        ),
+        "claim/test_parking.py::test_parked_tenants_are_not_inspected",
+    ),
+    Mutant(
+        "nudge-finish",
+        "A finish nudges its tenant.",
+        SqlFunction("tenantfair_fold", "ELSIF v_left = 0", "ELSIF v_deltas[i] < 0"),
+        "claim/test_parking.py::test_a_write_that_makes_room_wakes_the_tenant[finish]",
+    ),
+    Mutant(
+        "nudge-net-zero",
+        "A finish and an enqueue that add up to zero nudge their tenant.",
+        SqlFunction("tenantfair_fold", "-- step: nudge", "CONTINUE WHEN v_deltas[i] = 0;"),
+        "claim/test_parking.py::test_a_finish_and_an_enqueue_that_add_up_to_zero_wake_the_tenant",
+    ),
+    Mutant(
+        "nudge-group",
+        "A member's last finish nudges its group.",
+        SqlFunction("tenantfair_fold", "ELSIF v_left = 0 THEN", "ELSIF v_left = 0 THEN CONTINUE;"),
+        "claim/test_groups.py::test_a_slot_under_the_parents_cap_goes_to_the_next_member",
+    ),
+    Mutant(
+        "nudge-release",
+        "Releasing or rescheduling a run nudges its tenant.",
+        SqlFunction(
+            "tenantfair_run_changed",
+            "INSERT INTO tenantfair_nudge",
+            "RETURN NULL; INSERT INTO tenantfair_nudge",
+        ),
+        "claim/test_parking.py::test_a_write_that_makes_room_wakes_the_tenant[release]",
+    ),
+    Mutant(
+        "nudge-new-tenant",
+        "A change to a run nudges a tenant that has no ring position yet.",
+        SqlFunction("tenantfair_run_changed", "NOT FOUND AND OLD.finished_at IS NULL", "false"),
+        "claim/test_parking.py::test_a_new_tenants_future_run_that_is_made_due_in_the_same_transaction_starts",
+    ),
+    Mutant(
+        "nudge-options",
+        "A change of a tenant's options nudges it.",
+        SqlFunction("tenantfair_partition_changed", "WHERE TG_OP = 'UPDATE'", "WHERE false"),
+        "claim/test_parking.py::test_a_write_that_makes_room_wakes_the_tenant[override]",
+    ),
+    Mutant(
+        "nudge-former-group",
+        "A tenant that leaves a group nudges that group.",
+        SqlFunction("tenantfair_partition_changed", "UNION SELECT OLD.group_key", ""),
+        "claim/test_groups.py::test_a_member_that_leaves_frees_its_slot_for_the_group",
+    ),
+    Mutant(
+        "nudge-policy",
+        "A change of the domain's limits nudges the tenants that a limit holds back.",
+        SqlFunction("tenantfair_policy_changed", "WHERE is_limited", "WHERE false"),
+        "claim/test_parking.py::test_a_write_that_makes_room_wakes_the_tenant[default cap]",
+    ),
+    Mutant(
+        "nudge-mode",
+        "The switch to tenant_fair nudges every tenant.",
+        SqlFunction("tenantfair_policy_changed", "WHERE ring.in_ring", "WHERE false"),
+        "claim/test_parking.py::test_legacy_claims_drop_the_nudges_and_the_switch_of_the_mode_restores_them",
+    ),
+    Mutant(
+        "alarm-enqueue",
+        "An enqueue of future runs sets an alarm.",
+        SqlFunction(
+            "tenantfair_fold",
+            "IF v_due[i] > clock_timestamp() THEN",
+            "IF v_due[i] > clock_timestamp() THEN CONTINUE;",
+        ),
+        "claim/test_parking.py::test_tenants_with_only_future_runs_never_join_the_walk",
+    ),
+    Mutant(
+        "alarm-scheduled",
+        "Parking sets an alarm for a scheduled run.",
+        SqlFunction("tenantfair_park", "OR due_at IS NOT NULL", ""),
+        "claim/test_parking.py::test_time_wakes_a_tenant_for_a_scheduled_run_and_the_call_says_when",
+    ),
+    Mutant(
+        "alarm-lease",
+        "Parking sets an alarm for the end of the oldest lease.",
+        SqlFunction("tenantfair_park", "min(work.claimed_at)", "NULL::timestamptz"),
+        "claim/test_parking.py::test_the_callers_cutoff_wakes_a_tenant_for_an_expired_claim",
+    ),
+    Mutant(
+        "alarm-token",
+        "Parking sets an alarm for a throttled tenant's next token.",
+        SqlFunction(
+            "tenantfair_allowance",
+            "WHEN p_paused OR p_free = 0",
+            "WHEN p_paused OR p_free = 0 OR p_empty_at >= p_now",
+        ),
+        "claim/test_limits.py::test_a_throttled_tenant_is_parked_until_its_next_token",
+    ),
+    Mutant(
+        "alarm-due",
+        "An alarm wakes its tenant at the time that it is due.",
+        SqlFunction("tenantfair_due_alarms", "due_at <= p_now", "due_at < p_now"),
+        "claim/test_parking.py::test_time_wakes_a_tenant_for_a_scheduled_run_and_the_call_says_when",
+    ),
+    Mutant(
+        "sweep-finds",
+        "The sweep finds work that can start and has no nudge.",
+        SqlFunction("tenantfair_find_lost", "work.ready_at <= p_now", "false"),
+        "claim/test_parking.py::test_the_sweep_wakes_a_tenant_after_a_write_past_the_triggers_and_counts_it",
+    ),
+    Mutant(
+        "sweep-nudges",
+        "The sweep nudges the tenants that it finds.",
+        SqlStatement(
+            "sweep",
+            "tenantfair_turn_of(lost.scope_key) AS turn",
+            "tenantfair_turn_of(lost.scope_key) AS turn WHERE false",
+        ),
+        "claim/test_parking.py::test_the_sweep_wakes_a_tenant_after_a_write_past_the_triggers_and_counts_it",
+    ),
+    Mutant(
+        "idle-alarms",
+        "The idle check looks at the alarms that are due.",
+        SqlFunction(
+            "tenantfair_next_claim_at",
+            "tenantfair_due_alarms(p_now, c_cutoff, c_most)",
+            "tenantfair_due_alarms(p_now, c_cutoff, 0)",
+        ),
+        "claim/test_idle_check.py::test_yes_once_the_alarm_of_a_parked_tenant_is_due",
+    ),
+    Mutant(
+        "idle-overflow",
+        "The idle check answers yes if it cannot look at every nudge.",
+        SqlFunction("tenantfair_next_claim_at", "cardinality(v_named) >= c_most", "false"),
+        "claim/test_idle_check.py::test_too_many_scopes_to_look_at_is_yes",
+    ),
+)

@@ -1,0 +1,102 @@
+"""Mutants of fencing, of the durability of a claim, and of compare-and-set."""
+
+from tests.long.mutants.mutant import Mutant, PythonFunction, SqlStatement
+
+MUTANTS = (
+    Mutant(
+        "fence-complete",
+        "A completion needs the run's current claim token.",
+        SqlStatement("complete_runs", "IS NOT DISTINCT FROM outcome.claim_token", "IS NOT NULL", times=2),
+        "runs/test_fences.py::test_a_lost_fence_has_no_effect[complete-stolen]",
+    ),
+    Mutant(
+        "fence-outcome",
+        "Every other outcome needs the run's current claim token.",
+        SqlStatement("finish_runs", "= outcome.claim_token", "IS NOT NULL", times=2),
+        "runs/test_fences.py::test_a_lost_fence_has_no_effect[retry-stolen]",
+    ),
+    Mutant(
+        "fence-last-resort",
+        "The write that replaces a refused outcome needs the claim token too.",
+        SqlStatement("fail_run", "= %(claim_token)s::uuid", "IS NOT NULL", times=2),
+        "runs/test_finish.py::test_the_last_resort_is_fenced_too",
+    ),
+    Mutant(
+        "fence-checkpoint",
+        "A checkpoint needs the run's current claim token.",
+        SqlStatement("checkpoint_run", "= %(claim_token)s::uuid", "IS NOT NULL"),
+        "runs/test_fences.py::test_a_lost_fence_has_no_effect[checkpoint-stolen]",
+    ),
+    Mutant(
+        "fence-state",
+        "An outcome that saves state needs the current checkpoint number.",
+        PythonFunction("tenantfair.runs._writes._row", "lease.checkpoint_seq if saves else None", "None"),
+        "runs/test_fences.py::test_saved_state_is_fenced_by_its_number_too",
+    ),
+    Mutant(
+        "fence-heartbeat",
+        "A heartbeat needs the run's current claim token.",
+        SqlStatement("heartbeat_leases", "= held.claim_token", "IS NOT NULL", times=2),
+        "runs/test_fences.py::test_a_lost_fence_has_no_effect[heartbeat-stolen]",
+    ),
+    Mutant(
+        "retry-limit",
+        "A run fails once it has used up its retries.",
+        SqlStatement("finish_runs", "run.failures >= run.retry_limit", "run.failures > run.retry_limit"),
+        "runs/test_finish.py::test_a_retry_past_the_limit_fails",
+    ),
+    Mutant(
+        "early-signal",
+        "A run does not wait for a signal that it already has.",
+        SqlStatement("finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"),
+        "runs/test_finish.py::test_a_wait_with_a_signal_left_is_queued_at_once",
+    ),
+    Mutant(
+        "confirm-waits",
+        "A claim that committed without waiting is confirmed before its leases are returned.",
+        PythonFunction("tenantfair.claim._claim_once", "contended and (not unflushed)", "False"),
+        "claim/test_commits.py::test_leases_whose_wait_for_the_disk_failed_are_handed_to_nobody",
+    ),
+    Mutant(
+        "confirm-lost",
+        "A claim that the database has lost returns no lease.",
+        PythonFunction("tenantfair.claim.durability.confirmed", "if found else", "if True else"),
+        "claim/test_commits.py::test_a_claim_is_confirmed_only_while_the_database_has_it",
+    ),
+    Mutant(
+        "confirm-flushes",
+        "The confirmation writes, so that its commit waits for the disk.",
+        SqlStatement("confirm_claim", "LIMIT 1 FOR KEY SHARE", "LIMIT 1"),
+        "claim/test_commits.py::test_the_confirmation_locks_a_row_so_that_its_commit_has_to_wait",
+    ),
+    Mutant(
+        "cas-policy",
+        "A write to the policy with a stale version changes nothing.",
+        PythonFunction(
+            "tenantfair.policy.caps.write_policy", "policy.filter(policy_version=expected)", "policy"
+        ),
+        "policy/test_caps.py::test_put_default_with_another_version_changes_nothing",
+    ),
+    Mutant(
+        "cas-override",
+        "A write to an override with a stale version changes nothing.",
+        PythonFunction(
+            "tenantfair.policy.caps._update_override",
+            "partition.filter(partition_version=expected)",
+            "partition",
+        ),
+        "policy/test_caps.py::test_a_stale_reset_changes_nothing",
+    ),
+    Mutant(
+        "cas-new-override",
+        "A write that expects no override does not replace one.",
+        SqlStatement("put_override", "existing.partition_version = %(expected)s::bigint", "true"),
+        "policy/test_caps.py::test_a_stale_override_changes_nothing",
+    ),
+    Mutant(
+        "cas-options",
+        "A write to a tenant's options with a stale version changes nothing.",
+        PythonFunction("tenantfair.policy.options._attempt", "expected != tenant.partition_version", "False"),
+        "policy/test_options.py::test_every_write_is_compare_and_set_and_is_no_change_of_a_cap",
+    ),
+)

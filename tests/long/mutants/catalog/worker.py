@@ -1,0 +1,96 @@
+"""Mutants of the heartbeat, of the isolation between tasks, and of outages."""
+
+from tests.long.mutants.mutant import Mutant, PythonFunction, SqlStatement
+
+MUTANTS = (
+    Mutant(
+        "heartbeat-renews",
+        "A heartbeat extends the lease.",
+        SqlStatement("heartbeat_leases", "greatest(run.claimed_at, clock_timestamp())", "run.claimed_at"),
+        "worker/test_heartbeat.py::test_every_lease_held_is_renewed_and_no_other",
+    ),
+    Mutant(
+        "heartbeat-loss",
+        "A heartbeat that finds a lease lost tells the task.",
+        PythonFunction("tenantfair.worker.heartbeat.Heartbeat._extend", "self._leases.lose(held)", "False"),
+        "worker/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
+    ),
+    Mutant(
+        "isolate-session",
+        "A task gets a database session in the state of a new one.",
+        PythonFunction("tenantfair.execution.connections._reset", "_send(session, b'DISCARD ALL')", "pass"),
+        "execution/test_isolation.py::TestConnections::test_a_session_is_in_the_state_of_a_new_one[sync-globex-for ever]",
+    ),
+    Mutant(
+        "isolate-transaction",
+        "A task that leaves a transaction open has failed.",
+        PythonFunction(
+            "tenantfair.execution.transactions.OpenTransactions.roll_back_new", "return lost", "return []"
+        ),
+        "execution/test_isolation.py::TestConnections::test_a_transaction_left_open_is_a_failed_attempt_that_says_why[sync-atomic-never]",
+    ),
+    Mutant(
+        "isolate-thread",
+        "A thread that holds one tenant's thread-locals serves no other tenant.",
+        PythonFunction(
+            "tenantfair.execution.thread_locals.ThreadLocalWatch.is_clean",
+            "self._sentinel is not None and self._usage() == self._clean",
+            "True",
+        ),
+        "execution/test_isolation.py::TestThreads::test_thread_locals_do_not_cross_tenants",
+    ),
+    Mutant(
+        "isolate-tenant",
+        "A task runs as the tenant of its run.",
+        PythonFunction(
+            "tenantfair.execution.execute:_Execution.outcome",
+            "set_run_tenant(tenant_id)",
+            "set_run_tenant(None)",
+        ),
+        "execution/test_execute.py::TestCalling::test_the_tenant_of_the_run_is_current_in_the_task",
+    ),
+    Mutant(
+        "isolate-context",
+        "A task's context variables do not outlive it.",
+        PythonFunction(
+            "tenantfair.execution.execute:execute",
+            "Context().run(_Execution(task, attempt, worker_id).outcome, caches)",
+            "_Execution(task, attempt, worker_id).outcome(caches)",
+        ),
+        "execution/test_execute.py::TestCalling::test_the_tenant_of_the_caller_does_not_reach_the_task",
+    ),
+    Mutant(
+        "outage-excused",
+        "A task that fails because of an outage loses no attempt.",
+        PythonFunction(
+            "tenantfair.worker.availability.Availability.excuses", "self._task_session_is_stale()", "False"
+        ),
+        "worker/test_availability.py::test_a_session_that_is_read_only_from_an_outage_that_the_worker_missed_costs_nothing",
+    ),
+    Mutant(
+        "outage-evidence",
+        "A task that provokes the error of an outage on a healthy database is not excused.",
+        PythonFunction(
+            "tenantfair.worker.availability.Availability.excuses", "self._is_down(disk_full)", "True"
+        ),
+        "worker/test_availability.py::test_a_task_that_fails_on_a_writable_database_fails_as_usual[BEGIN READ ONLY]",
+    ),
+    Mutant(
+        "outage-limit",
+        "A run is excused a bounded number of times.",
+        PythonFunction(
+            "tenantfair.worker.availability.Availability.excuses", "self._excuses[lease.run_id] += 1", "pass"
+        ),
+        "worker/test_availability.py::test_a_run_that_meets_an_outage_at_every_start_is_excused_ten_times",
+    ),
+    Mutant(
+        "outage-leases-first",
+        "After an outage, a worker renews its leases before it claims.",
+        PythonFunction(
+            "tenantfair.worker.availability.Availability.allows_claims",
+            "HEARTBEAT not in self._failing",
+            "True",
+        ),
+        "worker/test_availability.py::test_after_an_outage_leases_are_renewed_before_anything_is_claimed",
+    ),
+)

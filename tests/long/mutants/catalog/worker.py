@@ -51,7 +51,7 @@ MUTANTS = (
     ),
     Mutant(
         "isolate-context",
-        "A task's context variables do not outlive it.",
+        "A task does not see its caller's context variables.",
         PythonFunction(
             "tenantfair.execution.execute:execute",
             "Context().run(_Execution(task, attempt, worker_id).outcome, caches)",

@@ -23,7 +23,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, fields
 from datetime import timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -174,7 +174,8 @@ class TenantFairBackend(BaseTaskBackend):
         if not is_new:
             with suppress(RunNotFound):  # finished and pruned in this moment
                 view = runs.get(run_id, using=self._database)
-                return _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
+                found = _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
+                return cast("TaskResult[P, R]", found)
             return result
         signals.task_enqueued.send_robust(sender=type(self), task_result=result)
         return result

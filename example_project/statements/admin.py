@@ -1,8 +1,11 @@
 """The customers and their imports in the admin, next to tenantfair's own pages."""
 
 from django.contrib import admin
+from django.db.models import QuerySet
+from django.http import HttpRequest
 
 from example_project.statements.models import Customer, Import
+from example_project.statements.uploads import book
 
 
 @admin.register(Customer)
@@ -17,3 +20,11 @@ class ImportAdmin(admin.ModelAdmin):
     list_filter = ["customer"]
     list_select_related = ["customer"]
     readonly_fields = ["run_id", "booked_at", "transaction_count", "problem"]
+    actions = ["book_imports"]
+
+    @admin.action(description="Book the chosen imports that are not booked yet", permissions=["change"])
+    def book_imports(self, request: HttpRequest, queryset: QuerySet[Import]) -> None:
+        unbooked = queryset.filter(booked_at=None).select_related("customer").order_by("pk")
+        for statement in unbooked:
+            book(statement)
+        self.message_user(request, f"Imports being booked: {len(unbooked)}.")

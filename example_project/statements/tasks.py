@@ -8,16 +8,19 @@ from django.utils import timezone
 
 from example_project.statements.csvfile import BadStatement, Line, read_statement
 from example_project.statements.models import Import, Transaction
+from tenantfair.backend import task_options
 
 # `from django.tasks import task` on Django 6; on 5.2 it comes from the backport.
 from tenantfair.compat import task
 
 
+@task_options(timeout=60, unique_key=lambda import_id: import_id)
 @task
 def book_import(import_id: int) -> dict[str, Any]:
     """Book one uploaded statement, or note what is wrong with it, and mail the customer a summary.
 
-    A run whose worker died starts again, so what is booked already is not booked twice.
+    A run whose worker died starts again, so what is booked already is not booked twice. An attempt may take a
+    minute, and a statement has at most one unfinished run.
     """
     with transaction.atomic():
         statement = (

@@ -15,10 +15,15 @@ def submit(customer: Customer, file_name: str, content: str) -> Import:
     """Store one uploaded file and enqueue its booking as a run of the customer's."""
     with transaction.atomic():
         statement = Import.objects.create(customer=customer, file_name=file_name, content=content)
-        result = for_tenant(book_import, customer.slug).enqueue(statement.pk)
-        statement.run_id = result.id
-        statement.save(update_fields=["run_id"])
+        book(statement)
     return statement
+
+
+@transaction.atomic
+def book(statement: Import) -> None:
+    """Enqueue the booking of a statement. If one is unfinished, its unique key makes this find that run."""
+    statement.run_id = for_tenant(book_import, statement.customer.slug).enqueue(statement.pk).id
+    statement.save(update_fields=["run_id"])
 
 
 def submit_many(customer: Customer, files: Iterable[tuple[str, str]], *, tenant_id: str | None) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import re
 from dataclasses import fields
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, get_args
 
@@ -227,7 +228,8 @@ def test_the_rules_and_reasons_of_a_certificate_are_shown() -> None:
 
 
 def test_every_exception_is_shown_with_what_else_it_is() -> None:
-    shown = {code(row[0])[0]: code(row[1]) for row in table(REFERENCE / "exceptions.md", "Exceptions")[:20]}
+    rows = takewhile(lambda row: row[0] != "reason", table(REFERENCE / "exceptions.md", "Exceptions"))
+    shown = {code(row[0])[0]: code(row[1]) for row in rows}
     expected = {
         name: [kind.__name__ for kind in found.__bases__ if kind is not exceptions.TenantFairError]
         for name, found in vars(exceptions).items()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import Mock
 
 import django
 import pytest
@@ -85,6 +86,20 @@ def test_a_bad_upload_is_refused_whole_and_the_customer_told(site: Client, custo
     assert runs.get(statement.run_id).result == {"booked": 0, "problem": "line 5: 'free' is not an amount"}
     assert mail.outbox[0].body == "bad.csv: line 5: 'free' is not an amount."
     assert b"Refused: line 5: &#x27;free&#x27; is not an amount" in site.get("/customers/acme/").content
+
+
+def test_booking_from_the_admin_enqueues_only_what_has_no_unfinished_run(customer: Any) -> None:
+    from example_project.statements.admin import ImportAdmin
+    from example_project.statements.models import Import
+    from example_project.statements.uploads import submit
+
+    queued, cancelled = submit(customer, "march.csv", GOOD), submit(customer, "april.csv", GOOD)
+    runs.cancel(cancelled.run_id)
+
+    ImportAdmin(Import, admin.site).book_imports(Mock(), Import.objects.all())
+
+    assert str(Import.objects.get(pk=queued.pk).run_id) == queued.run_id
+    assert [outcome.lease.args for outcome in drain()] == [[queued.pk], [cancelled.pk]]
 
 
 def test_a_run_that_starts_again_books_nothing_twice(customer: Any) -> None:

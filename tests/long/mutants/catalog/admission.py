@@ -168,6 +168,12 @@ MUTANTS = (
         "claim/test_cap.py::test_promotion_marks_with_now_and_later_claims_keep_the_mark",
     ),
     Mutant(
+        "poison-first",
+        "Among admitted runs, poison is served before older work.",
+        SqlFunction("tenantfair_tenant_candidates", "is_poison AND work_class <> 'queued_ready' DESC,", ""),
+        "claim/test_model.py::test_claims_on_random_states_are_those_of_the_model",
+    ),
+    Mutant(
         "class-admitted-first",
         "Admitted runs start before queued ones.",
         SqlFunction(

@@ -247,7 +247,7 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
         is_allowed = router.allow_migrate_model(alias, Run)
     if not is_allowed:
         yield _error("tenantfair.E006", f"no router allows tenantfair's tables on the alias {alias!r}")
-    # Routers can answer one alias only; whoever asks another domain names its alias.
+    # A router returns one alias only; queries for another domain name their alias explicitly.
     if alias == settings.database:
         yield from _router_messages(alias)
 

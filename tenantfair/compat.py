@@ -1,7 +1,6 @@
-"""The task framework under one set of names, whichever package brings it.
+"""Imports the task framework under one set of names.
 
-Django 6 has `django.tasks`; beside Django 5.2 stands the `django-tasks` backport. Nothing else in tenantfair
-imports either.
+Django 6 has `django.tasks`, and Django 5.2 needs the `django-tasks` backport. No other module imports either.
 """
 
 from __future__ import annotations

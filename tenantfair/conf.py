@@ -153,7 +153,7 @@ def _scheduling(values: dict[str, Any]) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """What was read, a copy of it that nobody changes, and what it came to."""
+    """The raw settings, a private copy of them, and their validated form."""
 
     raw: object
     copy: object

@@ -1,7 +1,7 @@
-"""Log records that cannot do any harm.
+"""Logging that never raises.
 
-A host's filter may want what only web requests have, a handler's disk may be full, and a task's exception may
-have a class whose code raises when it is described. What has to be done about a run is done all the same.
+A project's filter may expect a request, a handler's disk may be full, and a task's exception may raise while
+it is formatted. None of that may keep a run's outcome from being stored.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 def log_safely(
     logger: logging.Logger, level: int, message: str, *arguments: object, exc_info: Any = None, **options: Any
 ) -> None:
-    """Log as `logger.log` does, but raise nothing; without the traceback when it cannot be told with it."""
+    """Log as `logger.log` does, but never raise. The traceback is dropped if it cannot be formatted."""
     try:
         logger.log(level, message, *arguments, exc_info=exc_info, stacklevel=2, **options)
     except BaseException:  # code of the host or of a task's exception, which may raise anything

@@ -116,7 +116,7 @@ class Policy(models.Model):
 
 
 class Partition(models.Model):
-    """One scope: its limits and its service evidence. `''` is the tenantless scope."""
+    """One scope's limits and the state that claims keep for it. `''` is the tenantless scope."""
 
     scope_key = models.TextField(_("scope"), primary_key=True, db_collation="C")
     max_active = models.IntegerField(_("cap override"), null=True, blank=True)
@@ -129,7 +129,7 @@ class Partition(models.Model):
     paused = models.BooleanField(_("paused"), db_default=False)
     # The parent's scope key; a parent has its own, and a tenant outside any group has none.
     group_key = models.TextField(_("group"), null=True, db_collation="C")  # noqa: DJ001
-    # Written by claims: the token bucket, the place in the group's rotation, and the last loan.
+    # Written by claims: the token bucket, the position in the group's rotation, and the last loan.
     bucket_empty_at = models.DateTimeField(_("token bucket empty at"), null=True)
     member_turn = models.BigIntegerField(_("place in its group"), db_default=0)
     lent_at = models.DateTimeField(_("last borrowed at"), null=True)
@@ -168,10 +168,10 @@ class Partition(models.Model):
 
 
 class Schedule(DerivedState):
-    """One scope's place on the ring and its exact count of committed unfinished runs.
+    """One scope's ring position and its exact count of committed unfinished runs.
 
-    Rows come from a trigger on `Partition` and are changed only by the fold at commit (decision 0002).
-    The foreign key is created by migration 0002, because the database itself must cascade it.
+    A trigger on `Partition` inserts the rows, and only `tenantfair_fold()` updates them (decision 0002).
+    Migration 0002 creates the foreign key, because the database itself must cascade it.
     """
 
     partition = models.OneToOneField(
@@ -224,7 +224,7 @@ class Run(models.Model):
         db_default=Func(function="tenantfair_new_run_id", output_field=models.UUIDField()),
     )
 
-    # Of fixed width and never null first: a claim reads them without walking over texts (decision 0005).
+    # Fixed-width, non-null columns come first, because they are the cheapest to read (decision 0005).
     claim_attempts = models.IntegerField(_("starts since the last outcome"), db_default=0)
     claim_abandons = models.IntegerField(_("abandons"), db_default=0)
     checkpoint_seq = models.BigIntegerField(_("checkpoints"), db_default=0)
@@ -303,9 +303,8 @@ class Run(models.Model):
                 condition=Q(finished_at__isnull=True, unique_key__isnull=False),
             ),
         ]
-        # Every index whose condition a claimed row still meets costs one entry per claim, so conditions
-        # are disjoint and listings of finished rows are partial (docs/explanation/storage). What a claim only
-        # looks at on its way around the ring is in the index (decision 0005).
+        # A claim adds an entry to every index whose condition the claimed row meets, so all of these are
+        # partial (decision 0005).
         indexes: ClassVar = [
             models.Index(
                 name="tenantfair_run_queued",

@@ -47,7 +47,7 @@ def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
         raise
     except UnicodeEncodeError as error:
         raise InvalidPayload(f"{what} holds a lone surrogate") from error
-    except Exception as error:  # containers of the host's own run code of the host's own
+    except Exception as error:  # a custom container runs its own code, which may raise anything
         raise InvalidPayload(f"{what} cannot be read: {type(error).__name__}") from error
     if size > found.max_payload_bytes:
         raise InvalidPayload(f"{what} has {size} bytes of JSON, the limit is {found.max_payload_bytes}")

@@ -1,7 +1,7 @@
-"""The shape of the database that this version needs, and how far a database is from it.
+"""Compares a database's schema with the one that this version needs.
 
-A worker refuses to start on any other shape, because what is missing would show only later: as counts that
-never move, or runs that nobody claims. Objects that a host adds to our tables are its own business.
+A worker refuses to start on a mismatch, which would otherwise show only later, as wrong counts or unclaimed
+runs. Objects that a project adds to the app's tables are ignored.
 """
 
 from __future__ import annotations

@@ -17,12 +17,10 @@
 | `duration`       | seconds from asking to having the answer                                             |
 | `inspections`    | ring positions visited                                                               |
 | `outcomes`       | counts of `promotion`, `reacquire`, `steal`, `admitted_poison`, `queued_poison`      |
-| `denials`        | counts of fruitless inspections by disposition                                       |
+| `denials`        | counts of inspections without a grant, by disposition                                |
 | `claim_attempts` | sum of the attempt numbers of the leases                                             |
 
-Calls that one exchange with the server made are told one by one; each has the same share of its time.
-
-`cap_changed` tells of the default (sender `Policy`) or of one override (sender `Partition`):
+`cap_changed` reports a change of the default (sender `Policy`) or of one override (sender `Partition`):
 
 | argument    | value                                                                   |
 |-------------|-------------------------------------------------------------------------|
@@ -31,7 +29,7 @@ Calls that one exchange with the server made are told one by one; each has the s
 | `cap`       | the new cap; None when the override was reset                           |
 | `version`   | the version that the change produced                                    |
 
-A receiver of `cap_changed` runs in the transaction's `on_commit`, so what it is told is already true.
+A receiver of `cap_changed` runs in the transaction's `on_commit`, so the change is already committed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Telling workers, after commit, that there may be work. A hint and nothing more: workers poll anyway.
+"""Notifies workers after a commit that there may be work. It is only a hint, because workers also poll.
 
 `request()` is what an enqueue calls; `tenantfair.db.notify` does the sending. `TENANTFAIR["LISTEN"] = False`
 turns all of it off.
@@ -45,7 +45,7 @@ def request(using: str | None = None, *, due: Iterable[Due] = (None,)) -> None:
             hint.due = min(hint.due, moment)
             return
     elif not connection.get_autocommit():
-        return  # nobody tells when such a transaction commits
+        return  # Django has no commit hook without autocommit
     transaction.on_commit(_Hint(alias, moment), using=alias, robust=True)
 
 

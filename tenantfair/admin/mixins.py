@@ -1,4 +1,4 @@
-"""What all pages of this app share: bounded lists, 404 for what is not there, compare-and-set forms."""
+"""What the admin pages share: bounded lists, 404 for hidden rows, and compare-and-set forms."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
         return _has_tables() and super().has_module_permission(request)
 
     def has_view_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
-        """Return whether this person may look; unlike with Django, its change permission is not enough."""
+        """Return whether the user may view. Unlike in Django, the change permission is not enough."""
         view = f"{self.opts.app_label}.{get_permission_codename('view', self.opts)}"
         return super().has_view_permission(request, obj) and bool(request.user.has_perm(view))
 
@@ -116,7 +116,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
         return int(object_id) if well_formed else None
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> M:
-        """Return the row; 404 when there is none or `get_queryset` hides it, 403 for whoever may see none."""
+        """Return the row; 404 if it is missing or `get_queryset` hides it, 403 without view permission."""
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
         key = object_id if from_field else self.key_of(object_id)
@@ -214,10 +214,10 @@ class BoundedAdminMixin(ModelAdmin[M]):
 
 
 class CompareAndSetMixin(ModelAdmin[M]):
-    """A change form whose write can lose against another person's."""
+    """A change form whose write fails if another user has changed the row."""
 
     def changeform_view(self, *args: Any, **kwargs: Any) -> Any:
-        """Show a lost race as the form's own error: asked again, the form finds what has changed."""
+        """Show a lost race as a form error, by validating the form again."""
         try:
             return super().changeform_view(*args, **kwargs)
         except (InvalidOption, StaleVersion):

@@ -1,4 +1,4 @@
-"""The domain at a glance: totals, the longest backlogs, full scopes, and who is next on the ring."""
+"""The overview page: totals, the longest backlogs, scopes at their cap, and the next scopes on the ring."""
 
 from __future__ import annotations
 

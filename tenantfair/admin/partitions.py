@@ -1,4 +1,4 @@
-"""Partitions: every scope's cap, counts and place on the ring, its override and its options."""
+"""The admin for partitions: each scope's cap, counts, ring position and options."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ MEMBERS_SHOWN: Final = 50
 
 
 class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], BoundedAdminMixin[Partition]):
-    """Scopes to look at, and their overrides and options to set with the permission `override_cap`.
+    """Shows scopes, and edits their overrides and options with the permission `override_cap`.
 
     Nothing is deleted here, and a partition is added only by setting an override for its scope.
     """
@@ -216,7 +216,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
             self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
 
     def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
-        """Say what a cap below the admitted count does and does not do."""
+        """Warn that a cap below the admitted count stops no run."""
         if found.debt and found.cap is not None:
             keep = found.cap + found.debt
             self.message_user(
@@ -337,7 +337,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
 
     @admin.action(permissions=["override"], description=gettext_lazy("Reset the override to the default cap"))
     def reset_overrides(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
-        """Ask, then reset every chosen override that nobody has changed since it was shown."""
+        """Ask for confirmation, then reset the chosen overrides that have not changed since."""
         if request.POST.get("post") != "yes":
             return confirm_reset(self, request, queryset)
         reset_scopes(self, request, queryset)

@@ -1,4 +1,4 @@
-"""Resetting overrides to the default: the question, and the answer scope by scope."""
+"""The action that resets overrides: its confirmation page and its writes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ VERSION_NAME = "expected_version"
 def confirm_reset(
     page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition]
 ) -> HttpResponse:
-    """Ask, and remember with every scope the version that was shown."""
+    """Return the confirmation page, which carries each scope's current version."""
     partitions = list(queryset)
     attach_inspections(partitions)
     overridden = [partition for partition in partitions if partition.max_active is not None]
@@ -89,7 +89,7 @@ def reset_scopes(
 
 
 def _shown_versions(request: HttpRequest) -> dict[str, int]:
-    """Return the version that the question showed for each scope; the two fields come in the same order."""
+    """Return each scope's version from the confirmation page; both fields have the same order."""
     versions = request.POST.getlist(VERSION_NAME)
     scope_keys = request.POST.getlist(ACTION_CHECKBOX_NAME)
     return {

@@ -1,4 +1,4 @@
-"""Cancelling and retrying chosen runs: the question, and the answer run by run."""
+"""The actions that cancel and retry runs: their confirmation page and their writes."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ RETRY: Final = RunAction(
 def act(
     page: BoundedAdminMixin[Run], request: HttpRequest, queryset: QuerySet[Run], action: RunAction
 ) -> HttpResponse | None:
-    """Ask about the chosen runs first, then change each of them by itself."""
+    """Ask for confirmation, then change each chosen run separately."""
     if request.POST.get("post") != "yes":
         return _ask(page, request, list(queryset), action)
     _report(page, request, _do(page, request, list(queryset), action), action)

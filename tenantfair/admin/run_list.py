@@ -1,7 +1,7 @@
-"""Which runs a list shows: every filter walks a partial index in its own order, a bounded way.
+"""Selects the runs of a list. Every filter reads a bounded part of one partial index, in its order.
 
-Where an index holds exactly the wanted rows, the list is that index from its start. Where it holds others
-too, and where the runs of one scope lie in several, the list is made of the rows that come first there.
+If an index holds exactly the wanted rows, the list is the start of that index. If it holds other rows too, or
+a scope's runs are in several indexes, the list is filtered from their first entries.
 """
 
 from __future__ import annotations

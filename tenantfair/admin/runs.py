@@ -1,4 +1,4 @@
-"""Runs: looked at, cancelled and retried, never edited."""
+"""The admin for runs, which can be viewed, cancelled and retried, but not edited."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Claiming: `claim_due()` is the only way in, whatever the engine."""
+"""Claims runs. `claim_due()` is the entry point for both engines."""
 
 from __future__ import annotations
 
@@ -70,8 +70,8 @@ def claim_due(
     claim to those queues, and each set of them has a cursor of its own. Where slots are shared, `reserve` is
     the part of the demand that is not lent to tenants above their share.
 
-    With `until`, a place of the cursor as (laps, ring position), a call that is granted nothing is followed
-    by another until one is granted something, nothing is left, the cursor has reached that place, 32 are
+    With `until`, a cursor position as (laps, ring position), a call that is granted nothing is followed
+    by another until one is granted something, nothing is left, the cursor has reached `until`, 32 are
     made, or 100 ms are over. A given `preference` is the first call's and alternates. The batch is the last
     call's.
 

@@ -1,4 +1,4 @@
-"""What a claim returns, and the seam every engine fits: plan, decode, observe."""
+"""The records that a claim returns, and the interface of an engine."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Call:
 
     @property
     def was_blocked(self) -> bool:
-        """Whether it was granted nothing and met another session's locks, as the next call may again.
+        """Whether the call granted nothing and met another session's locks, as the next call may too.
 
         Any other visit without a grant parks its tenant, so the next call gets further.
         """

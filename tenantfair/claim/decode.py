@@ -1,4 +1,4 @@
-"""Rows of a claim statement to leases and poisoned runs; both engines return the same columns."""
+"""Decodes a claim's rows into leases and poisoned runs. Both engines return the same columns."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# The server writes nothing around a value, so none of what `json.loads` does about that is needed.
+# PostgreSQL's JSON text has no surrounding white space, so `json.loads` need not strip any.
 _read: Final = json.JSONDecoder().raw_decode
 _LEASE_COLUMNS: Final = ["claim_attempt" if name == "attempt" else name for name in Lease._fields]
 _ORDER: Final = ("visit_ordinal", "outcome_ordinal")
 _POISONED: Final = [each.name for each in fields(Poisoned)]
-# Places in a lease. In this order: an unreadable column clears `args`, which must be read by then.
+# Indexes of a lease's JSON fields. `args` comes first, because an unreadable later column clears it.
 _JSON_PLACES: Final = [
     Lease._fields.index(name) for name in ("args", "kwargs", "state", "signals", "errors", "worker_ids")
 ]
@@ -29,7 +29,7 @@ _ARGS: Final = Lease._fields.index("args")
 
 
 def known_shape(read: Callable[P, T]) -> Callable[P, T]:
-    """Raise `SchemaMismatch` where rows lack what this version reads: another version's function answered."""
+    """Raise `SchemaMismatch` if the rows lack a column, as when another version's function answered."""
 
     @wraps(read)
     def reading(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -96,7 +96,7 @@ _Reader = Callable[[tuple[Any, ...]], tuple[Any, ...]]
 
 @lru_cache(maxsize=8)
 def _readers(columns: tuple[str, ...]) -> tuple[int, _Reader, _Reader, _Reader]:
-    """Return where a row has its token, and what reads its place, a lease and a poisoned run."""
+    """Return the index of the token, and getters for a row's order, its lease and its poisoned run."""
     places = {name: place for place, name in enumerate(columns)}
     order, lease, poisoned = (
         itemgetter(*(places[name] for name in names)) for names in (_ORDER, _LEASE_COLUMNS, _POISONED)
@@ -105,11 +105,10 @@ def _readers(columns: tuple[str, ...]) -> tuple[int, _Reader, _Reader, _Reader]:
 
 
 def _lease(columns: Sequence[Any]) -> Lease:
-    """Return the lease with its JSON read.
+    """Return the lease with its JSON decoded.
 
-    What Python cannot read, such as a number of 5,000 digits, was written past the package. The claim is
-    committed, so the row keeps its lease, with arguments that fit no task: its run fails and says so, and its
-    neighbours lose nothing.
+    Raw SQL can store JSON that Python cannot read, such as a number of 5,000 digits. The claim is already
+    committed, so such a run gets arguments that fit no task. It then fails without affecting the batch.
     """
     values = list(columns)
     for place in _JSON_PLACES:

@@ -1,4 +1,4 @@
-"""The tenant-blind engine: due or expired, oldest first. The default of TENANT_MODE "none" only."""
+"""The FIFO engine, which ignores tenants. It is the default only for TENANT_MODE "none"."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells `claim_observed` what a claim call came to, in aggregates only."""
+"""Sends `claim_observed` with a claim call's aggregate results."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Summary(TypedDict):
 
 
 def summarize(batch: ClaimBatch) -> Summary:
-    """Return what there is to tell of the batch's own call. Tells nobody: it may run before the commit."""
+    """Summarise the batch's own call. This sends nothing, because it may run before the commit."""
     summary = _without_outcomes(batch.call)
     for words, runs in ((_LEASED, batch.leases), (_POISONED, batch.poisoned)):
         for run in runs:

@@ -1,6 +1,7 @@
-"""Connections for the package's own threads: configured as the host's, but never pooled or shared.
+"""Connections for the package's own threads: configured like the project's, but never pooled or shared.
 
-They are Django connections, so the host's backend, `assume_role` and receivers of `connection_created` apply.
+They are Django connections, so the project's backend, `assume_role` and receivers of `connection_created`
+apply.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ logger = logging.getLogger("tenantfair.wakeups")
 # NULL where the search path leads to no run table.
 CHANNEL_SQL: Final = "SELECT 'tenantfair_' || to_regclass('tenantfair_run')::oid::text"
 
-# Nothing is stored, so nobody waits for the disk.
+# Nothing is stored, so the commit need not wait for the disk.
 _NOTIFY_SQL: Final = (
     "SELECT set_config('synchronous_commit', 'off', true),"
     " pg_notify('tenantfair_' || to_regclass('tenantfair_run')::oid::text, '')"
@@ -61,7 +61,7 @@ class _Line:
             raise
 
     def begin(self) -> None:
-        """Hand a wake-up to the socket, which never waits. Without libpq's calls, leave it to `send()`."""
+        """Write a wake-up to the socket without blocking. Without libpq's API, leave it to `send()`."""
         if self._uses_libpq:
             self.session.pgconn.send_query(_NOTIFY_SQL.encode())
 
@@ -104,7 +104,7 @@ def _log_expiry() -> None:
 
 
 class _Sender:
-    """The thread that sends. While one wake-up is on its way, any number of further ones become one."""
+    """The sender thread. Wake-ups that are requested while one is in flight are merged."""
 
     def __init__(self) -> None:
         self._start_afresh()
@@ -113,7 +113,7 @@ class _Sender:
         self._changed = threading.Condition()
         self._wanted: set[str] = set()
         self._sending: set[str] = set()
-        # The thread's lines while it has nothing to do.
+        # The sender's connections, available to callers while it is idle.
         self._lent: dict[str, _Line] = {}
         self._thread: threading.Thread | None = None
 
@@ -123,9 +123,9 @@ class _Sender:
             if (line := self._lent.pop(alias, None)) is None:
                 self._wanted.add(alias)
             else:
-                # The thread would first have to get the interpreter from a caller that goes on working.
+                # Write it here: the sender thread would first have to get the GIL from this one.
                 self._sending.add(alias)
-                with suppress(psycopg.Error):  # the thread meets it again
+                with suppress(psycopg.Error):  # the sender thread retries
                     line.begin()
             if self._thread is None:
                 thread = threading.Thread(target=self._run, name="tenantfair-wakeups", daemon=True)
@@ -138,7 +138,7 @@ class _Sender:
             self._changed.notify_all()
 
     def flush(self, seconds: float = _EXIT_SECONDS) -> bool:
-        """Wait for what has been asked for; False when it took longer."""
+        """Wait until the requested wake-ups are sent; return False on a timeout."""
         with self._changed:
             return self._changed.wait_for(lambda: not self._wanted and not self._sending, timeout=seconds)
 

@@ -1,8 +1,7 @@
-"""Reading what a statement returned while the server still writes its commit to disk.
+"""Decodes a statement's rows while the server flushes its commit.
 
-The server keeps rows back until the commit has ended, unless it is asked to send them: the protocol has a
-message for that, and the driver's pipeline mode sends it. So the rows are read during the wait for the disk.
-What was made of them is handed out once the commit has succeeded, and never when it has not (decision 0018).
+The server holds rows back until the commit has ended, unless libpq's pipeline mode requests a flush. The
+decoded result is returned only after the commit has succeeded (decision 0018).
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ _SOUND_SINCE: Final = {14: 14_00_11, 15: 15_00_06, 16: 16_00_02}
 
 
 def is_sound(libpq: int) -> bool:
-    """Return whether that version of libpq, as `psycopg.pq.version()` has it, tells what a commit came to."""
+    """Return whether this libpq version, from `psycopg.pq.version()`, reports failed commits correctly."""
     return libpq >= _SOUND_SINCE.get(libpq // 1_00_00, 14_00_00)
 
 
@@ -81,10 +80,10 @@ class Statement:
             raise self._error(answer)
 
     def run(self, params: Mapping[str, Any], read: Reader[T]) -> T:
-        """Run the statement and return what `read` has made of its rows, once they are committed.
+        """Run the statement and return `read`'s result for its rows, once they are committed.
 
-        `read` must leave nothing behind, since a commit may fail. Whatever breaks off the exchange with the
-        server, such as a lost connection or an interrupt, closes the session.
+        `read` must have no side effects, because the commit may fail. An interrupt or any other break in the
+        exchange closes the session.
         """
         pgconn = self._pgconn
         try:
@@ -108,7 +107,7 @@ class Statement:
         self._pgconn.send_query_prepared(self._name, values, result_format=Format.BINARY)
 
     def _next(self) -> PGresult | None:
-        """Return the next result; other threads run while the server is at work."""
+        """Return the next result, releasing the GIL while waiting for it."""
         pgconn = self._pgconn
         while (unsent := pgconn.flush()) or pgconn.is_busy():
             ready = select.poll()
@@ -127,7 +126,7 @@ class Statement:
             self._transformer.set_pgresult(None)
 
     def _end(self, result: PGresult | None) -> None:
-        """Wait for the end of the transaction of `result`; raise what went wrong first."""
+        """Wait until the transaction of `result` has ended, and raise its first error."""
         failure = None
         while result is None or result.status != ExecStatus.PIPELINE_SYNC:
             if result is not None and result.status == ExecStatus.FATAL_ERROR:
@@ -145,5 +144,5 @@ class Statement:
 
     def _error(self, result: PGresult) -> Exception:
         error: Error = internals.error_from_result(result, encoding=self.session.info.encoding)
-        # What the server did not say is about the connection.
+        # An error without a SQLSTATE is a connection error.
         return error if error.diag.sqlstate else OperationalError(str(error))

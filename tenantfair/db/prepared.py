@@ -1,11 +1,11 @@
-"""Running the statements that are sent again and again, such as a claim.
+"""Runs frequent statements, such as the claim, with server-side binding.
 
-Django's own cursors put the values into the text, so the server parses and plans it anew each time. Here
-the server binds them, and prepares the statement where the connection allows it: `prepare_threshold`
-None, which is Django's default because of poolers, means never. A worker allows it on its own connections.
+Django's cursors put the values into the text, so the server parses and plans it each time. Here the statement
+is also prepared, unless the connection's `prepare_threshold` is None. That is Django's default because of
+poolers; a worker changes it on its own connections.
 
-All else is as with `connection.cursor()`: errors are Django's, execute wrappers and the query log see the
-statement, a connection is made or checked first.
+As with `connection.cursor()`, errors are Django's, execute wrappers and the query log see the statement, and
+the connection is opened or checked first.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _QUOTED: Final = str.maketrans({'"': r"\"", "\\": r"\\"})
 
 
 class _PreparingCursor(Cursor[tuple[Any, ...]]):
-    """Asks for a prepared statement each time; Django's wrapper has no way to."""
+    """A cursor that always prepares, since Django's wrapper cannot pass `prepare=True`."""
 
     def execute(
         self, query: Any, params: Any = None, *, prepare: bool | None = None, binary: bool | None = None
@@ -47,14 +47,14 @@ def fetch(
 ) -> tuple[Sequence[str], Sequence[tuple[Any, ...]]]:
     """Run one statement on `connection` and return the names of its columns and its rows.
 
-    The server sends values as they are instead of writing them out, and the driver's own types read them, not
-    Django's: times are in the session's time zone, and JSON has to be selected as text.
+    The result is binary and is decoded by psycopg's adapters, not Django's. Times are in the session's time
+    zone, and JSON must be selected as text.
     """
     return read(connection, sql, params or {}, lambda columns, rows: (columns, rows))
 
 
 def read_early(connection: BaseDatabaseWrapper) -> None:
-    """Let `read` run its readers early on `connection`, whose sessions nobody else uses or resets."""
+    """Enable pipeline mode on a dedicated connection, so that `read` decodes rows during the commit."""
     _statements[connection] = {}
 
 
@@ -66,8 +66,8 @@ def read(
 ) -> T:
     """Run one statement as `fetch` does, and return what `reader` makes of its columns and rows.
 
-    On a worker's own connection `reader` runs while the server commits, and what it returns is kept back
-    until the commit has succeeded: it must leave nothing behind.
+    On a worker's own connection `reader` runs while the server commits. It must have no side effects, because
+    the commit may still fail.
     """
     session = _session(connection)
     statements = _statements.get(connection)
@@ -113,7 +113,7 @@ def _session(connection: BaseDatabaseWrapper) -> Any:
 
 
 def _wrapped(connection: BaseDatabaseWrapper, cursor: Any) -> CursorWrapper:
-    """Return the cursor as Django hands it out, which takes as long as a small statement."""
+    """Wrap the cursor as Django does. This costs as much as a small statement."""
     return (
         connection.make_debug_cursor(cursor) if connection.queries_logged else connection.make_cursor(cursor)
     )

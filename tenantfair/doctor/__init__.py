@@ -1,8 +1,8 @@
-"""What is wrong with a fairness domain, and putting right what can be computed.
+"""Checks a fairness domain for damage, and repairs derived data.
 
-`examine` looks at one consistent snapshot and changes nothing; `repair` corrects counts, missing partitions
-and ring positions, identities, the policy row and lost wake-ups, and says what it changed. `reinstall`
-creates functions and triggers anew.
+`examine` reads one consistent snapshot and changes nothing. `repair` corrects counts, missing partitions and
+ring positions, identities, the policy row and lost wake-ups. `reinstall` recreates the functions and
+triggers.
 """
 
 from tenantfair.doctor.examine import Limits, examine

@@ -1,4 +1,4 @@
-"""Whether the installed functions are the ones that this version ships."""
+"""Compares the installed functions with those that this version ships."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Looking at a domain: one consistent snapshot, nothing locked, nothing written."""
+"""Examines a domain in one consistent snapshot, without locking or writing."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tenantfair.doctor.report import EXAMPLES, Report, collect
 from tenantfair.doctor.tasks import named_tasks, unknown_tasks
 from tenantfair.sql import load
 
-# What the schema's problems begin with when the rows cannot be asked at all.
+# Prefixes of the schema problems that make the rows impossible to query.
 _HOPELESS: Final = ("column ", "table ", "found ")
 _STATEMENTS: Final = ("doctor_runs", "doctor_scopes", "doctor_policy", "doctor_sessions")
 
@@ -38,9 +38,8 @@ class Limits:
 def examine(using: str | None = None, limits: Limits | None = None) -> Report:
     """Return everything that is wrong with the domain.
 
-    Reads each table of ours, finished runs included, in one REPEATABLE READ READ ONLY transaction of its own,
-    then imports the modules of the tasks that unfinished runs name. Inside another transaction it raises
-    `RuntimeError`.
+    Reads all the app's tables, finished runs included, in its own REPEATABLE READ READ ONLY transaction. Then
+    imports the tasks of the unfinished runs. Raises `RuntimeError` inside another transaction.
     """
     alias = using or get_settings().database
     if connections[alias].vendor != "postgresql":

@@ -21,7 +21,7 @@ class Severity(StrEnum):
 
 
 class Kind(NamedTuple):
-    """One thing that can be found: a stable id, what it means, and what to do."""
+    """One kind of finding: its stable id, its meaning and its remedy."""
 
     id: str
     severity: Severity
@@ -196,7 +196,7 @@ KINDS: Final = {
         Kind(
             "notes_left",
             Severity.WRONG,
-            "Transactions have ended without folding their notes into the counts.",
+            "Transactions have ended without applying their deltas to the counts.",
             _FIX,
         ),
         Kind(
@@ -269,8 +269,8 @@ KINDS: Final = {
         Kind(
             "schema_creators",
             Severity.LOOK,
-            "Roles besides the owners may create in the schema, and what they put there can run in place of"
-            " what functions of ours call.",
+            "Roles besides the owners may create in the schema, and so could make tenantfair's functions"
+            " call their code.",
             "`REVOKE CREATE ON SCHEMA ... FROM ...`, unless you trust the role as you trust the owner of the"
             " tables.",
         ),
@@ -284,7 +284,7 @@ KINDS: Final = {
             "run_arguments",
             Severity.LOOK,
             "A run's arguments are no JSON array and object: it fails when it is started.",
-            "Cancel the run and enqueue it anew.",
+            "Cancel the run and enqueue it again.",
         ),
         Kind(
             "tasks_unchecked",
@@ -320,7 +320,7 @@ KINDS: Final = {
     )
 }
 
-# With any of these the database is not one to repair rows in.
+# With any of these findings, rows are not repaired.
 MISFITS: Final = frozenset({"schema", "function_body"})
 # With any of these the claim's own functions may fail, so the doctor does not call them.
 UNCLAIMABLE: Final = MISFITS | {"policy_extra", "policy_shape", "partition_shape", "ring_position_wrong"}

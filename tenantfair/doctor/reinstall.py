@@ -1,4 +1,4 @@
-"""Putting back what the migrations installed: functions and triggers, from the shipped files."""
+"""Recreates the functions and triggers from the shipped files."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from tenantfair.doctor.repair import LOCK_TIMEOUT_MS, Change, blocked_as_such
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.sql import manifest
 
-# It waits for every transaction that has a note, so it is created where it is missing and else left alone.
+# Dropping this trigger waits for every transaction with a pending delta, so it is only created if missing.
 _FOLD_TRIGGER: Final = "tenantfair_pending_fold"
 _FOLD_PROBLEM: Final = f"trigger tenantfair_pending.{_FOLD_TRIGGER} is "
 _LOCKED: Final = (
     "tenantfair_policy, tenantfair_run, tenantfair_pending, tenantfair_partition, tenantfair_schedule"
 )
-# What such problems begin with is made of tables, and those are not made anew around their rows.
+# Prefixes of the problems that concern tables, which cannot be recreated without losing rows.
 _BEYOND_REPAIR: Final = ("column ", "table ")
 
 
 def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) -> list[Change]:
-    """Create all functions and triggers anew in one transaction, and return each problem that this solved.
+    """Recreate all functions and triggers in one transaction, and return the problems that this solved.
 
-    Triggers are enabled by that, and functions bound to the schema that they are in now. What was written
-    while they were missing is not counted: `repair` does that. Raises `SchemaMismatch` where migrations are
-    to be applied or a table or column is missing, `RepairBlocked` after a wait of `lock_timeout_ms` for one
-    lock, and `RuntimeError` inside a transaction.
+    This also enables the triggers and binds the functions to their current schema. `repair` counts the runs
+    that were written while triggers were missing. Raises `SchemaMismatch` if a migration is pending or a
+    table or column is missing, `RepairBlocked` after waiting `lock_timeout_ms` for a lock, and `RuntimeError`
+    inside a transaction.
     """
     alias = using or get_settings().database
     before = _problems(alias)

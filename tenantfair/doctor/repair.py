@@ -1,4 +1,4 @@
-"""Repairs what can be computed: counts, partitions, ring positions, identities, the policy row, wake-ups."""
+"""Repairs derived data: counts, partitions, ring positions, identities, the policy row and wake-ups."""
 
 from __future__ import annotations
 
@@ -58,12 +58,12 @@ class Change:
 
 
 def repair(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) -> list[Change]:
-    """Repair the domain in one transaction and return all that was changed; nothing else is.
+    """Repair the domain in one transaction and return every change.
 
-    Counts are recomputed under the locks that commits take on them, so commits for just those scopes wait,
-    and what is in flight is counted once. An identity that is behind locks its table against writers.
-    Repeating it changes nothing. Raises `SchemaMismatch` where the schema does not fit, `RepairBlocked` after
-    a wait of `lock_timeout_ms` for one lock, and `RuntimeError` inside a transaction.
+    Counts are recomputed under the locks that commits take, so only commits for those scopes wait and no run
+    is counted twice. Advancing an identity locks its table against writers. A second call changes nothing.
+    Raises `SchemaMismatch` if the schema does not fit, `RepairBlocked` after waiting `lock_timeout_ms` for a
+    lock, and `RuntimeError` inside a transaction.
     """
     alias = using or get_settings().database
     report = examine(alias)
@@ -83,7 +83,7 @@ def repair(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) 
 
 @contextmanager
 def blocked_as_such() -> Iterator[None]:
-    """Raise `RepairBlocked` where a lock was waited for in vain."""
+    """Turn a lock timeout into `RepairBlocked`."""
     try:
         yield
     except OperationalError as error:
@@ -93,10 +93,10 @@ def blocked_as_such() -> Iterator[None]:
 
 
 class _Repair:
-    """The steps, each made after the ones it needs.
+    """The steps of a repair, in the order of their dependencies.
 
-    Locks are taken in the order of a commit's fold: new partitions by scope, then all counts by scope, once.
-    What follows touches only rows that are held by then.
+    Locks are taken in the order of `tenantfair_fold()`: new partitions by scope, then all counts by scope.
+    Later steps touch only rows that are already locked.
     """
 
     def __init__(self, alias: str, lock_timeout_ms: int) -> None:
@@ -128,7 +128,7 @@ class _Repair:
 
     def _move_identities(self) -> None:
         for behind in self._execute(load("doctor_identities")):
-            # Against writers: one that takes a number while it is being moved could move it back.
+            # Lock out writers: one that draws a number meanwhile could make setval move the sequence back.
             self._execute(_LOCKS[behind[0]])
         for relation, sequence, last, highest in self._execute(load("doctor_identities")):
             self._execute(load("doctor_set_identity"), {"sequence": sequence, "highest": highest})
@@ -143,7 +143,7 @@ class _Repair:
                 self._changes.append(Change(what="policy_restored", name="tenantfair_policy"))
 
     def _replace(self, orphans: list[str]) -> None:
-        # Whoever else adds such a partition is refused while its place is there, so nobody is waited for.
+        # This cannot wait: another insert of such a partition fails while its ring position exists.
         self._change("position_dropped", "doctor_drop_orphans", scopes=orphans)
         self._change("partition_added", "doctor_add_partitions", scopes=orphans)
         self._recount(orphans)

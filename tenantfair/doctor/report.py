@@ -1,4 +1,4 @@
-"""What the doctor hands back."""
+"""The doctor's report and its findings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SEVERITIES = list(Severity)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Finding:
-    """One kind of trouble: `number` is how often it was met, `examples` are at most ten of them in words."""
+    """One kind of problem: how often it occurs (`number`), and up to ten `examples`."""
 
     id: str
     number: int

@@ -1,4 +1,4 @@
-"""Whether the tasks of unfinished runs can be found on this host."""
+"""Checks that this host can import the tasks of unfinished runs."""
 
 from __future__ import annotations
 

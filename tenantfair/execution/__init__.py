@@ -1,4 +1,4 @@
-"""From a lease to its outcome: finding the task, calling it, naming what became of it."""
+"""Turns a lease into an outcome: finds the task, calls it, and classifies the result."""
 
 from __future__ import annotations
 

@@ -34,8 +34,8 @@ from tenantfair.runs.holder import saved_checkpoint
 class LeaseMonitor:
     """What the worker knows about a lease while its task runs.
 
-    `lost` is set once the run belongs to somebody else or to nobody, `draining` once the worker has been
-    asked to stop. `excuses(error)` tells whether the task raised `error` because of a database outage.
+    `lost` is set once the worker has lost the lease, and `draining` once it has been asked to stop.
+    `excuses(error)` tells whether the task raised `error` because of a database outage.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
@@ -109,15 +109,15 @@ class Attempt:
         self._unsettled.pop(lease.checkpoint_seq, None)
 
     def _find_out(self) -> None:
-        """Go by the database where a block has ended and nobody said how.
+        """Read the checkpoint number from the database after a block whose commit hook did not run.
 
-        It was rolled back, as a rule. But a hook of the host's that raises after the commit keeps the others
-        from being called, and so does a commit whose answer is lost.
+        Usually the block was rolled back. But the hook is also skipped if an earlier one raises, or if the
+        reply to the commit is lost.
         """
         self._lease = self._committed
         try:
             stored = saved_checkpoint(self._committed, using=self.using)
-        except (Error, SynchronousOnlyOperation):  # away, or a coroutine asks: whoever asks next finds out
+        except (Error, SynchronousOnlyOperation):  # offline, or in a coroutine: the next call retries
             return
         self._lease = self._committed = self._unsettled.get(stored, self._committed)
         self._unsettled.clear()
@@ -171,11 +171,11 @@ class RunContext(AnyTaskContext):
         return list(pending)
 
     def checkpoint(self, state: Any) -> None:
-        """Save `state`, so that whoever runs this run next goes on from there; it also extends the lease.
+        """Save `state` for later attempts, and extend the lease.
 
-        Raises `StaleClaim` when the run is no longer this attempt's: stop then, nothing more of it counts.
-        Inside `transaction.atomic()` the state is saved if and only if the block commits, and the run stays
-        locked until then.
+        Raises `StaleClaim` if this attempt has lost the run; the task should then stop. Inside
+        `transaction.atomic()` the state is saved only if the block commits, and the run stays locked until
+        then.
         """
         self.running.save(state)
 

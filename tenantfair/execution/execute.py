@@ -61,7 +61,7 @@ def execute(
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, for a second attempt would end the same.
-    - The run is known to be somebody else's before it begins: `Released`, without a call.
+    - The lease is known to be lost before it begins: `Released`, without a call.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
 
     Coroutines run on an event loop of their own, with synchronous parts back in this thread. Each attempt
@@ -84,7 +84,7 @@ def execute(
             extra=about("run_abandoned", lease, worker_id),
         )
         return Abandoned(lease, error.reason)
-    except BaseException as error:  # the last resort: no run may take its worker along
+    except BaseException as error:  # the last resort: no run may crash its worker
         report_failure(
             logger,
             "Run %s: the attempt could not be accounted for",
@@ -246,7 +246,7 @@ class _Execution:
             self._send(signals.task_finished)
 
     def _send(self, signal: Signal) -> None:
-        """Tell the receivers, unless the run is known to be somebody else's; none of them can harm it."""
+        """Send the signal unless the lease is known to be lost. No receiver can make the run fail."""
         if self.attempt.monitor.lost.is_set():
             return
         try:

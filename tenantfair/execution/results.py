@@ -38,6 +38,6 @@ def task_errors(records: list[Any]) -> list[TaskError]:
 
 
 def change(result: AnyTaskResult, **values: Any) -> None:
-    """Set fields of a result, whose class is frozen for everybody but backends."""
+    """Set fields of a frozen result, as Django's own backends do."""
     for name, value in values.items():
         object.__setattr__(result, name, value)

@@ -86,16 +86,16 @@ def add_common_arguments(parser: ArgumentParser) -> None:
 
 
 class DomainCommand(BaseCommand):
-    """A command about one domain.
+    """A command that works on one domain.
 
-    It verifies settings and schema itself, with an exit code of its own; what is wrong elsewhere in the
-    project keeps nobody from looking at a domain.
+    It verifies the settings and the schema itself and skips the system checks, so an unrelated problem in the
+    project does not block it.
     """
 
     requires_system_checks = ()
 
     def run_from_argv(self, argv: list[str]) -> None:
-        # Off for the host's own code; nobody would commit what a command does.
+        # The project may have autocommit off, and then nothing would commit the command's writes.
         for connection in connections.all():
             connection.settings_dict["AUTOCOMMIT"] = True
         super().run_from_argv(argv)

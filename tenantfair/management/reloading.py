@@ -1,4 +1,4 @@
-"""Starting a worker again when code changes, in the same process.
+"""Restarts a worker in the same process when code changes.
 
 Django's watcher notices the change. Its `run_with_reloader` is not used: that works in a child, which it
 kills at SIGTERM and a quarter of a second after Ctrl-C, and a worker has to drain (decision 0024).
@@ -27,7 +27,7 @@ def is_first_start() -> bool:
 
 
 class Reloader:
-    """Notes signals and changes of code while it is entered, which the main thread must do.
+    """A context manager for the main thread that records signals and code changes.
 
     An error of the watcher stops the work as a change does, and is raised when the block ends.
     """
@@ -54,7 +54,7 @@ class Reloader:
 
     @property
     def should_restart(self) -> bool:
-        """Whether code has changed and nobody has asked the process to end."""
+        """Whether code has changed and no signal has asked the process to exit."""
         return isinstance(self._watcher_end, SystemExit) and self._signals.count == 0
 
     def supervise(self, work: Callable[[], int], stop: Callable[[], None]) -> int:

@@ -1,4 +1,4 @@
-"""What a worker start does to the policy, and what puts the policy row back after a flush."""
+"""Writes the settings to the policy when a worker starts, and restores the policy row after a flush."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from tenantfair.sql import load
 
 
 def synchronize(using: str | None = None) -> SyncResult:
-    """Make the policy what settings ask for; a worker calls this before its first claim.
+    """Write the settings to the policy. A worker calls this before its first claim.
 
-    A configured cap that differs from the one settings last asked for replaces the default cap, whatever a
-    person had set; an unchanged one leaves it alone, reads one row and takes no lock. Lease, attempts,
-    share, default rate and burst, and queue caps follow settings. Where `ENGINE` is `tenant_fair`, a legacy
-    domain is switched for good and its healthy claims are adopted in the same transaction. Pauses, the
-    tenants' options, epochs and the cursor are never touched.
+    The configured cap replaces the default cap only if the setting has changed since it was last written.
+    Lease, attempts, share, default rate and burst, and queue caps always follow the settings. If nothing
+    differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a legacy domain is
+    switched for good and its healthy claims are adopted in the same transaction. Pauses, the tenants'
+    options, epochs and the cursor are never touched.
 
     Raises `ConfigurationError` without a default cap, `SchemaMismatch` before anything is written, and
-    `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. A switch that meets a claimed run which
-    somebody has locked changes nothing and raises `OperationalError` (55P03); a worker's start tries again.
+    `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. If another session has locked a claimed
+    run, the switch changes nothing and raises `OperationalError` (55P03); a starting worker tries again.
     """
     settings = get_settings()
     alias = using or settings.database
@@ -81,7 +81,7 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
 
 
 def _adopt(alias: str) -> int:
-    """Mark the healthy claims as admitted; waits 250 ms for a row, for nobody can claim meanwhile."""
+    """Mark the healthy claims as admitted. Waits only 250 ms for a row, because all claims wait too."""
     with connections[alias].cursor() as cursor:
         cursor.execute(load("bound_lock_wait"))
         before, _ = cursor.fetchone()

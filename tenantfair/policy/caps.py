@@ -25,7 +25,7 @@ from tenantfair.signals import cap_changed
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, validate_scope
 
-# What a row says that was never written to; also what holds while there is no row.
+# The values of a new policy row, also used while the row is missing.
 PRISTINE = DefaultPolicy(
     cap=None,
     version=0,

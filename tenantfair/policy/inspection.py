@@ -1,4 +1,4 @@
-"""Looking at scopes: effective caps and exact counts, without a lock and without finished runs."""
+"""Reads the scopes' effective caps and exact counts, without locks and without reading finished runs."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ COUNT_LIMIT: Final = 500
 
 
 def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspection:
-    """Return one scope's effective cap and counts; a scope nobody has used reads as zeros and is not created.
+    """Return one scope's effective cap and counts. An unknown scope reads as zeros and is not created.
 
     Raises `InvalidTenant`, `NotInitialized` before the first boot, and `InactiveEngine` in a legacy domain,
     where caps do not hold; `inspect_many` answers there too. Inside a transaction that has enqueued, the

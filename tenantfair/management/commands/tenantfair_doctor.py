@@ -41,8 +41,7 @@ class Command(DomainCommand):
         parser.add_argument(
             "--reinstall",
             action="store_true",
-            help="before anything else create functions and triggers anew, as the migrations did; say what"
-            " that put right",
+            help="first recreate the functions and triggers, and print which were wrong",
         )
         for name, default, what in (
             ("stalled", Limits().stalled_after, "work could have started for so long and has not"),

@@ -1,8 +1,7 @@
--- The legacy engine: whatever is due or expired, oldest first, whoever it belongs to. Never admits: a marker
--- it finds is kept, a poisoned run loses it, no run ever gets one. Shares the policy row with other legacy
--- claims and with nobody else, so both engines never claim at once. Returns the columns of an outcome row
--- of tenantfair_claim, or one error row. With `unflushed` the commit of this transaction, the claim's own, is
--- not waited for (decision 0010).
+-- The FIFO engine: claims due and expired runs, oldest first, ignoring tenants. It never sets tenant_admitted_at, and
+-- clears it only for a poisoned run. It takes a shared lock on the policy row, so the two engines never claim at
+-- once. Returns the columns of an outcome row of tenantfair_claim, or one error row. With `unflushed` the commit does
+-- not wait for the disk (decision 0010).
 
 WITH gate AS MATERIALIZED (
     SELECT admission_mode, lease_seconds, max_attempts
@@ -89,7 +88,7 @@ claimed AS (
         END,
         worker_ids = CASE
             WHEN run.claim_attempts >= clock.max_attempts THEN run.worker_ids
-            -- Written past the package: one such row must not fail the whole call.
+            -- Raw SQL can write such a row, and it must not fail the whole call.
             WHEN jsonb_typeof(run.worker_ids) <> 'array'
             THEN jsonb_build_array(current_setting('application_name'))
             WHEN jsonb_array_length(run.worker_ids) < 32

@@ -1,5 +1,5 @@
--- Adds the partitions that unfinished runs of the given scopes lack, of all where none are given; a trigger adds
--- their ring positions, so a scope that has one is left out, and one that no partition may have.
+-- Adds the missing partitions of unfinished runs, for the given scopes or for all. A trigger adds their ring
+-- positions, so a scope that already has a position is skipped, and so is one with an invalid key.
 INSERT INTO tenantfair_partition (scope_key)
 SELECT wanted.scope_key
 FROM (SELECT DISTINCT scope_key FROM tenantfair_run WHERE finished_at IS NULL) AS wanted

@@ -1,5 +1,5 @@
--- Who may create objects in the schema of our tables, besides its owner, the tables' owner and superusers. Functions of
--- ours find names there, so an overload of what they call, closer to its arguments, is called in its place.
+-- The roles that may create objects in the app's schema, besides the owners and superusers. Such a role could add an
+-- overload that the app's functions would then call.
 WITH broken AS (
     SELECT DISTINCT
         CASE WHEN granted.grantee = 0 THEN 'PUBLIC' ELSE 'role ' || quote_literal(pg_get_userbyid(granted.grantee)) END

@@ -1,5 +1,5 @@
--- Scopes whose count differs from their unfinished runs, and scopes on the ring without a partition. Only a
--- suspicion: commits go on, so each is counted again under its lock.
+-- Scopes whose count differs from their unfinished runs, and scopes on the ring without a partition. Commits continue
+-- meanwhile, so the repair counts each again under its lock.
 SELECT
     schedule.scope_key,
     NOT EXISTS (

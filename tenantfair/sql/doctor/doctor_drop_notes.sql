@@ -1,5 +1,4 @@
--- Removes the notes of transactions that have ended: nobody folds them any more, and a recount has taken
--- their place.
+-- Deletes the deltas that ended transactions left unapplied. The recount has replaced them.
 WITH gone AS (
     DELETE FROM tenantfair_pending
     WHERE xid <> pg_current_xact_id()

@@ -1,5 +1,4 @@
--- The identities of ours that would hand out a number that is taken: table, sequence, the last number handed
--- out, the highest in use.
+-- The identity columns whose next value is already in use: table, sequence, last value, highest value in use.
 SELECT
     numbered.relation,
     numbered.sequence,

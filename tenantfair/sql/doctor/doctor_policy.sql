@@ -1,5 +1,5 @@
--- What is wrong with the policy row, with identities that would hand out a number twice, and with notes that
--- no transaction is left to fold, by kind. A cursor is possible at 0 and wherever a position was handed out.
+-- Findings about the policy row, cursors, identities and unapplied deltas, by kind. A cursor is valid at 0 and at any
+-- position that was ever assigned.
 WITH identity AS (
     SELECT
         numbered.name,
@@ -107,7 +107,7 @@ broken AS (
     WHERE identity.is_readable
         AND coalesce(identity.last, 0) < identity.highest
     UNION ALL
-    -- Notes of open transactions are visible to nobody else.
+    -- The deltas of open transactions are not visible here.
     SELECT
         'notes_left',
         count(*) || ' notes of transaction ' || note.xid || ' for ' || quote_literal(note.scope_key)

@@ -1,4 +1,4 @@
--- A recording of tenantfair_certify whose deadline has passed, and that nobody took away: journal or triggers.
+-- The journal or triggers of a tenantfair_certify recording whose deadline has passed.
 WITH recording AS (
     SELECT obj_description(to_regclass('tenantfair_certify_journal'), 'pg_class')::timestamptz AS until
 ),

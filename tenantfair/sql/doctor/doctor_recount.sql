@@ -1,7 +1,6 @@
--- Sets the counts of the given, locked scopes to their unfinished runs, and to 0 where the partition is gone;
--- returns what changed. Nobody may write a count (tenantfair_schedule_guard) but the fold at commit, which sets
--- the transaction-local marker tenantfair.folding_N to its transaction's id. This is the one other place that sets
--- it; the marker dies with the repair's transaction, which writes no count in any other way.
+-- Sets the counts of the given, locked scopes to their unfinished runs, or to 0 without a partition, and returns the
+-- changes. tenantfair_schedule_guard refuses the write unless the transaction-local setting tenantfair.folding_N
+-- holds the transaction's id. Only tenantfair_fold() and this statement set it.
 WITH marker AS MATERIALIZED (
     SELECT
         set_config('tenantfair.folding_' || 'tenantfair_run'::regclass::oid::text, pg_current_xact_id()::text, true) AS folding

@@ -1,6 +1,5 @@
--- Scopes whose partition, ring position or count is not what their runs make necessary, by kind: how many, and
--- the first few. Counts every unfinished run. A count that is too low comes first where it is 0, because the
--- scope is off the ring then.
+-- Scopes whose partition, ring position or count does not match their runs, by kind: their number and the first few.
+-- Counts every unfinished run. A wrong count of 0 is listed first, because that scope is off the ring.
 WITH unfinished AS (
     SELECT
         scope_key,

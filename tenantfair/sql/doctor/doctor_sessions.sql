@@ -1,7 +1,6 @@
--- Who holds what everybody needs, by kind: the policy row or the door in front of it, and old snapshots that
--- keep vacuum from the rows that every claim rewrites. What other roles' sessions do is seen only with the
--- rights of pg_read_all_stats. The door's number is the one in tenantfair_claim; a session can hold it without a
--- transaction, and then the time since its last statement counts.
+-- Sessions that hold up claims, by kind: those with the policy row or the claim's advisory lock, and old snapshots
+-- that hold back vacuum. Seeing other roles' sessions needs pg_read_all_stats. The lock's key is the one in
+-- tenantfair_lock_policy. A session can hold it without a transaction; then the time since its last statement counts.
 WITH held AS (
     SELECT
         lock.pid,
@@ -71,7 +70,7 @@ broken AS (
     JOIN session
         ON session.pid = held.pid
     WHERE session.age > %(locked_after)s::double precision
-        -- Locks and sessions are not read at one moment: who was idle may have begun a claim in between.
+        -- Locks and sessions are not read atomically: an idle session may have begun a claim in between.
         AND (session.transaction_age IS NOT NULL OR held.outside_transaction)
     UNION ALL
     SELECT DISTINCT

@@ -1,5 +1,5 @@
--- The pristine policy row, where there is none. Looked for first: ON CONFLICT alone would wait for whoever
--- is writing an existing row.
+-- Inserts the initial policy row if there is none. It checks first, because ON CONFLICT alone would wait for a
+-- transaction that is updating the row.
 INSERT INTO tenantfair_policy (id)
 SELECT 1
 WHERE NOT EXISTS (

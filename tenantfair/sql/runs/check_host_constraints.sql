@@ -1,7 +1,7 @@
--- Has the host's deferred foreign keys speak now about the rows that a pruning deletes, and defers them again.
+-- Checks the project's deferred foreign keys now, against the rows that a pruning deletes, and defers them again.
 --
--- Not all constraints: that would fold, and lock the counts that the caller's transaction has moved until its end. Names
--- are unique for a table only, and one that is not deferrable must not be named; who bears such a name speaks at the commit.
+-- SET CONSTRAINTS ALL would apply the caller's deltas and lock those counts. Constraint names are unique only per
+-- table, so a name shared with a constraint that is not deferrable is left to the commit.
 
 DO $check_host_constraints$
 DECLARE

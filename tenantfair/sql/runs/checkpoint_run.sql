@@ -1,5 +1,5 @@
--- Saves a running task's state under its claim and returns the new checkpoint number; no row, no fence.
--- Progress clears what counts towards poison. Claim and marker are kept, the lease is extended.
+-- Saves a running task's state and returns the new checkpoint number, or no row if the claim is lost. It resets the
+-- count of starts, keeps the slot and extends the lease.
 
 UPDATE tenantfair_run
 SET

@@ -19,7 +19,7 @@ WITH outcome AS MATERIALIZED (
 clock AS MATERIALIZED (
     SELECT
         clock_timestamp() AS now,
-        -- Nor is a lock waited for at the commit, where the counts move: 250 ms, or less if the session says so.
+        -- Limits the commit's wait for the counts to 250 ms, or to the session's shorter lock_timeout.
         CASE
             WHEN %(bounded)s::boolean THEN set_config(
                 'lock_timeout',

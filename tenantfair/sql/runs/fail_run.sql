@@ -1,10 +1,10 @@
--- The last resort for an outcome that the database refuses: ends the run failed, storing constants only and
--- reading nothing that could be refused again. It waits for nobody and answers as finish_runs does.
+-- The fallback for an outcome that the database refuses: fails the run, and stores only constants. It waits for no
+-- lock, and returns the same columns as finish_runs.
 
 WITH clock AS MATERIALIZED (
     SELECT
         clock_timestamp() AS now,
-        -- Nor is a lock waited for at the commit, where the counts move: 250 ms, or less if the session says so.
+        -- Limits the commit's wait for the counts to 250 ms, or to the session's shorter lock_timeout.
         CASE
             WHEN %(bounded)s::boolean THEN set_config(
                 'lock_timeout',

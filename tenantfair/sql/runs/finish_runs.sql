@@ -35,7 +35,7 @@ WITH outcome AS MATERIALIZED (
 clock AS MATERIALIZED (
     SELECT
         clock_timestamp() AS now,
-        -- Nor is a lock waited for at the commit, where the counts move: 250 ms, or less if the session says so.
+        -- Limits the commit's wait for the counts to 250 ms, or to the session's shorter lock_timeout.
         CASE
             WHEN %(bounded)s::boolean THEN set_config(
                 'lock_timeout',
@@ -113,7 +113,7 @@ accepted AS (
                 WHERE signal.place > held.consumed
             )
         END,
-        -- The last ten; a host that abandons again and again for one reason says it once.
+        -- Keeps the last ten errors. Repeated abandons for the same reason are recorded once.
         errors = CASE
             WHEN held.error IS NULL OR (held.step = 'abandoned' AND run.errors -> -1 = held.error::jsonb)
                 THEN run.errors
@@ -121,7 +121,7 @@ accepted AS (
                 THEN (run.errors - 0) || jsonb_build_array(held.error::jsonb)
             ELSE run.errors || jsonb_build_array(held.error::jsonb)
         END,
-        -- What the claim noted for a start that was not made.
+        -- Removes what the claim recorded, if the run was never started.
         worker_ids = CASE
             WHEN held.step IN ('returned', 'abandoned') THEN run.worker_ids - -1
             ELSE run.worker_ids

@@ -1,8 +1,7 @@
--- Extends the leases whose fence holds and returns the runs it holds for, each with whether it was extended.
+-- Extends the leases whose token still matches, and returns those runs, each with whether it was extended.
 --
--- Rows that somebody else has locked are skipped, not waited for: one open transaction on one run must not
--- let the other leases of the batch expire. They are still returned, as not extended, when the committed token
--- is the holder's: their holder tries again soon. claimed_at never moves back.
+-- Locked rows are skipped, so that one open transaction cannot let the batch's other leases expire. They are returned
+-- as not extended if the committed token matches, and the worker retries them. claimed_at never moves back.
 
 WITH held AS MATERIALIZED (
     SELECT lease.run_id, lease.claim_token

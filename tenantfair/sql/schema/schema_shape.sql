@@ -1,8 +1,8 @@
--- What the schema that the search path leads to has of tenantfair: one row per object. `fault` is null, or
--- what keeps the object from doing its work. Objects of the host in the same schema come along unasked.
+-- Lists the objects in the schema that the search path leads to, one row each, the project's own included. `fault` is
+-- null, or says why the object does not work.
 --
--- quote_all_identifiers changes what quote_ident and format_type print, and what an install or a restore stores as
--- a function's path. So a path is right in every spelling that leads to the same place, and names are spelled here.
+-- quote_all_identifiers changes the output of quote_ident and format_type, and the search path that is stored with a
+-- function. So every spelling of the right path is accepted, and type names are spelled out here.
 WITH home AS (
     SELECT
         namespace.oid,

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -53,7 +54,7 @@ class TenantTask(AnyTask):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the task as its path and what differs from its definition, which may hold lambdas."""
-        defined = _arguments(import_string(self.module_path))
+        defined = _arguments(_defined_at(self.module_path))
         changes = {
             name: value
             for name, value in _arguments(self).items()
@@ -139,4 +140,11 @@ def _changed(task: T, **changes: Any) -> T:
 
 
 def _unpickle(cls: type[TenantTask], path: str, changes: dict[str, Any]) -> TenantTask:
-    return cls(**_arguments(import_string(path)) | changes)
+    return cls(**_arguments(_defined_at(path)) | changes)
+
+
+def _defined_at(path: str) -> AnyTask:
+    with suppress(ImportError):
+        if isinstance(found := import_string(path), Task):
+            return found
+    raise ValueError(f"a task is pickled as its path, and there is no Task at {path!r}")

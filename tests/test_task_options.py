@@ -74,6 +74,11 @@ def test_a_pickle_keeps_what_differs_from_the_definition():
     assert (loaded.tenant, loaded.priority, loaded.retry_limit, loaded.options.timeout) == ("acme", 4, 7, 60)
 
 
+def test_a_task_that_is_not_at_its_path_cannot_be_pickled():
+    with pytest.raises(ValueError, match="no Task at"):
+        pickle.dumps(task(test_the_decorator_below_task_is_refused))
+
+
 @pytest.mark.skipif(
     "kwargs" not in inspect.signature(task).parameters, reason="@task takes no other keywords"
 )

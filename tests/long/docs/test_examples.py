@@ -115,8 +115,8 @@ class Page:
                 done = subprocess.run(["make", "-n", *targets], cwd=ROOT, capture_output=True, check=False)
                 assert done.returncode == 0, f"{where}: {done.stderr.decode()}"
             case ["python", "manage.py", *_]:
-                for part in " ".join(words).split(" && "):
-                    parse(part.split()[2:], where)
+                for part in command.split(" && "):
+                    parse(shlex.split(part, comments=True)[2:], where)
             case ["python", "-m", "pip", "install", *_]:
                 pass
             case _:

@@ -25,6 +25,7 @@ from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.db.query_caches import cached_by_cacheops
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
+from tenantfair.periodic.entries import InvalidEntry, read_named
 from tenantfair.queue_names import queue_problem
 from tenantfair.tenant_schemas import in_public_schema
 
@@ -99,6 +100,11 @@ CHECKS: Final = {
             'Add "tenantfair.*": None to CACHEOPS, and remove any entry for a single model of tenantfair.',
         ),
         Check(
+            "tenantfair.E011",
+            "An entry of PERIODIC cannot be fired as it is.",
+            "Correct the named key; the guide to periodic tasks lists all keys.",
+        ),
+        Check(
             "tenantfair.W001",
             "No entry of TASKS uses tenantfair, so task.enqueue() does not reach it.",
             'Add to settings: TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}.',
@@ -140,6 +146,7 @@ def register_checks() -> None:
     register(check_settings, "tenantfair")
     register(check_connection, "tenantfair")
     register(check_tasks, "tenantfair")
+    register(check_periodic, "tenantfair")
     register(check_apps, "tenantfair")
     register(check_database, "tenantfair", Tags.database)
 
@@ -283,6 +290,18 @@ def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
     settings = _settings()
     problems = map(queue_problem, () if settings is None else settings.queue_caps)
     return [_warning("tenantfair.W006", problem) for problem in problems if problem]
+
+
+def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """E011: each entry of PERIODIC has a schedule, a task, tenants and arguments that can work."""
+    settings = _settings()
+    messages: list[CheckMessage] = []
+    for name, raw in ({} if settings is None else settings.periodic).items():
+        try:
+            read_named(name, raw)
+        except InvalidEntry as error:
+            messages.append(_error("tenantfair.E011", f"TENANTFAIR['PERIODIC'][{name!r}]: {error}"))
+    return messages
 
 
 def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:

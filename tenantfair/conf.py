@@ -21,6 +21,7 @@ from tenantfair.rates import MAX_BURST, RATE_FORM, parse_rate
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
+_LONGEST_RETENTION = 36_525 * 86_400
 
 TenantMode = Literal["required", "none"]
 EngineName = Literal["tenant_fair", "legacy"]
@@ -55,6 +56,9 @@ class Settings:
     default_rate: str | None = None
     default_burst: int | None = None
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
+    periodic: dict[str, Any] = field(default_factory=dict, hash=False)
+    retention: dict[str, float] = field(default_factory=dict, hash=False)
 
     @property
     def heartbeat_seconds(self) -> float:
@@ -127,6 +131,26 @@ def _queue_caps(value: object) -> dict[str, int]:
             wanted = f"an integer in 1..{MAX_CAP} for the queue {queue!r}"
             raise _refused("QUEUE_CAPS", wanted, cap, "convert it with int()")
     return dict(value)
+
+
+def _periodic(value: object) -> dict[str, Any]:
+    if not isinstance(value, Mapping):
+        # Without the value, which holds the arguments of tasks.
+        raise ConfigurationError(
+            f"{SETTING}['PERIODIC'] must be a dictionary of names and entries, not a {type(value).__name__}"
+        )
+    return dict(value)
+
+
+def _retention(value: object) -> dict[str, float]:
+    if not isinstance(value, Mapping) or not value.keys() <= {"completed", "failed", "cancelled"}:
+        wanted = "a dictionary with an age for any of 'completed', 'failed' and 'cancelled'"
+        raise _refused("RETENTION", wanted, value, "convert it with json.loads()")
+    return {
+        state: _seconds("RETENTION", age, 0, _LONGEST_RETENTION)
+        for state, age in value.items()
+        if age is not None
+    }
 
 
 def _scheduling(values: dict[str, Any]) -> dict[str, Any]:
@@ -240,6 +264,8 @@ def _validated(raw: object) -> Settings:
         raise ConfigurationError(
             f"{SETTING}['TENANT_FROM_REQUEST'] must be a dotted path, not {values['tenant_from_request']!r}"
         )
+    for name, validate in (("periodic", _periodic), ("retention", _retention)):
+        values[name] = {} if values.get(name) is None else validate(values[name])
     scheduling = _scheduling(values)
     found = Settings(**values, **scheduling)
     if found.heartbeat_seconds * 3 >= found.lease_seconds:

@@ -120,6 +120,16 @@ FAMILIES: Final = (
         labels={"operation": ("heartbeat", "checkpoint", "finish")},
     ),
     Family(
+        name="tenantfair_periodic_ticks_total",
+        help="Ticks of periodic tasks that were fired or skipped here, and attempts that failed.",
+        labels={"result": ("fired", "skipped", "failed")},
+    ),
+    Family(
+        name="tenantfair_pruned_runs_total",
+        help="Runs that this worker has deleted by RETENTION, by final state.",
+        labels={"state": ("completed", "failed", "cancelled")},
+    ),
+    Family(
         name="tenantfair_worker_events_total",
         help="What else happened to the worker.",
         labels={

@@ -1,8 +1,9 @@
-"""The four tables, with every rule about a single row as a constraint in the database.
+"""The tables, with every rule about a single row as a constraint in the database.
 
 Rules that span rows (counts, ring positions, ownership) are triggers, installed by migration from `sql/`. So
 are the functions that constraints and defaults call, and the rule about a scope key.
-Read rows freely; write them only through `tenantfair.runs` and `tenantfair.policy`.
+Read rows freely. `PeriodicTask` is an ordinary model; write the others only through `tenantfair.runs` and
+`tenantfair.policy`.
 """
 
 from __future__ import annotations
@@ -11,15 +12,16 @@ from typing import Any, ClassVar, Final
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
-from django.db import models
+from django.db import models, router, transaction
 from django.db.models import ExpressionWrapper, F, Func, Q, Value
 from django.db.models.functions import Coalesce, Now
 from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
+from tenantfair.conf import get_settings
 from tenantfair.run_ids import new_run_id
 
-__all__ = ["MAX_SCAN_BUDGET", "MIN_SCAN_BUDGET", "Partition", "Policy", "Run", "Schedule"]
+__all__ = ["MAX_SCAN_BUDGET", "MIN_SCAN_BUDGET", "Partition", "PeriodicTask", "Policy", "Run", "Schedule"]
 
 # Django's own error would ask for an app_label on our models.
 if not apps.is_installed("tenantfair"):
@@ -370,3 +372,92 @@ class Run(models.Model):
 
     def __str__(self) -> str:
         return str(self.run_id)
+
+
+class PeriodicTick(models.Model):
+    """The last tick of one entry of `TENANTFAIR["PERIODIC"]`. Only workers write it (decision 0038)."""
+
+    name = models.TextField(primary_key=True)
+    last_tick_at = models.DateTimeField(null=True)
+    # When each schedule of the entry was first seen. A new schedule has not missed any earlier tick.
+    schedules = models.JSONField(default=dict)
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return self.name
+
+
+class PeriodicTask(models.Model):
+    """A task that workers enqueue for one tenant at each tick of a schedule."""
+
+    class Missed(models.TextChoices):
+        ONCE = "once", _("Run once")
+        SKIP = "skip", _("Skip")
+
+    id = models.BigAutoField(primary_key=True)
+    tenant = models.TextField(_("tenant"), blank=True, db_collation="C")
+    name = models.CharField(_("name"), max_length=200)
+    task = models.TextField(_("task"))
+    cron = models.TextField(_("cron expression"), blank=True)
+    every = models.PositiveIntegerField(_("interval in seconds"), null=True, blank=True)
+    timezone = models.TextField(_("time zone"), blank=True)
+    missed = models.TextField(_("after an outage"), choices=Missed, default="once")
+    args = models.JSONField(_("arguments"), default=list, blank=True)
+    kwargs = models.JSONField(_("keyword arguments"), default=dict, blank=True)
+    enabled = models.BooleanField(_("enabled"), default=True)
+
+    # Written by workers. No tick before `open_from` fires any more, and no worker looks before `check_at`.
+    open_from = models.DateTimeField(db_default=Now(), editable=False)
+    check_at = models.DateTimeField(db_default=Now(), editable=False)
+    last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)
+    last_error = models.TextField(_("last error"), blank=True, default="", editable=False)
+
+    class Meta:
+        verbose_name = _("periodic task")
+        verbose_name_plural = _("periodic tasks")
+        indexes: ClassVar = [
+            models.Index(name="tenantfair_periodic_due", fields=["check_at"], condition=Q(enabled=True)),
+        ]
+        constraints: ClassVar = [
+            models.UniqueConstraint(name="tenantfair_periodic_name", fields=["tenant", "name"]),
+        ]
+
+    def __str__(self) -> str:
+        return self.name
+
+    def save(self, **options: Any) -> None:  # type: ignore[override]
+        """Save the row without the fields that workers write, so that an old copy cannot repeat a tick.
+
+        A row whose schedule changes, or that is enabled again, starts anew from now.
+        """
+        fields = self._meta.concrete_fields
+        if self.pk is None:
+            for field in fields:
+                if not field.editable:
+                    setattr(self, field.attname, field.get_default())
+        using = options["using"] = options.get("using") or router.db_for_write(type(self), instance=self)
+        if self._state.adding or self.pk is None or options.get("force_insert") or using != self._state.db:
+            super().save(**options)
+            return
+        if (names := options.get("update_fields")) is None:
+            names = [field.name for field in fields if field.editable and not field.primary_key]
+        names = options["update_fields"] = list(names)
+        timing = {
+            name: getattr(self, name) for name in ("cron", "every", "timezone", "enabled") if name in names
+        }
+        stored = PeriodicTask.objects.using(using).filter(pk=self.pk)
+        with transaction.atomic(using=using):
+            if timing:
+                stored.exclude(**timing).update(open_from=Now(), check_at=Now())
+            if names:
+                stored.exclude(last_error="").update(check_at=Now(), last_error="")
+            super().save(**options)
+
+    def clean(self) -> None:
+        """Raise `ValidationError` unless a worker can fire this row."""
+        from tenantfair.periodic.validation import validate_row  # noqa: PLC0415 - it imports the models
+
+        columns = {field.name: getattr(self, field.name) for field in self._meta.concrete_fields}
+        validate_row(columns, self._state.db or get_settings().database)

@@ -1,4 +1,4 @@
-"""The admin's pages: partitions with their overrides, runs, the policy, an overview.
+"""The admin's pages: partitions with their overrides, runs, periodic tasks, the policy, an overview.
 
 They are registered with Django's default site. For another base class, put the mixin in front of it:
 
@@ -17,13 +17,16 @@ through `tenantfair.runs` and `tenantfair.policy`.
 from django.contrib import admin
 
 from tenantfair.admin.partitions import PartitionAdmin, PartitionAdminMixin
+from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.runs import RunAdmin, RunAdminMixin
-from tenantfair.models import Partition, Policy, Run
+from tenantfair.models import Partition, PeriodicTask, Policy, Run
 
 __all__ = [
     "PartitionAdmin",
     "PartitionAdminMixin",
+    "PeriodicTaskAdmin",
+    "PeriodicTaskAdminMixin",
     "PolicyAdmin",
     "PolicyAdminMixin",
     "RunAdmin",
@@ -33,3 +36,4 @@ __all__ = [
 admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)
 admin.site.register(Run, RunAdmin)
+admin.site.register(PeriodicTask, PeriodicTaskAdmin)

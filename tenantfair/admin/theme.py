@@ -46,3 +46,9 @@ def checkbox() -> forms.Widget:
     """Return a checkbox in the theme's style."""
     widget: forms.Widget = _themed("unfold.widgets.UnfoldBooleanWidget", forms.CheckboxInput)()
     return widget
+
+
+def select() -> forms.Widget:
+    """Return a drop-down list in the theme's style."""
+    widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminSelectWidget", forms.Select)()
+    return widget

@@ -33,6 +33,16 @@ def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyT
     in the way: the path, `TASK_MODULES`, whatever the import raised (`SystemExit` included), or a backend
     alias that this host does not have.
     """
+    found = find_task(task_path)
+    try:
+        task_backends[backend]
+    except Exception as error:  # the constructor of any class that TASKS may name
+        raise UnknownTask(f"no task backend {backend!r} on this host: {_describe(error)}") from error
+    return _bound(found, task_path, backend, found.queue_name if queue_name is None else queue_name)
+
+
+def find_task(task_path: str) -> AnyTask:
+    """Return the task at `task_path` as its module defines it, by the rules of `resolve()`."""
     module_name, _, name = task_path.rpartition(".")
     if not module_name or not all(map(str.isidentifier, task_path.split("."))):
         raise UnknownTask(f"{task_path!r} is not the dotted path of a module and a task in it")
@@ -45,11 +55,7 @@ def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyT
         raise UnknownTask(f"{task_path!r} cannot be imported: {_describe(error)}") from error
     if not isinstance(found, Task):
         raise UnknownTask(f"{task_path!r} is not a Task but a {type(found).__name__}")
-    try:
-        task_backends[backend]
-    except Exception as error:  # the constructor of any class that TASKS may name
-        raise UnknownTask(f"no task backend {backend!r} on this host: {_describe(error)}") from error
-    return _bound(found, task_path, backend, found.queue_name if queue_name is None else queue_name)
+    return found
 
 
 # The task as last found under a path, and the copy made of it. Every run of a task asks for the same one.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final, cast
@@ -61,6 +61,14 @@ def prune(
     return PruneResult(pruning.deleted, pruning.protected)
 
 
+def prune_in_batches(status: str, older_than: timedelta, batch_size: int, *, using: str) -> Iterator[int]:
+    """Prune the runs of one final status as `prune()` does; yield how many each batch has deleted."""
+    pruning = _Pruning(using, cutoff(older_than, using=using), batch_size, dry_run=False, status=status)
+    while pruning.step():
+        yield pruning.deleted
+        pruning.deleted = 0
+
+
 def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
     """Return the time, in UTC, before which a run must have finished to be pruned now."""
     _arguments.delay(older_than, what="older_than")
@@ -70,9 +78,11 @@ def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
 class _Pruning:
     """A walk over the finished runs in the order they finished; every run is met once."""
 
-    def __init__(self, alias: str, before: datetime, batch_size: int, dry_run: bool) -> None:
+    def __init__(
+        self, alias: str, before: datetime, batch_size: int, dry_run: bool, status: str | None = None
+    ) -> None:
         self.alias = alias
-        self.before = before
+        self.old = Q(finished_at__lt=before) & (Q() if status is None else Q(status=status))
         self.batch_size = batch_size
         self.dry_run = dry_run
         self.deleted = 0
@@ -81,7 +91,7 @@ class _Pruning:
 
     def step(self) -> bool:
         """Work on the next batch; False when there is none."""
-        old = Run.objects.using(self.alias).filter(finished_at__lt=self.before)
+        old = Run.objects.using(self.alias).filter(self.old)
         if self._passed is not None:
             moment, pk = self._passed
             later = Q(finished_at__gt=moment) | Q(finished_at=moment, pk__gt=pk)
@@ -100,7 +110,7 @@ class _Pruning:
         """Delete what may go of `keys`; a batch that is refused is halved until the refused row is alone."""
         try:
             with transaction.atomic(using=self.alias):
-                free = Run.objects.using(self.alias).filter(pk__in=keys, finished_at__lt=self.before)
+                free = Run.objects.using(self.alias).filter(self.old, pk__in=keys)
                 locked = list(free.select_for_update(skip_locked=True).values_list("pk", flat=True))
                 self._remove(locked)
                 # Deferred foreign keys speak here, where it is known which rows they are about.

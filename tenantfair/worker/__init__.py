@@ -6,6 +6,7 @@
     heartbeat     renews leases, with a watchdog process for when this one is held up
     completer     stores outcomes, each on its own fence
     listener      wakes the dispatcher; polling finds the work without it
+    timekeeper    fires periodic tasks and prunes finished runs
 
 All but the tasks use connections of the worker's own, with a deadline on every exchange.
 """
@@ -32,7 +33,7 @@ from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
-from tenantfair.worker import preflight
+from tenantfair.worker import preflight, timekeeper
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.runtime import Runtime
@@ -167,6 +168,7 @@ class Worker:
             policy.synchronize(self.config.using)
             if is_start:
                 preflight.check_rights(self.config)
+                timekeeper.check_rights(self.config)
                 preflight.check_server(self.config)
 
     def _boot(self) -> bool:

@@ -16,8 +16,8 @@ from tenantfair.worker.config import WorkerConfig
 
 logger = logging.getLogger("tenantfair.worker")
 
-# Dispatcher, completer, heartbeat, listener and watchdog.
-_OWN_CONNECTIONS: Final = 5
+# Dispatcher, completer, heartbeat, listener, timekeeper and watchdog.
+_OWN_CONNECTIONS: Final = 6
 
 
 def check_pools(config: WorkerConfig) -> None:

@@ -24,13 +24,14 @@ from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.listener import Listener
 from tenantfair.worker.metrics_server import MetricsServer
 from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.timekeeper import Timekeeper
 from tenantfair.worker.watchdog import Watchdog
 
 logger = logging.getLogger("tenantfair.worker")
 
 _CLOSING_SECONDS: Final = 5.0
 _STALE_SECONDS: Final = 30.0
-_MAY_BE_LEFT: Final = frozenset({"heartbeat", "listener"})
+_MAY_BE_LEFT: Final = frozenset({"heartbeat", "listener", "timekeeper"})
 
 
 class Runtime:
@@ -89,11 +90,12 @@ class Runtime:
             on_outcome=self.completer.put,
             recoveries=lambda: self.availability.recoveries,
         )
+        self._timekeeper = Timekeeper(config, connections_of, on_done=self._poll)
         self.dispatcher = Dispatcher(
             connections_of=connections_of,
             free=lambda: self.leases.free,
             soon=lambda: self.leases.settling,
-            busy=lambda: len(self.leases) > 0,
+            busy=lambda: self._timekeeper.is_busy or len(self.leases) > 0,
             launch=self.launch,
             prepare=prepare,
             interval=config.interval,
@@ -128,6 +130,7 @@ class Runtime:
             "heartbeat": self.heartbeat.run,
             "completer": self.completer.run,
             "dispatcher": self.dispatcher.run,
+            "timekeeper": self._timekeeper.run,
         }
         if self._listener:
             services["listener"] = self._listener.run
@@ -173,6 +176,7 @@ class Runtime:
         """Give back what has not begun, and let running tasks know that their thread is wanted back."""
         metrics.increment("tenantfair_worker_events_total", event="draining")
         self.leases.draining.set()
+        self._timekeeper.stop()
         for held in self.executor.take_unstarted():
             self.completer.put(held, Released(held.lease, started=False), 0.0)
 
@@ -192,6 +196,7 @@ class Runtime:
         """
         self.completer.stop()
         self.heartbeat.stop()
+        self._timekeeper.stop()
         if self._listener:
             self._listener.stop()
         if self._metrics_server:
@@ -199,7 +204,7 @@ class Runtime:
         seconds = min(seconds, _CLOSING_SECONDS)
         deadline = time.monotonic() + seconds
         ended = self.executor.stop(seconds)
-        for name in ("dispatcher", "completer", "heartbeat", "listener"):
+        for name in ("dispatcher", "completer", "heartbeat", "listener", "timekeeper"):
             if (thread := self._threads.get(name)) is None:
                 continue
             thread.join(max(0.0, deadline - time.monotonic()))

@@ -1,0 +1,28 @@
+"""Periodic tasks: the entries of `TENANTFAIR["PERIODIC"]` and the rows of `PeriodicTask` (decision 0038).
+
+    schedules      when the ticks of a cron expression or an interval are
+    entries        what one entry says, validated
+    from_settings  fires the entries of the settings
+    from_rows      fires the rows
+    validation     the errors of a row, for forms
+    reports        log records and counters
+
+A tick is recorded and its runs are enqueued in one transaction, so it fires once or not at all.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from tenantfair.periodic.from_rows import RowTicker
+from tenantfair.periodic.from_settings import SettingsTicker
+
+__all__ = ["RowTicker", "SettingsTicker", "fire_due"]
+
+
+def fire_due(*, using: str, now: datetime | None = None) -> None:
+    """Fire every tick that is due at the aware time `now`, or by the database's clock, in this thread."""
+    SettingsTicker(using).fire(now)
+    rows = RowTicker(using)
+    while rows.fire(now) == 0:
+        pass

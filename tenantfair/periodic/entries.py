@@ -1,0 +1,176 @@
+"""What one periodic task says, validated. Entries of the settings and rows follow the same rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from asgiref.sync import iscoroutinefunction
+from django.conf import settings as django_settings
+from django.utils.module_loading import import_string
+
+from tenantfair.compat import AnyTask
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
+from tenantfair.execution.resolve import UnknownTask, find_task
+from tenantfair.periodic.schedules import Cron, Every, Schedule
+from tenantfair.runs.new import NewRun, Preparation, RunDefaults
+from tenantfair.signatures import require_arguments_fit
+from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
+
+# A tick that is older than this when a worker finds it was missed.
+GRACE: Final = timedelta(seconds=60)
+_KEYS: Final = ("task", "cron", "every", "tenant", "tenants", "args", "kwargs", "timezone", "missed")
+_LONGEST_NAME: Final = 200
+_SHORTEST_INTERVAL: Final = 0.1
+_LONGEST_INTERVAL: Final = 2**31 - 1
+
+
+class InvalidEntry(ConfigurationError):
+    """A periodic task cannot be fired as it is. `key` names the part that is wrong."""
+
+    def __init__(self, key: str, problem: str) -> None:
+        super().__init__(f"{key!r} {problem}")
+        self.key = key
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Entry:
+    """One periodic task. `tenants` is the callable of a fan-out; without it, `tenant` gets the run."""
+
+    task: AnyTask
+    schedule: Schedule
+    tenant: str | Tenantless
+    tenants: Callable[[], Iterable[object]] | None
+    args: Sequence[Any]
+    kwargs: Mapping[str, Any]
+    skips_missed: bool
+
+    @property
+    def database(self) -> str | None:
+        """The alias that the task's backend names for its runs, if it names one."""
+        defaults = getattr(self.task.get_backend(), "run_defaults", None)
+        return defaults.database if isinstance(defaults, RunDefaults) else None
+
+    def skips(self, tick: datetime, now: datetime) -> bool:
+        """Return whether `tick`, found at `now`, gets no runs."""
+        return self.skips_missed and now - tick > GRACE
+
+    def run(self, tenant: str | Tenantless, tick: datetime | None = None) -> NewRun:
+        """Return the run of one tenant for `tick`."""
+        return NewRun(task=self.task, args=self.args, kwargs=self.kwargs, tenant_id=tenant, run_after=tick)
+
+
+def read_named(name: object, raw: object) -> Entry:
+    """Return one entry of `TENANTFAIR["PERIODIC"]`, or raise `InvalidEntry`."""
+    if not isinstance(name, str) or not name.isprintable() or not 0 < len(name) <= _LONGEST_NAME:
+        raise InvalidEntry("name", f"must be printable text of 1..{_LONGEST_NAME} characters")
+    if not isinstance(raw, Mapping):
+        raise InvalidEntry(name, f"must be a dictionary, not a {type(raw).__name__}")
+    for key in raw:
+        if key not in _KEYS:
+            raise InvalidEntry(str(key), f"is not a key of an entry. Known: {', '.join(_KEYS)}")
+    return read(raw)
+
+
+def read(raw: Mapping[str, Any]) -> Entry:
+    """Return the entry that `raw` describes, or raise `InvalidEntry`. Imports its task and its callable."""
+    if (missed := raw.get("missed", "once")) not in ("once", "skip"):
+        raise InvalidEntry("missed", f"must be 'once' or 'skip', not {missed!r}")
+    entry = Entry(
+        schedule=read_schedule(raw),
+        task=read_task(raw.get("task")),
+        tenant=read_tenant(raw),
+        tenants=_tenants(raw["tenants"]) if "tenants" in raw else None,
+        args=() if raw.get("args") is None else raw["args"],
+        kwargs={} if raw.get("kwargs") is None else raw["kwargs"],
+        skips_missed=missed == "skip",
+    )
+    _check_arguments(entry)
+    return entry
+
+
+def read_schedule(raw: Mapping[str, Any]) -> Schedule:
+    """Return the schedule that the keys `cron`, `every` and `timezone` describe."""
+    cron, every, zone = raw.get("cron"), raw.get("every"), _zone(raw.get("timezone"))
+    if (cron is None) == (every is None):
+        raise InvalidEntry("cron", "or 'every' must be given, and not both")
+    if every is not None:
+        seconds = every.total_seconds() if isinstance(every, timedelta) else every
+        if type(seconds) not in (int, float) or not _SHORTEST_INTERVAL <= seconds <= _LONGEST_INTERVAL:
+            wanted = f"a timedelta or a number of seconds in {_SHORTEST_INTERVAL}..{_LONGEST_INTERVAL}"
+            raise InvalidEntry("every", f"must be {wanted}, not {every!r}")
+        return Every(timedelta(seconds=seconds))
+    if not isinstance(cron, str):
+        raise InvalidEntry("cron", f"must be text such as '0 6 * * *', not {cron!r}")
+    try:
+        return Cron(cron, zone)
+    except ValueError as error:
+        raise InvalidEntry("cron", f"cannot be {cron!r}: {error}") from None
+
+
+def read_task(path: object) -> AnyTask:
+    """Return the task at `path`, if a worker may run it."""
+    if not isinstance(path, str):
+        raise InvalidEntry("task", f"must be the dotted path of a task, not a {type(path).__name__}")
+    try:
+        return find_task(path)
+    except UnknownTask as error:
+        raise InvalidEntry("task", f"names no task that a worker can run: {error.reason}") from error
+
+
+def read_tenant(raw: Mapping[str, Any]) -> str | Tenantless:
+    """Return the tenant that the key `tenant` names; None is the tenantless scope."""
+    tenant = raw.get("tenant")
+    is_named = tenant is not None and tenant is not TENANTLESS
+    if get_settings().tenant_mode == "none":
+        if is_named or "tenants" in raw:
+            raise InvalidEntry("tenant", "and 'tenants' must be left out, because TENANT_MODE is 'none'")
+    elif ("tenant" in raw) == ("tenants" in raw):
+        hint = "'tenant': None asks for the tenantless scope"
+        raise InvalidEntry("tenant", f"or 'tenants' must be given, and not both; {hint}")
+    try:
+        return validate_tenant(tenant) if is_named else TENANTLESS
+    except InvalidTenant as error:
+        raise InvalidEntry("tenant", f"is invalid: {error}") from None
+
+
+def _zone(name: object) -> ZoneInfo:
+    if isinstance(name, ZoneInfo):
+        return name
+    try:
+        return ZoneInfo((django_settings.TIME_ZONE or "UTC") if name is None else name)  # type: ignore[arg-type]
+    except (KeyError, OSError, TypeError, ValueError):
+        raise InvalidEntry("timezone", f"must name a zone such as 'Europe/Berlin', not {name!r}") from None
+
+
+def _tenants(path: object) -> Callable[[], Iterable[object]]:
+    if not isinstance(path, str):
+        raise InvalidEntry("tenants", f"must be the dotted path of a callable, not a {type(path).__name__}")
+    try:
+        found: Callable[[], Iterable[object]] = import_string(path)
+    except (Exception, SystemExit) as error:  # a module's body may raise anything
+        raise InvalidEntry("tenants", f"cannot be imported: {error}") from error
+    if not callable(found) or iscoroutinefunction(found):
+        raise InvalidEntry("tenants", f"must name a synchronous callable, which {path!r} is not")
+    return found
+
+
+def _check_arguments(entry: Entry) -> None:
+    if not isinstance(entry.args, (list, tuple)):
+        raise InvalidEntry("args", f"must be a list, not a {type(entry.args).__name__}")
+    if not isinstance(entry.kwargs, Mapping) or not all(isinstance(name, str) for name in entry.kwargs):
+        raise InvalidEntry("kwargs", "must be a dictionary whose keys are strings")
+    task = entry.task
+    try:
+        require_arguments_fit(task.func, task.takes_context + len(entry.args), tuple(entry.kwargs))
+        Preparation().columns(entry.run(entry.tenant))
+    except (TypeError, InvalidPayload) as error:
+        raise InvalidEntry("args", f"and 'kwargs' do not fit the task: {error}") from None
+    except InvalidRun as error:
+        raise InvalidEntry("task", f"cannot be enqueued: {error}") from None
+    except Exception as error:  # the task's own unique_key function
+        raise InvalidEntry("args", f"and 'kwargs' are refused with {type(error).__name__}") from error

@@ -1,0 +1,93 @@
+"""Fires the rows of `PeriodicTask`. Each row keeps its own last tick, and when to look at it next."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Any, Final
+
+from django.db import transaction
+
+from tenantfair.payloads import safe_error_text
+from tenantfair.periodic._statements import fetch
+from tenantfair.periodic.entries import Entry, InvalidEntry, read
+from tenantfair.periodic.reports import Reports, summary
+from tenantfair.periodic.schedules import INSTANT
+from tenantfair.runs.enqueuing import create
+
+# Each row takes a savepoint, and PostgreSQL gets slower beyond 64 of them in a transaction.
+_BATCH: Final = 25
+# How soon to look again at due rows that another session has locked.
+_SOON: Final = 0.25
+_RETRY: Final = timedelta(seconds=30)
+_ERROR_BYTES: Final = 1024
+
+
+def as_entry(row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the columns of a row in the format of the settings, where an empty value is left out."""
+    keys = ("task", "cron", "every", "tenant", "args", "kwargs", "timezone", "missed")
+    return {key: row[key] for key in keys if row[key] not in ("", None)}
+
+
+def read_row(row: Mapping[str, Any], using: str) -> Entry:
+    """Return the entry that a row of the database `using` describes, or raise `InvalidEntry`."""
+    entry = read(as_entry(row))
+    if entry.database not in (None, using):
+        raise InvalidEntry("task", f"keeps its runs in the database {entry.database!r}, not in {using!r}")
+    return entry
+
+
+class RowTicker:
+    """Fires the rows of the database `using`, a batch in each transaction."""
+
+    def __init__(self, using: str, *, worker_id: str = "") -> None:
+        self._using = using
+        self._reports = Reports(worker_id)
+
+    def fire(self, now: datetime | None = None) -> float:
+        """Fire a batch of the rows that are due at `now`, or by the database's clock.
+
+        Returns the seconds until more may be due, which is 0 only if the batch had rows.
+        """
+        (found,) = fetch(self._using, "periodic_next_row")
+        now = now or found["clock"]
+        if found["check_at"] is None:
+            return math.inf
+        if (wait := float((found["check_at"] - now).total_seconds())) > 0:
+            return wait
+        with transaction.atomic(using=self._using):
+            rows = fetch(self._using, "periodic_lock_rows", now=now, batch=_BATCH)
+            reports = [self._fire_safely(row, now) for row in rows]
+        for report in filter(None, reports):
+            report()
+        return 0 if rows else _SOON
+
+    def _fire_safely(self, row: dict[str, Any], now: datetime) -> Callable[[], None] | None:
+        """Fire one locked row, and return what to report after the commit."""
+        try:
+            with transaction.atomic(using=self._using):
+                return self._fire_row(row, now)
+        except Exception as error:  # one row must not stop the others
+            # The tick stays open: during a roll-out, another worker may know the task.
+            text = safe_error_text(summary(error), _ERROR_BYTES)
+            fetch(self._using, "periodic_defer_row", id=row["id"], check_at=now + _RETRY, error=text)
+            return partial(self._reports.failed, f"#{row['id']}", error)
+
+    def _fire_row(self, row: dict[str, Any], now: datetime) -> Callable[[], None] | None:
+        arguments = {key: json.loads(row[key]) for key in ("args", "kwargs")}
+        entry = read_row(row | arguments, self._using)
+        start, last = row["open_from"], row["last_tick_at"]
+        if last is not None:
+            start = max(start, last + INSTANT)
+        tick = entry.schedule.latest(start, now)
+        following = entry.schedule.after(max(now, start - INSTANT))
+        fired = None if tick is None or entry.skips(tick, now) else tick
+        fetch(self._using, "periodic_advance_row", id=row["id"], fired=fired, following=following)
+        if fired is not None:
+            create(entry.run(entry.tenant, fired), using=self._using)
+        if tick is None:
+            return None
+        return partial(self._reports.recorded, f"#{row['id']}", tick, None if fired is None else 1)

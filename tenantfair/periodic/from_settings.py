@@ -1,0 +1,162 @@
+"""Fires the entries of `TENANTFAIR["PERIODIC"]`. A `PeriodicTick` row keeps the last tick of each name."""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from django.db import transaction
+
+from tenantfair import runs
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import InvalidTenant
+from tenantfair.periodic._statements import fetch
+from tenantfair.periodic.entries import Entry, read_named
+from tenantfair.periodic.reports import Reports
+from tenantfair.periodic.schedules import INSTANT
+from tenantfair.tenant_schemas import in_public_schema
+from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
+
+Tenants = list[str | Tenantless]
+Start = Callable[[Callable[[], Tenants]], Future[Tenants]]
+
+# How soon to look again at a tick whose tenants are being listed, or that another worker has locked.
+_SOON: Final = 0.1
+_LONGEST_BACKOFF: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class _FanOut:
+    """A due tick, and the call that lists its tenants."""
+
+    tick: datetime
+    tenants: Future[Tenants]
+
+
+class SettingsTicker:
+    """Fires the entries whose runs belong to the database `using`.
+
+    `start` starts the call of a `tenants` callable; by default the call is made at once, in this thread.
+    """
+
+    def __init__(self, using: str, *, worker_id: str = "", start: Start | None = None) -> None:
+        self._using = using
+        self._reports = Reports(worker_id)
+        self._start = start or self._call
+        self._fan_outs: dict[str, _FanOut] = {}
+        # By name: the failures in a row, and when to try again by `time.monotonic()`.
+        self._failures: dict[str, tuple[int, float]] = {}
+
+    @property
+    def is_listing(self) -> bool:
+        """Whether a due tick still waits for its tenants."""
+        return bool(self._fan_outs)
+
+    def fire(self, now: datetime | None = None, *, only_listing: bool = False) -> float:
+        """Fire what is due at `now`, or by the database's clock; return the seconds until more may be.
+
+        `only_listing` limits it to the ticks that wait for their tenants.
+        """
+        configured = get_settings().periodic
+        if not configured:
+            return math.inf
+        names = [name for name in configured if isinstance(name, str) and name.isprintable()]
+        found = fetch(self._using, "periodic_ticks", names=names)
+        now = now or found[0]["clock"]
+        stored = {row["name"]: row for row in found}
+        wait = math.inf
+        for name, raw in configured.items():
+            failures, retry_at = self._failures.get(name, (0, 0.0))
+            if time.monotonic() < retry_at or (only_listing and name not in self._fan_outs):
+                continue
+            try:
+                wait = min(wait, self._fire_entry(name, read_named(name, raw), stored.get(name), now))
+            except Exception as error:  # one entry must not stop the others
+                self._fan_outs.pop(name, None)
+                backoff = min(2**failures, _LONGEST_BACKOFF)
+                self._failures[name] = failures + 1, time.monotonic() + backoff
+                self._reports.failed(repr(name), error)
+            else:
+                if name not in self._fan_outs:
+                    self._failures.pop(name, None)
+        return wait
+
+    def _fire_entry(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> float:
+        if (entry.database or get_settings().database) != self._using:
+            return math.inf
+        start = self._open_from(name, entry, stored, now)
+        fan_out = self._fan_outs.get(name)
+        if fan_out is not None and fan_out.tick < start and fan_out.tenants.done():
+            del self._fan_outs[name]  # another worker has fired it
+            fan_out = None
+        tick = fan_out.tick if fan_out else entry.schedule.latest(start, now)
+        if tick is None:
+            return (entry.schedule.first_from(start) - now).total_seconds()
+        tenants: Tenants | None = [entry.tenant]
+        if fan_out is None and entry.skips(tick, now):
+            tenants = None
+        elif (callable_ := entry.tenants) is not None:
+            if fan_out is None:
+                fan_out = _FanOut(tick, self._start(lambda: self._list(name, callable_)))
+                self._fan_outs[name] = fan_out
+            if not fan_out.tenants.done():
+                return _SOON
+            tenants = fan_out.tenants.result()
+        if not self._record(name, entry, tick, tenants):
+            return _SOON
+        self._fan_outs.pop(name, None)
+        return max((entry.schedule.after(tick) - now).total_seconds(), _SOON)
+
+    def _open_from(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> datetime:
+        """Return the earliest time at which a tick may still fire. A new schedule starts now."""
+        schedule = str(entry.schedule)
+        if stored is None or schedule not in json.loads(stored["schedules"]):
+            (stored,) = fetch(self._using, "periodic_register", name=name, schedule=schedule, now=now)
+        seen = datetime.fromisoformat(json.loads(stored["schedules"])[schedule]).astimezone(UTC)
+        last: datetime | None = stored["last_tick_at"]
+        return seen if last is None else max(seen, last + INSTANT)
+
+    def _record(self, name: str, entry: Entry, tick: datetime, tenants: Tenants | None) -> bool:
+        """Record `tick` and enqueue its runs, or none if `tenants` is None; False if another worker does."""
+        with transaction.atomic(using=self._using):
+            if not fetch(self._using, "periodic_take_tick", name=name, tick=tick):
+                return False
+            runs.enqueue_many((entry.run(tenant, tick) for tenant in tenants or ()), using=self._using)
+        self._reports.recorded(repr(name), tick, None if tenants is None else len(tenants))
+        return True
+
+    def _list(self, name: str, tenants: Callable[[], Iterable[object]]) -> Tenants:
+        """Return the valid ids that the callable gives, each once and in its order."""
+        valid: dict[str | Tenantless, None] = {}
+        errors = []
+        try:
+            with in_public_schema():
+                returned = tenants()
+                if isinstance(returned, (str, bytes)):
+                    raise TypeError("the tenants callable must return an iterable of ids, not one id")
+                listed = list(returned)
+        except Exception:
+            raise
+        except BaseException as error:  # such as SystemExit, which must not end the worker
+            raise RuntimeError(f"the tenants callable raised {type(error).__name__}") from error
+        for tenant in listed:
+            try:
+                valid[TENANTLESS if tenant is TENANTLESS else validate_tenant(tenant)] = None
+            except InvalidTenant as error:
+                errors.append(error)
+        if errors:
+            self._reports.bad_tenants(repr(name), len(errors), errors[0])
+        return list(valid)
+
+    def _call(self, list_tenants: Callable[[], Tenants]) -> Future[Tenants]:
+        done: Future[Tenants] = Future()
+        # A query that fails must not break the transaction of a test.
+        with transaction.atomic(using=self._using):
+            done.set_result(list_tenants())
+        return done

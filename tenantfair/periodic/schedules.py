@@ -1,0 +1,80 @@
+"""When the ticks of a schedule are. All times are in UTC, and every process computes the same ones."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from cronsim import CronSim, CronSimError
+
+INSTANT: Final = timedelta(microseconds=1)
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Schedule(ABC):
+    """A series of ticks. `str()` of it identifies the series."""
+
+    @abstractmethod
+    def after(self, moment: datetime) -> datetime:
+        """Return the first tick later than `moment`."""
+
+    def first_from(self, moment: datetime) -> datetime:
+        """Return the first tick at or after `moment`."""
+        return self.after(moment - INSTANT)
+
+    def latest(self, start: datetime, end: datetime) -> datetime | None:
+        """Return the last tick from `start` to `end`, both included, or None."""
+        tick = self.first_from(start)
+        if tick > end:
+            return None
+        # A bisection: after a long outage there are too many ticks to walk over.
+        while self.after(tick) <= end:
+            middle = tick + (end - tick) / 2
+            if (later := self.after(middle)) <= end:
+                tick = later
+            else:
+                end = middle
+        return tick
+
+
+@dataclass(frozen=True)
+class Every(Schedule):
+    """The multiples of an interval since 1970-01-01 00:00 UTC."""
+
+    interval: timedelta
+
+    def after(self, moment: datetime) -> datetime:
+        return _EPOCH + ((moment - _EPOCH) // self.interval + 1) * self.interval
+
+    def __str__(self) -> str:
+        return f"every {self.interval.total_seconds()}"
+
+
+@dataclass(frozen=True)
+class Cron(Schedule):
+    """The times that a cron expression names in a time zone. Raises `ValueError` for a bad expression."""
+
+    expression: str
+    zone: ZoneInfo
+
+    def __post_init__(self) -> None:
+        # cronsim also takes seconds as a sixth field, but then ignores daylight saving.
+        if len(self.expression.split()) != 5:
+            raise ValueError("it needs five fields: minute, hour, day of month, month and day of week")
+        try:
+            next(CronSim(self.expression, _EPOCH))
+        except CronSimError as error:
+            raise ValueError(str(error).lower()) from None
+        except StopIteration:
+            raise ValueError("no date matches it") from None
+
+    def after(self, moment: datetime) -> datetime:
+        ticks = (tick.astimezone(UTC) for tick in CronSim(self.expression, moment.astimezone(self.zone)))
+        # During the second pass of a repeated hour, cronsim starts with the ticks of the first pass.
+        return next(tick for tick in ticks if tick > moment)
+
+    def __str__(self) -> str:
+        return f"{' '.join(self.expression.upper().split())} {self.zone.key}"

@@ -1,0 +1,115 @@
+"""Rows of PeriodicTask give one run a tick, whatever is done to them between ticks."""
+
+import json
+from datetime import timedelta
+
+import pytest
+from django.core import serializers
+from django.core.exceptions import ValidationError
+from django.db import connection
+from django.utils import timezone
+
+from tenantfair.models import PeriodicTask, Run
+from tenantfair.periodic import fire_due
+from tenantfair.sql import statement
+from tests.periodic.support import HERE, at, daily, fired, row
+
+pytestmark = pytest.mark.django_db
+
+
+def fire(*times):
+    for time in times:
+        fire_due(using="default", now=at(time))
+
+
+def test_a_row_fires_once_a_tick_and_once_after_an_outage():
+    task = row(args=[3])
+    fire("2090-01-01 06:00", "2090-01-01 06:00", "2090-01-02 05:59", "2090-01-09 12:00")
+    assert fired() == [("acme", at("2090-01-01 06:00")), ("acme", at("2090-01-09 06:00"))]
+    assert Run.objects.first().args == [3]
+    task.refresh_from_db()
+    assert task.last_tick_at == at("2090-01-09 06:00")
+
+
+def test_a_row_may_skip_what_it_missed():
+    row(missed="skip")
+    fire("2090-01-01 06:02", "2090-01-02 06:01")
+    assert fired() == [("acme", at("2090-01-02 06:00"))]
+
+
+@pytest.mark.parametrize("change", [{"name": "other"}, {"cron": "0 6,7 * * *"}])
+def test_saving_an_old_copy_does_not_repeat_a_tick(change):
+    old = row()
+    fire("2090-01-01 06:00")
+    vars(old).update(change)
+    old.save()
+    fire("2090-01-01 06:00")
+    assert len(fired()) == 1
+
+
+@pytest.mark.parametrize(
+    ("before", "change", "runs"),
+    [({"enabled": False}, {"enabled": True}, 0), ({}, {"every": 10**9 + 1}, 0), ({}, {"name": "other"}, 1)],
+)
+def test_only_a_new_schedule_or_enabling_forgets_missed_ticks(before, change, runs):
+    task = row(every=10**9, open_from=at("2000-01-01 00:00"), **before)
+    vars(task).update(change)
+    task.save()
+    fire_due(using="default")
+    assert len(fired()) == runs
+
+
+def test_a_disabled_row_does_not_fire():
+    row(enabled=False)
+    fire("2090-01-01 06:00")
+    assert fired() == []
+
+
+def test_bad_rows_stop_no_other_and_keep_their_tick(caplog):
+    bad = [{"task": f"{HERE}.not_a_task"}, {"tenant": " secret"}, {"cron": "x"}, {"args": {"a": 1}}] * 10
+    PeriodicTask.objects.bulk_create(PeriodicTask(name=str(n), **daily(**each)) for n, each in enumerate(bad))
+    row(tenant="globex")
+
+    fire("2090-01-01 06:00")
+
+    assert [tenant for tenant, _ in fired()] == ["globex"]
+    assert PeriodicTask.objects.exclude(last_error="").count() == len(caplog.records) == 40
+    assert "secret" not in caplog.text
+    PeriodicTask.objects.filter(name="0").update(task=f"{HERE}.report")
+    fire("2090-01-01 06:01")
+    assert fired()[1:] == [("acme", at("2090-01-01 06:00"))]
+    assert PeriodicTask.objects.get(name="0").last_error == ""
+
+
+def test_a_dump_keeps_the_last_tick_and_a_written_fixture_needs_no_state():
+    row()
+    fire("2090-01-01 06:00")
+    dump = json.loads(serializers.serialize("json", PeriodicTask.objects.all()))
+    PeriodicTask.objects.all().delete()
+    dump.append({"model": "tenantfair.periodictask", "pk": 10**6, "fields": daily(name="a", tenant="globex")})
+    for loaded in serializers.deserialize("json", json.dumps(dump)):
+        loaded.save()
+    fire("2090-01-01 06:00")
+    assert [tenant for tenant, _ in fired()] == ["acme", "globex"]
+
+
+def test_full_clean_names_each_wrong_field():
+    with pytest.raises(ValidationError) as raised:
+        PeriodicTask(name="a", task="os.system", cron="x").full_clean()
+    assert raised.value.message_dict.keys() == {"task", "cron", "tenant"}
+    PeriodicTask(name="a", **daily()).full_clean()
+
+
+def test_an_idle_look_reads_a_few_pages_of_many_rows():
+    later = timezone.now() + timedelta(days=1)
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "INSERT INTO tenantfair_periodictask"
+            " (tenant, name, task, cron, timezone, missed, args, kwargs, enabled, last_error, check_at)"
+            " SELECT n, '', '', '', '', '', '[]', '{}', n > 10000, '', %s FROM generate_series(1, 20000) n",
+            [later],
+        )
+        cursor.execute("ANALYZE tenantfair_periodictask")
+        cursor.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement('periodic_next_row')}")
+        plan = cursor.fetchone()[0][0]["Plan"]
+    assert plan["Shared Hit Blocks"] + plan["Shared Read Blocks"] < 20

@@ -1,0 +1,148 @@
+"""Entries of PERIODIC give one run for each tick and tenant, and a bad one stops no other."""
+
+from datetime import timedelta
+
+import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
+
+from tenantfair import checks, runs
+from tenantfair.models import PeriodicTick, Run
+from tenantfair.periodic import fire_due
+from tests.periodic.support import HERE, at, configure, daily, fired
+
+pytestmark = pytest.mark.django_db
+
+
+def fire(*times):
+    for time in times:
+        fire_due(using="default", now=at(time))
+
+
+def test_each_tick_fires_once_for_each_tenant(settings):
+    configure(settings, a=daily(tenants=f"{HERE}.three", kwargs={"days": 7}))
+    fire("2020-01-01 05:59:59")
+    assert fired() == []
+
+    fire("2020-01-01 06:00", "2020-01-01 06:00", "2020-01-02 05:00", "2020-01-02 06:00:30")
+
+    days = [at("2020-01-01 06:00"), at("2020-01-02 06:00")]
+    assert fired() == [(tenant, day) for day in days for tenant in ("acme", "globex", "7")]
+    assert Run.objects.first().kwargs == {"days": 7}
+
+
+def test_a_tick_does_not_fire_again_after_its_runs_are_deleted_or_the_clock_goes_back(settings):
+    configure(settings, a=daily())
+    fire("2020-01-01 05:00", "2020-01-01 06:00")
+    assert Run.objects.all().delete()[0] == 1
+    fire("2020-01-01 05:30", "2020-01-01 06:00")
+    assert fired() == []
+
+
+def test_a_new_entry_has_missed_nothing_by_the_database_clock(settings):
+    configure(settings, a=daily(every=10**9))
+    fire_due(using="default")
+    assert fired() == []
+    assert PeriodicTick.objects.get().name == "a"
+
+
+@pytest.mark.parametrize(("missed", "caught_up"), [("once", ["2020-01-09 06:00"]), ("skip", [])])
+def test_an_outage_fires_once_or_skips(settings, missed, caught_up):
+    configure(settings, a=daily(missed=missed))
+    fire("2020-01-01 05:00", "2020-01-09 12:00", "2020-01-09 12:01", "2020-01-10 06:01")
+    assert [tick for _, tick in fired()] == [*map(at, caught_up), at("2020-01-10 06:00")]
+
+
+def test_two_deployments_fire_each_tick_once_and_a_new_schedule_has_no_past(settings):
+    old, new = daily(cron="0 6,18 * * *"), daily(cron="0 9,18 * * *", args=[2])
+    configure(settings, a=old)
+    fire("2020-01-01 06:00")
+    for time in ("2020-01-01 12:00", "2020-01-01 18:00", "2020-01-01 19:00"):
+        for entry in (new, old, new):
+            configure(settings, a=entry)
+            fire(time)
+    assert [tick for _, tick in fired()] == [at("2020-01-01 06:00"), at("2020-01-01 18:00")]
+
+
+def test_a_tick_whose_enqueue_fails_stays_open(settings, monkeypatch):
+    configure(settings, a=daily())
+    with monkeypatch.context() as patch:
+        patch.setattr(runs, "enqueue_many", lambda *_, **__: 1 / 0)
+        fire("2020-01-01 06:00")
+    assert PeriodicTick.objects.get().last_tick_at is None
+    fire("2020-01-01 06:05")
+    assert fired() == [("acme", at("2020-01-01 06:00"))]
+
+
+@pytest.mark.parametrize("name", ["raises", "exits", "one_string", "bad_query", "gone"])
+def test_a_bad_callable_is_logged_and_stops_no_other_entry(settings, caplog, name):
+    configure(settings, a=daily(tenants=f"{HERE}.{name}"), b=daily(task=f"{HERE}.gone"), c=None, d=daily())
+    fire("2020-01-01 06:00")
+    assert fired() == [("acme", at("2020-01-01 06:00"))]
+    assert [each.periodic for each in caplog.records if each.event == "periodic_failed"] == [
+        "'a'",
+        "'b'",
+        "'c'",
+    ]
+
+
+def test_bad_and_repeated_tenant_ids_are_left_out(settings, caplog):
+    configure(settings, a=daily(tenants=f"{HERE}.untidy"))
+    fire("2020-01-01 06:00")
+    assert [tenant for tenant, _ in fired()] == ["acme", "globex"]
+    assert "3 invalid tenant ids" in caplog.text
+    assert "secret" not in caplog.text
+
+
+def test_a_fan_out_is_one_bulk_enqueue(settings):
+    configure(settings, a=daily(tenants=f"{HERE}.many"))
+    with CaptureQueriesContext(connection) as queries:
+        fire("2020-01-01 06:00")
+    assert len(queries) < 20
+    assert Run.objects.values("tenant_id").distinct().count() == Run.objects.count() == 10_000
+
+
+def test_none_is_the_tenantless_scope(settings):
+    configure(settings, a=daily(tenant=None, every=timedelta(hours=1)))
+    fire("2020-01-01 06:00")
+    assert fired() == [(None, at("2020-01-01 06:00"))]
+
+
+@pytest.mark.parametrize("use_tz", [True, False])
+def test_the_repeated_hour_fires_in_the_zone_of_the_project(settings, use_tz):
+    settings.TIME_ZONE, settings.USE_TZ = "Europe/Berlin", use_tz
+    configure(settings, a=daily(cron="30 2 * * *", timezone=None), b=daily(every=3600, tenant="globex"))
+    fire(*(f"2020-10-25 {time}" for time in ("00:00", "00:30", "01:00", "01:10", "01:30", "02:00")))
+    assert [tenant for tenant, _ in fired()] == ["globex", "acme", "globex", "globex"]
+
+
+@pytest.mark.parametrize(
+    ("entry", "named"),
+    [
+        (daily(cron="61 * * * *"), "bad minute"),
+        (daily(cron="0 0 30 2 *"), "'cron'"),
+        (daily(cron="0 0 6 * * *"), "five fields"),
+        (daily(cron=None), "'every'"),
+        (daily() | {"every": 5}, "not both"),
+        *((daily(every=every), "'every'") for every in (0, -1, True, "60", float("nan"), 1e30)),
+        *((daily(timezone=zone), "'timezone'") for zone in ("Mars/Base", "Europe", "../x", "", 1)),
+        (daily(task=f"{HERE}.not_a_task"), "not a Task"),
+        (daily(tenant=""), "'tenant'"),
+        (daily(tenants=f"{HERE}.three") | {"tenant": "acme"}, "not both"),
+        ({"task": f"{HERE}.report", "every": 5}, "tenantless"),
+        (daily(tenants=f"{HERE}.REPORT"), "callable"),
+        (daily(args="ab"), "'args'"),
+        (daily(args=[1, 2]), "too many"),
+        (daily(args=[object()]), "'args'"),
+        (daily(kwargs={"weeks": 1}), "weeks"),
+        (daily(missed="all"), "'missed'"),
+        (daily(schedule=5), "'schedule'"),
+        ("text", "dictionary"),
+    ],
+)
+def test_a_bad_entry_is_a_system_check(settings, entry, named):
+    configure(settings, good=daily(), bad=entry)
+    (message,) = checks.check_periodic(None)
+    assert message.id == "tenantfair.E011"
+    assert "['bad']" in message.msg
+    assert named in message.msg

@@ -1,0 +1,128 @@
+"""A worker fires periodic tasks and prunes beside its claims."""
+
+from datetime import timedelta
+
+import pytest
+from django.db import connection
+from django.utils import timezone
+
+from tenantfair import runs
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.models import PeriodicTick, Run
+from tenantfair.periodic import fire_due
+from tenantfair.worker import Worker, timekeeper
+from tests.periodic.support import HERE, at, configure, daily, report, row
+from tests.support.worker_parts import GATES, run_until_idle, running, until
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+LONG_AGO = at("2000-01-01 00:00")
+
+
+def completed(tenant):
+    return Run.objects.filter(tenant_id=tenant, status="completed").count()
+
+
+def finished(status, days, count=1):
+    when = timezone.now() - timedelta(days=days)
+    Run.objects.bulk_create(
+        Run(tenant_id="acme", task_path="a.b", status=status, finished_at=when) for _ in range(count)
+    )
+
+
+def test_a_batch_worker_fires_what_is_due_runs_it_and_ends(settings):
+    configure(
+        settings,
+        a=daily(every=10**9, tenants=f"{HERE}.three"),
+        b=daily(every=10**9, tenants=f"{HERE}.raises"),
+    )
+    fire_due(using="default", now=LONG_AGO)
+    row(every=10**9, tenant="row", open_from=LONG_AGO)
+
+    assert run_until_idle() == run_until_idle() == 0
+
+    assert [completed(tenant) for tenant in ("acme", "globex", "7", "row")] == [1, 1, 1, 1]
+    assert PeriodicTick.objects.get(name="b").last_tick_at is None
+
+
+def test_a_slow_callable_stops_neither_claims_nor_other_ticks(settings):
+    configure(settings, a=daily(every=0.1, tenants=f"{HERE}.slow"), b=daily(every=0.1))
+    with running(Worker(interval=0.05)):
+        GATES.wait("tenants asked")
+        runs.enqueue(report, tenant_id="globex")
+        before = completed("acme")
+        until(lambda: completed("globex") and completed("acme") > before + 1, "other work goes on")
+        assert not Run.objects.filter(tenant_id="slow").exists()
+        GATES["tenants"].set()
+        until(lambda: completed("slow"), "the slow entry fires")
+
+
+def test_ticks_go_on_after_the_connection_is_lost():
+    row(every=1)
+    with running(Worker(interval=0.05, worker_id="cut")), connection.cursor() as cursor:
+
+        def cut():
+            cursor.execute(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+                " WHERE application_name = 'cut' AND query LIKE '%tenantfair_periodictask WHERE enabled%'"
+            )
+            return cursor.fetchall()
+
+        until(cut, "the timekeeper's session is ended")
+        before = Run.objects.count()
+        until(lambda: Run.objects.count() > before, "the next tick fires")
+
+
+def test_workers_side_by_side_prune_each_state_by_its_own_age(settings):
+    ages = {"completed": timedelta(days=1), "failed": 10 * 86_400, "cancelled": None}
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": ages}
+    finished("completed", 2, count=700)
+    for status, days in (("completed", 0), ("failed", 2), ("failed", 11), ("cancelled", 999)):
+        finished(status, days)
+
+    with running(Worker(interval=0.05)), running(Worker(interval=0.05)):
+        until(lambda: Run.objects.count() <= 3, "the old runs are pruned")
+
+    now = timezone.now()
+    left = {(run.status, (now - run.finished_at).days) for run in Run.objects.all()}
+    assert left == {("completed", 0), ("failed", 2), ("cancelled", 999)}
+
+
+@pytest.mark.parametrize(("retention", "left"), [(None, 450), ({"completed": 0}, 0)])
+def test_a_batch_worker_prunes_to_the_end_but_only_if_asked(settings, retention, left):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": retention}
+    finished("completed", 999, count=450)
+    assert run_until_idle() == 0
+    assert Run.objects.count() == left
+
+
+@pytest.mark.parametrize(
+    "retention", [30, {"poisoned": 1}, {"failed": -1}, {"failed": "30d"}, {"failed": True}]
+)
+def test_a_bad_retention_is_refused(settings, retention):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": retention}
+    with pytest.raises(ConfigurationError, match="RETENTION"):
+        get_settings()
+
+
+@pytest.mark.parametrize(
+    ("used", "grant"),
+    [
+        (
+            {"PERIODIC": {"a": daily()}},
+            "GRANT SELECT, INSERT, UPDATE ON tenantfair_periodictick TO tf_ticks;",
+        ),
+        ({"RETENTION": {"failed": 1}}, "GRANT DELETE ON tenantfair_run TO tf_ticks;"),
+    ],
+)
+def test_a_role_needs_rights_only_for_what_the_settings_use(settings, used, grant):
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE ROLE tf_ticks; SET ROLE tf_ticks")
+        try:
+            timekeeper.check_rights(Worker().config)
+            settings.TENANTFAIR = {**settings.TENANTFAIR, **used}
+            with pytest.raises(ConfigurationError, match=grant):
+                timekeeper.check_rights(Worker().config)
+        finally:
+            cursor.execute("RESET ROLE; DROP ROLE tf_ticks")

@@ -433,7 +433,7 @@ class PeriodicTask(models.Model):
         A row whose schedule changes, or that is enabled again, starts anew from now.
         """
         fields = self._meta.concrete_fields
-        if self.pk is None:
+        if self.pk is None and not self._state.adding:  # a copy starts with no ticks
             for field in fields:
                 if not field.editable:
                     setattr(self, field.attname, field.get_default())

@@ -20,7 +20,7 @@ from django.db import connections
 from django.db.models import F
 from psycopg.pq import TransactionStatus
 
-from tenantfair import claim, payloads, policy, runs
+from tenantfair import claim, payloads, periodic, policy, runs
 from tenantfair.claim.base import Lease
 from tenantfair.claim.queues import validate_queues
 from tenantfair.compat import AnyTask, InvalidTask, Task
@@ -59,7 +59,7 @@ def drain(
 
     `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
     started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
-    real clock.
+    real clock. With `now`, and only then, each periodic task fires its latest tick up to that moment.
 
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued.
 
@@ -70,6 +70,8 @@ def drain(
     names = validate_queues(queues)
     until = _moment(now, alias)
     policy.synchronize(using=alias)
+    if until is not None:
+        periodic.fire_due(using=alias, now=until)
     outcomes: list[Outcome] = []
     for leases in _batches(alias, names, until):
         for lease in leases:

@@ -1,4 +1,4 @@
-"""Log records and counters of periodic tasks. A row is named by its id, because its name may be a tenant's."""
+"""Log records and counters of periodic tasks. A row is named by its id: its name may reveal a tenant."""
 
 from __future__ import annotations
 

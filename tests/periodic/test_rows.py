@@ -52,7 +52,7 @@ def test_saving_an_old_copy_does_not_repeat_a_tick(change):
     [({"enabled": False}, {"enabled": True}, 0), ({}, {"every": 10**9 + 1}, 0), ({}, {"name": "other"}, 1)],
 )
 def test_only_a_new_schedule_or_enabling_forgets_missed_ticks(before, change, runs):
-    task = row(every=10**9, open_from=at("2000-01-01 00:00"), **before)
+    task = row(every=10**9, open_from=at("2000-01-01 00:00"), check_at=at("2000-01-01 00:00"), **before)
     vars(task).update(change)
     task.save()
     fire_due(using="default")

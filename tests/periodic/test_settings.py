@@ -9,7 +9,8 @@ from django.test.utils import CaptureQueriesContext
 from tenantfair import checks, runs
 from tenantfair.models import PeriodicTick, Run
 from tenantfair.periodic import fire_due
-from tests.periodic.support import HERE, at, configure, daily, fired
+from tenantfair.testing import drain
+from tests.periodic.support import HERE, at, configure, daily, fired, row
 
 pytestmark = pytest.mark.django_db
 
@@ -100,6 +101,14 @@ def test_a_fan_out_is_one_bulk_enqueue(settings):
         fire("2020-01-01 06:00")
     assert len(queries) < 20
     assert Run.objects.values("tenant_id").distinct().count() == Run.objects.count() == 10_000
+
+
+def test_drain_fires_and_runs_ticks_only_when_given_a_time(settings):
+    configure(settings, a=daily(args=[2]))
+    row(args=[3])
+    assert drain() == []
+    assert sorted(outcome.result for outcome in drain(now=at("2090-01-01 06:00"))) == [2, 3]
+    assert drain(now=at("2090-01-01 07:00")) == []
 
 
 def test_none_is_the_tenantless_scope(settings):

@@ -7,8 +7,8 @@ from typing import Any
 from django.contrib import admin
 from django.urls import path
 
-from tenantfair.admin import PartitionAdminMixin, RunAdminMixin
-from tenantfair.models import Partition, Run
+from tenantfair.admin import PartitionAdminMixin, PeriodicTaskAdminMixin, RunAdminMixin
+from tenantfair.models import Partition, PeriodicTask, Run
 
 site = admin.AdminSite(name="limited")
 
@@ -29,6 +29,12 @@ class AcmeRunAdmin(RunAdminMixin, HouseAdmin):
 class AcmePartitionAdmin(PartitionAdminMixin, HouseAdmin):
     def get_queryset(self, request: Any) -> Any:
         return super().get_queryset(request).filter(scope_key="acme")
+
+
+@admin.register(PeriodicTask, site=site)
+class AcmePeriodicTaskAdmin(PeriodicTaskAdminMixin, HouseAdmin):
+    def get_queryset(self, request: Any) -> Any:
+        return super().get_queryset(request).filter(tenant="acme")
 
 
 urlpatterns = [path("admin/", site.urls)]

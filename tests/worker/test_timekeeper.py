@@ -38,7 +38,7 @@ def test_a_batch_worker_fires_what_is_due_runs_it_and_ends(settings):
         b=daily(every=10**9, tenants=f"{HERE}.raises"),
     )
     fire_due(using="default", now=LONG_AGO)
-    row(every=10**9, tenant="row", open_from=LONG_AGO)
+    row(every=10**9, tenant="row", open_from=LONG_AGO, check_at=LONG_AGO)
 
     assert run_until_idle() == run_until_idle() == 0
 

@@ -1,0 +1,104 @@
+"""Staff edit periodic tasks within their permissions and tenants, and mistakes are form errors."""
+
+import sys
+
+import pytest
+from django.urls import reverse
+
+from tenantfair.models import PeriodicTask
+from tenantfair.periodic import fire_due
+from tests.periodic.support import HERE, REPORT, at, row
+from tests.support.admin_pages import page_of, person
+
+pytestmark = pytest.mark.django_db
+
+ALL = [f"{verb}_periodictask" for verb in ("view", "add", "change", "delete")]
+TYPED = {
+    "tenant": "acme",
+    "name": "daily",
+    "task": REPORT,
+    "cron": "0 6 * * *",
+    "missed": "once",
+    "enabled": "on",
+}
+
+
+def url(view, *args):
+    return reverse(f"admin:tenantfair_periodictask_{view}", args=args)
+
+
+def errors_of(response):
+    assert response.status_code == 200
+    return dict(response.context["adminform"].form.errors)
+
+
+def test_a_row_is_added_fired_shown_and_deleted():
+    client = person(*ALL)
+    assert page_of(client.get(url("add"))).forbidden == []
+    assert client.post(url("add"), TYPED | {"timezone": "UTC", "kwargs": '{"days": 7}'}).status_code == 302
+    task = PeriodicTask.objects.get()
+    assert (task.args, task.kwargs) == ([], {"days": 7})
+
+    fire_due(using="default", now=at("2090-01-01 06:00"))
+
+    for address in (url("changelist") + "?q=acme&enabled__exact=1", url("change", task.pk)):
+        text = page_of(client.get(address)).text
+        assert "Jan. 1, 2090" in text
+        assert "Jan. 2, 2090" in text
+    assert client.post(url("delete", task.pk), {"post": "yes"}).status_code == 302
+    assert not PeriodicTask.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("field", "typed"),
+    [
+        *(("task", path) for path in ("os.system", f"{HERE}.not_a_task", "nothing", "", "a.tasks.b\0")),
+        *(("cron", text) for text in ("61 * * * *", "", "0 0 30 2 *")),
+        *(("every", text) for text in ("0", "ten", "9" * 20)),
+        ("timezone", "Mars/Base"),
+        *(("tenant", text) for text in ("", " acme")),
+        *(("args", text) for text in ("[1, 2]", "{}", "[", "[NaN]", '["\\u0000"]', "[" * 100_000)),
+        *(("kwargs", text) for text in ("[1]", '""x')),
+        ("missed", "all"),
+    ],
+    ids=lambda value: repr(value[:20]),
+)
+def test_a_mistake_is_one_error_at_its_field(field, typed):
+    errors = errors_of(person(*ALL).post(url("add"), TYPED | {field: typed}))
+    assert {name: len(messages) for name, messages in errors.items()} == {field: 1}
+    assert not PeriodicTask.objects.exists()
+
+
+def test_a_name_is_unique_for_a_tenant():
+    row()
+    assert errors_of(person(*ALL).post(url("add"), TYPED)).keys() == {"__all__"}
+
+
+def test_the_form_imports_no_stray_module_and_obeys_task_modules(settings):
+    client = person(*ALL)
+    assert errors_of(client.post(url("add"), TYPED | {"task": "this.s"})).keys() == {"task"}
+    assert "this" not in sys.modules
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "TASK_MODULES": ["shop"]}
+    assert errors_of(client.post(url("add"), TYPED)).keys() == {"task"}
+
+
+def test_a_viewer_changes_nothing_and_sees_arguments_only_with_view_payload():
+    task = row(args=["secret"])
+    client = person("view_periodictask")
+    assert "secret" not in page_of(client.get(url("change", task.pk))).text
+    for address in (url("add"), url("change", task.pk), url("delete", task.pk)):
+        assert client.post(address, TYPED).status_code == 403
+    trusted = person("view_periodictask", "view_payload", name="trusted")
+    assert "secret" in page_of(trusted.get(url("change", task.pk))).text
+
+
+@pytest.mark.urls("tests.support.admin_limited_urls")
+def test_limited_staff_neither_see_nor_enter_another_tenant():
+    own, other = row(), row(tenant="globex")
+    client = person(*ALL)
+    assert "globex" not in page_of(client.get(url("changelist"))).text
+    assert client.post(url("change", other.pk), TYPED).status_code == 404
+    for address in (url("add"), url("change", own.pk)):
+        assert errors_of(client.post(address, TYPED | {"tenant": "globex"})).keys() == {"tenant"}
+    assert client.post(url("add"), TYPED | {"name": "second"}).status_code == 302
+    assert sorted(PeriodicTask.objects.values_list("tenant", flat=True)) == ["acme", "acme", "globex"]

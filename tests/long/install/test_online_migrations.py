@@ -50,7 +50,7 @@ def assert_upgraded(alias, session, tenants):
 
 
 def builds_an_index(sql):
-    return sql.startswith(("CREATE INDEX", "CREATE UNIQUE INDEX"))
+    return sql.startswith(("CREATE INDEX CONCURRENTLY", "CREATE UNIQUE INDEX CONCURRENTLY"))
 
 
 def paused(execute, session, meanwhile):
@@ -100,9 +100,9 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     with connection.execute_wrapper(watch):
         migrate(alias)
 
-    assert [read >= RUNS for read in builds] == [True, True, False, False]
+    assert [read >= RUNS for read in builds] == [True, True, False, False, True]
     assert sum(others) < 1000
-    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(4))})
+    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(5))})
 
 
 class Interrupted(Exception):
@@ -140,17 +140,20 @@ def test_a_migration_that_was_interrupted_after_any_step_can_be_run_again(alias,
     released = dump(alias)
 
     forwards = {
-        target: migrate_with_interruptions(alias, target) for target in ("0003", "0004", "0005", "0006")
+        target: migrate_with_interruptions(alias, target)
+        for target in ("0003", "0004", "0005", "0006", "0007")
     }
-    assert min(forwards["0003"], forwards["0005"], forwards["0006"]) > 2
+    assert min(forwards["0003"], forwards["0005"], forwards["0006"], forwards["0007"]) > 2
+    migrate(alias)
     assert_upgraded(alias, db, {"acme"})
 
-    for target in ("0005", "0004", "0003", "0002"):
+    migrate(alias, "0007")
+    for target in ("0006", "0005", "0004", "0003", "0002"):
         migrate_with_interruptions(alias, target)
     assert dump(alias).partition("-- ROW")[0] == released.partition("-- ROW")[0]
 
 
-@pytest.mark.parametrize("index", ["run_lane", "partition_members", "partition_group"])
+@pytest.mark.parametrize("index", ["run_lane", "partition_members", "partition_group", "run_unique_key"])
 def test_an_index_build_that_was_cancelled_is_done_again(alias, session, index):
     pid = connections[alias].connection.info.backend_pid
 

@@ -35,7 +35,7 @@ Databases = Sequence[str] | None
 
 
 class Check(NamedTuple):
-    """One thing that is checked: a stable id, what a finding means, and the hint shown with it."""
+    """One system check: its stable id, its meaning and its hint."""
 
     id: str
     meaning: str
@@ -336,7 +336,7 @@ def _is_foreign(alias: str) -> bool:
 
 
 def _identity(alias: str) -> tuple[Any, ...]:
-    """Return what tells one running server's database from another, also through a pooler."""
+    """Return a value that identifies a database on a running server, also through a pooler."""
     with connections[alias].cursor() as cursor:
         cursor.execute("SELECT current_database(), extract(epoch FROM pg_postmaster_start_time())")
         return tuple(cursor.fetchone())

@@ -31,7 +31,7 @@ ClaimCommits = Literal["synchronous", "asynchronous"]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Settings:
-    """One reading of `settings.TENANTFAIR`. Seconds are seconds, sizes are bytes."""
+    """The validated contents of `settings.TENANTFAIR`. Durations are seconds and sizes are bytes."""
 
     tenant_mode: TenantMode = "required"
     engine: EngineName = "tenant_fair"
@@ -252,7 +252,7 @@ def _validated(raw: object) -> Settings:
             "HEARTBEAT_INTERVAL", values["heartbeat_interval"], 0.01, 28_800.0
         )
     for name in ("DATABASE", "LISTEN_DATABASE"):
-        # None means something for the second alone.
+        # None is valid only for the second.
         if values.get(name.lower()) is not None or (name == "DATABASE" and name.lower() in values):
             _alias(name, values[name.lower()])
     for name in ("LISTEN", "LOG_TENANTS"):

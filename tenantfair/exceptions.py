@@ -210,7 +210,7 @@ class RunBusy(TenantFairError):
 
 
 class RunNotActive(TenantFairError):
-    """The run's state does not allow the operation; `state` is the one people see."""
+    """The run's state, which is in `state`, does not allow the operation."""
 
     def __init__(self, run_id: UUID, state: str) -> None:
         self.run_id = run_id

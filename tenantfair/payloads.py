@@ -119,7 +119,7 @@ def error_record(exc: BaseException) -> dict[str, str]:
 def _flat(value: object, max_bytes: int) -> str | None:
     """Return the text of a scalar or a short flat list or object, as most payloads are; None for others.
 
-    A shortcut that only ever agrees with `_Writer`: whatever it doubts, it leaves to it.
+    This is a fast path with the same output as `_Writer`, which handles every doubtful value.
     """
     try:
         if type(value) is dict and len(value) <= _FLAT_ITEMS:

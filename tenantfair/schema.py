@@ -66,7 +66,7 @@ TRIGGERS: Final = {
     "tenantfair_schedule.tenantfair_schedule_truncate_guard": "",
 }
 
-# What the install adds to what the models say.
+# The objects that the SQL files add to those of the models.
 _OTHER_COLUMNS: Final = {
     "tenantfair_pending": ("xid", "opens", "scope_key", "delta", "gathers", "due_at"),
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
@@ -87,7 +87,7 @@ OTHERS: Final = (
 
 
 class Found(NamedTuple):
-    """One object of the database: what it is, and what keeps it from working, if anything does."""
+    """One database object: its definition, and its fault if it has one."""
 
     kind: str
     name: str
@@ -121,13 +121,13 @@ def problems(using: str | None = None) -> list[str]:
 
 
 def object_problems(using: str) -> list[str]:
-    """Return which tables, triggers, functions and so on are missing or do not do their work."""
+    """Return the tables, triggers, functions and other objects that are missing or do not work."""
     objects = _objects(using)
     return list(_object_problems(objects)) if objects else ["table tenantfair_run is missing"]
 
 
 def remedy(alias: str) -> str:
-    """Return what brings the database on `alias` to the shape this version needs."""
+    """Return the command that brings the database on `alias` to the schema this version needs."""
     if _vendor_problems(alias):
         return (
             'Let TENANTFAIR["DATABASE"], or --database, name an alias with ENGINE'
@@ -241,7 +241,7 @@ def shipped_migrations() -> list[str]:
 
 
 def _applied_migrations(alias: str) -> set[str] | None:
-    """Return what the database says was applied, or None where that says nothing about our tables."""
+    """Return the applied migrations, or None if the app's tables were created without migrations."""
     if MigrationLoader.migrations_module(APP)[1]:
         return None  # MIGRATION_MODULES turns our migrations off, or replaces them
     recorded = MigrationRecorder(connections[alias]).applied_migrations()

@@ -1,4 +1,4 @@
-"""What tenantfair needs to know about django-tenants in any project, without depending on it."""
+"""Supports django-tenants in projects that use it, without depending on it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who a run belongs to: what a tenant id may be, and which one is current.
+"""Validates tenant ids and tracks the current tenant.
 
 A tenant id is a string in Unicode form NFC, 1..255 bytes of UTF-8, without control characters and without
 white space at either end. Triggers hold the database to the same rule (`tenantfair_tenant_is_well_formed`).

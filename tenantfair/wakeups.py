@@ -25,9 +25,8 @@ Due = datetime | timedelta | None
 def request(using: str | None = None, *, due: Iterable[Due] = (None,)) -> None:
     """Wake the workers of `using` once the current transaction commits, or now when there is none.
 
-    `due` says when each piece of the work is: at a time, after a delay, or at once. Workers are not woken for
-    work that their next poll will find before it is due, nor for what a savepoint rolls back. A failure to
-    send is never seen.
+    `due` gives each run's due time, delay, or None for now. No wake-up is sent for runs that the next poll
+    will find before they are due, or that a savepoint rolls back. A failure to send raises nothing.
     """
     settings = get_settings()
     if not settings.listen:
@@ -59,7 +58,7 @@ def _seconds_until(due: Due) -> float:
 
 
 class _Hint:
-    """What one transaction, or one savepoint of it, asks for; called at its commit."""
+    """The wake-up that one transaction or savepoint requests. It is called at the commit."""
 
     def __init__(self, alias: str, due: float) -> None:
         self.alias = alias

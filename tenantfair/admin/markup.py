@@ -37,7 +37,7 @@ def state_badge(state: str) -> SafeString:
 
 
 def moment(when: datetime | None) -> SafeString:
-    """Return how far off a point in time is, exact to the second on hover."""
+    """Return a time relative to now, with the exact time on hover."""
     if when is None:
         return SafeString("-")
     ahead = when - now()

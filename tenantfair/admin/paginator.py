@@ -25,10 +25,9 @@ class BoundedPaginator(Paginator):  # type: ignore[type-arg]  # not subscriptabl
 
     @cached_property
     def estimate(self) -> int | None:
-        """The planner's idea of the whole table's size, or None where it is of no use.
+        """The planner's estimate of the table's size, or None for a filtered or short list.
 
-        That is so in a filtered list, and in a short one: after many rows were deleted or added it is wrong
-        until the next ANALYZE.
+        After many rows were deleted or added, the estimate is wrong until the next ANALYZE.
         """
         query = self.object_list.query
         if not self.is_capped or query.where or query.is_sliced or query.combinator:

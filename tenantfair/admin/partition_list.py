@@ -45,8 +45,8 @@ def queued_text(found: Inspection) -> str:
 def full_scopes() -> dict[str, bool]:
     """Return the scopes at or over their cap, most over it first, each with whether it is in debt.
 
-    All of them: callers leave out what a person may not see or did not ask for, so the first so many could be
-    none of theirs. There are never more than admitted runs, which workers and caps bound.
+    There is no limit, because callers filter the result by permission and search. The number of admitted runs
+    bounds its length.
     """
     alias = get_settings().database
     with index_scans_only(alias), connections[alias].cursor() as cursor:

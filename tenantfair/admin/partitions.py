@@ -197,7 +197,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
     # Writes
 
     def save_model(self, request: HttpRequest, obj: Partition, form: Any, change: bool) -> None:
-        """Write what was changed through the facade; never the row itself."""
+        """Write the changes through `tenantfair.policy`, never by saving the row."""
         tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
         version = form.cleaned_data["expected_version"]
         with transaction.atomic(using=get_settings().database):

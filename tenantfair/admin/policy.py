@@ -150,7 +150,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
-        """Go to the one row; without it, say how it comes back."""
+        """Redirect to the policy row, or say how to restore it if it is missing."""
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
         if self.get_queryset(request).filter(pk=POLICY_ID).exists():
@@ -174,7 +174,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         return super().change_view(request, object_id, form_url, context)
 
     def save_model(self, request: HttpRequest, obj: Policy, form: Any, change: bool) -> None:
-        """Write what was changed through the facade; never the row itself."""
+        """Write the changes through `tenantfair.policy`, never by saving the row."""
         version = form.cleaned_data["expected_version"]
         with transaction.atomic(using=get_settings().database):
             if "max_active" in form.changed_data:

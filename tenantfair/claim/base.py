@@ -16,7 +16,7 @@ _UNSHOWN = frozenset({"claim_token", "args", "kwargs", "state", "signals", "erro
 
 
 class Lease(NamedTuple):
-    """The right to work on one run until the lease ends, and all that a start needs.
+    """A worker's right to execute one run until the lease expires, with the data needed to start it.
 
     Every write by the holder names `run_id` and `claim_token`; `checkpoint_seq` joins them where saved
     state moves. `attempt` counts starts since the last recorded outcome, this one included.
@@ -68,7 +68,7 @@ class Poisoned:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Call:
-    """What one claim call did, free of identities: the `call` row of `tenantfair_claim`.
+    """The aggregate result of one claim call: the `call` row of `tenantfair_claim`.
 
     `before` and `after` are (laps, cursor) pairs; `denials` counts the inspections without a grant by
     disposition. The legacy engine walks no ring and reports zeros.

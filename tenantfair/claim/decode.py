@@ -42,7 +42,7 @@ def known_shape(read: Callable[P, T]) -> Callable[P, T]:
 
 
 def another_shape(what: str) -> SchemaMismatch:
-    """Return the error for a claim function that does not answer as this version expects."""
+    """Return the error for a claim function whose result columns differ from the expected ones."""
     return SchemaMismatch(
         [f"a claim returned rows that this version cannot read ({what})"],
         "Run `manage.py migrate tenantfair` and restart the workers.",
@@ -63,7 +63,7 @@ def refuse_error_row(answer: Answer) -> None:
 
 
 def was_contended(answer: Answer) -> bool:
-    """Return whether another claim was under way; the legacy engine does not tell."""
+    """Return whether another claim held the lock. The legacy engine does not report this."""
     return "contended" in answer.columns and answer.rows[0][answer.columns.index("contended")]
 
 
@@ -90,7 +90,7 @@ def decode_outcomes(answer: Answer) -> tuple[list[Lease], list[Poisoned]]:
     )
 
 
-# What picks values out of a row.
+# A getter for some columns of a row.
 _Reader = Callable[[tuple[Any, ...]], tuple[Any, ...]]
 
 

@@ -1,4 +1,4 @@
-"""What a worker does between claims: it asks when the next one is worth making, and sweeps the ring."""
+"""The idle check and the sweep, which a worker runs between claims."""
 
 from __future__ import annotations
 

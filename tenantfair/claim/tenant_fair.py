@@ -1,4 +1,4 @@
-"""The engine of exact caps and bounded rotation: calls of the six-argument function."""
+"""The engine with exact caps and fair turns. It calls `tenantfair_claim`."""
 
 from __future__ import annotations
 

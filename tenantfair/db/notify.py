@@ -159,7 +159,7 @@ class _Sender:
                 line.close()
 
     def _next(self, lines: dict[str, _Line]) -> set[str]:
-        """Return the databases to wake; none, to end the thread, once nothing was asked for in a while."""
+        """Return the databases to wake. After an idle period return none, which ends the thread."""
         with self._changed:
             self._lent = dict(lines)
             if not self._changed.wait_for(lambda: self._wanted or self._sending, timeout=_LINGER_SECONDS):

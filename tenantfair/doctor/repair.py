@@ -41,12 +41,12 @@ _OF_TABLES: Final = ("identity_moved", "policy_restored")
 
 
 class RepairBlocked(TenantFairError):
-    """Another session holds a lock that the repair needs. At most an identity was moved; try again."""
+    """Another session holds a lock that the repair needs. At most an identity has changed; try again."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Change:
-    """One thing that was changed: what, of which scope, table or object, and the number before and after."""
+    """One repair: its kind, the scope, table or object, and the value before and after."""
 
     what: str
     name: str

@@ -54,7 +54,7 @@ class Report:
 
 
 def collect(found: Iterable[tuple[str, int, Sequence[str]]]) -> tuple[Finding, ...]:
-    """Return one finding per kind, the gravest first, from what the single examinations found."""
+    """Merge the results of the single checks into one finding per kind, the gravest first."""
     numbers: dict[str, int] = {}
     examples: dict[str, list[str]] = {}
     for kind, number, some in found:

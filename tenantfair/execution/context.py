@@ -1,8 +1,7 @@
-"""What a task with `takes_context` is handed: its run, and the ways to end an attempt without finishing.
+"""The context that a task with `takes_context` receives.
 
-`snooze()`, `wait()` and `yield_()` leave the task by an exception that is no `Exception`, so that a task's
-own `except Exception` lets it pass. Inside `transaction.atomic()` it rolls the block back as any exception
-does: call them outside.
+`snooze()`, `wait()` and `yield_()` raise a `BaseException`, so a task's own `except Exception` does not catch
+it. It rolls back a `transaction.atomic()` block like any exception, so call them outside one.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ class Attempt:
         self._lease = self._committed = lease
         # The connection of the last checkpoint, also when a coroutine's thread asks.
         self._saved_on: BaseDatabaseWrapper | None = None
-        # The leases that checkpoints in a block have left, by their number, until it is known how it ended.
+        # The leases from checkpoints in an atomic block, by number, until it commits or rolls back.
         self._unsettled: dict[int, Lease] = {}
         self._renewed_at = 0.0
 
@@ -73,7 +72,7 @@ class Attempt:
         return self._lease
 
     def save(self, state: Any) -> None:
-        """Store `state` and go on with the lease that this leaves."""
+        """Store `state` and continue with the updated lease."""
         stored = payloads.normalize(state, what="state")
         saved_at = time.monotonic()
         try:
@@ -162,9 +161,9 @@ class RunContext(AnyTaskContext):
     def signals(self) -> list[Any]:
         """The payloads sent to the run, oldest first, as of the start of this attempt.
 
-        Looking at them takes them: a `wait()` or `snooze()` that ends this attempt removes them; after a
-        failure or a `yield_()` they are there again. While there are others, sent meanwhile or never looked
-        at, a wait ends at once and the run starts again.
+        Reading them consumes them: a `wait()` or `snooze()` that ends this attempt removes them, but a
+        failure or a `yield_()` does not. While any signal is unread, a wait ends at once and the run starts
+        again.
         """
         pending = self.running.lease.signals
         self.running.taken = len(pending)
@@ -184,11 +183,11 @@ class RunContext(AnyTaskContext):
         await sync_to_async(self.checkpoint, thread_sensitive=True)(state)
 
     def still_owner(self) -> bool:
-        """False once the worker knows that the run is no longer this attempt's. Asks no database."""
+        """Return False once the worker knows that it has lost the run. Makes no query."""
         return not self.running.monitor.lost.is_set()
 
     def should_yield(self) -> bool:
-        """True once the worker wants its thread back: it stops, or the run is lost. Asks no database."""
+        """Return True once the worker is stopping or has lost the run. Makes no query."""
         return self.running.monitor.draining.is_set() or self.running.monitor.lost.is_set()
 
     def snooze(

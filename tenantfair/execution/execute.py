@@ -1,7 +1,7 @@
-"""One lease, run to its outcome.
+"""Executes one lease and returns its outcome.
 
-Nothing that a task does leaves `execute()` as an exception. A lease carries all that a start needs. The
-caller stores the outcome and resets the connections.
+No exception of a task propagates out of `execute()`. The caller stores the outcome and resets the
+connections.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from tenantfair.tenants import set_run_tenant
 
 logger = logging.getLogger("tenantfair.execution")
 
-# For when even describing an error fails: a constant cannot.
+# The fallback error record, used if formatting the real error fails.
 _UNDESCRIBED = {
     "exception_class_path": "tenantfair.exceptions.TenantFairError",
     "traceback": "the attempt failed, and its error could not be described",
@@ -135,7 +135,7 @@ class _Execution:
         except BaseException as error:  # whatever a task raises is one failed attempt
             if (ended := _ended_by(error)) is None:
                 return self._retry(error)
-            # The lease as it is now: a block that was left by this has taken its checkpoints back.
+            # Use the current lease: this exception may have rolled back a block with checkpoints.
             return replace(ended.outcome, lease=self.attempt.lease)
         try:
             value = payloads.normalize(value, what="result")
@@ -263,7 +263,7 @@ class _Execution:
 
 
 def _ended_by(error: BaseException | None) -> AttemptEnded | None:
-    """Return the end of the attempt, also one that comes in a group alone, as out of a `TaskGroup`."""
+    """Return the `AttemptEnded` in `error`, also if it is the only member of an exception group."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error if isinstance(error, AttemptEnded) else None

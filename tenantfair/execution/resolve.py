@@ -1,4 +1,4 @@
-"""From the dotted path of a run to the `Task` object that it names."""
+"""Imports the `Task` object that a run's dotted path names."""
 
 from __future__ import annotations
 

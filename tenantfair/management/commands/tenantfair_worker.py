@@ -183,7 +183,7 @@ class Command(BaseCommand):
             )
 
     def _run(self, worker: Worker) -> int:
-        # With many computing tasks, a thread that only looks in waits this long for each of them.
+        # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         self._last_worker = worker
         worker.on_drain = lambda: exiting.abort_if_frozen(worker.config.drain_timeout)

@@ -49,7 +49,7 @@ held AS MATERIALIZED (
 accepted AS (
     UPDATE tenantfair_run AS run
     SET
-        -- No change: named here, the generated scope_key is compiled once, not for each row.
+        -- A no-op assignment, so that the generated scope_key is compiled once and not for each row.
         tenant_id = run.tenant_id,
         status = 'completed',
         wake_at = NULL,

@@ -1,4 +1,4 @@
--- Takes in many runs, one a line in COPY's text format, an empty field for NULL.
+-- Inserts many runs in COPY's text format, with an empty field for NULL.
 
 COPY tenantfair_run (
     run_id,

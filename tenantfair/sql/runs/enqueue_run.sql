@@ -1,5 +1,5 @@
--- Inserts one run, due from one reading of the database clock, and returns when it was enqueued. An id that is
--- there already is left out rather than raised, so that the caller's transaction lives on.
+-- Inserts one run and returns when it was enqueued. The database's clock is read once. A duplicate id returns no row
+-- instead of raising, so that the caller's transaction stays usable.
 
 INSERT INTO tenantfair_run (
     run_id,

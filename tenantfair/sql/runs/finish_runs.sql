@@ -1,6 +1,6 @@
--- Records a mixed batch of outcomes, each fenced on its own, and says of each whether it was accepted or is
--- busy: its fence holds, but another session has the row locked. What is neither has lost its fence. Also
--- whether the run is due again at once, so that workers should be woken.
+-- Stores a batch of outcomes, each checked against its own token. Returns for each whether it was accepted, or is
+-- busy because another session has locked the row; any other has lost its lease. It also returns whether the run is
+-- due again at once, so that workers should be woken.
 --
 -- Rows are locked SKIP LOCKED, so one open transaction on one run strands none of its neighbours and two
 -- batches never wait for each other. Markers (tenant_admitted_at) are kept by yielding and releasing, and
@@ -69,7 +69,7 @@ held AS MATERIALIZED (
 accepted AS (
     UPDATE tenantfair_run AS run
     SET
-        -- No change: named here, the generated scope_key is compiled once, not for each row.
+        -- A no-op assignment, so that the generated scope_key is compiled once and not for each row.
         tenant_id = run.tenant_id,
         status = CASE
             WHEN held.step IN ('completed', 'failed', 'waiting') THEN held.step

@@ -1,4 +1,4 @@
--- Whether this session cannot write, and whether that is the server's doing rather than the session's own SET.
+-- Whether this session is read-only, and whether the server or the session's own SET made it so.
 
 SELECT
     current_setting('transaction_read_only')::boolean AS is_read_only,

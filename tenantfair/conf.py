@@ -45,6 +45,8 @@ class Settings:
     max_attempts: int = 5
     retry_limit: int = 3
     drain_timeout: float = 25.0
+    default_timeout: float | None = None
+    stop_grace: float = 3.0
     max_payload_bytes: int = 256 * 1024
     max_payload_depth: int = 64
     listen: bool = True
@@ -244,7 +246,13 @@ def _validated(raw: object) -> Settings:
     ):
         if name.lower() in values:
             _integer(name, values[name.lower()], low, high)
-    for name, lowest, highest in (("POLL_INTERVAL", 0.01, 3600.0), ("DRAIN_TIMEOUT", 0.0, 86_400.0)):
+    if values.get("default_timeout") is not None:
+        values["default_timeout"] = _seconds("DEFAULT_TIMEOUT", values["default_timeout"], 0.001, 31_536_000)
+    for name, lowest, highest in (
+        ("POLL_INTERVAL", 0.01, 3600.0),
+        ("DRAIN_TIMEOUT", 0.0, 86_400.0),
+        ("STOP_GRACE", 0.1, 86_400.0),
+    ):
         if name.lower() in values:
             values[name.lower()] = _seconds(name, values[name.lower()], lowest, highest)
     if values.get("heartbeat_interval") is not None:

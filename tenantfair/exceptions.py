@@ -15,6 +15,7 @@ TenantFairError
 ├── InactiveEngine              the domain runs another admission mode
 ├── StaleVersion                compare-and-set lost; nothing changed
 ├── DoNotRetry                  raised by a task: its run fails without another attempt
+├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── RunNotFound                 no run has this id
@@ -50,6 +51,7 @@ __all__ = [
     "SchemaMismatch",
     "StaleClaim",
     "StaleVersion",
+    "TaskTimeout",
     "TenantFairError",
     "TransactionLeftOpen",
     "UniqueKeyTaken",
@@ -160,6 +162,10 @@ class StaleVersion(TenantFairError):
 
 class DoNotRetry(TenantFairError):
     """A task raises this to fail its run at once, whatever retries it has left."""
+
+
+class TaskTimeout(TenantFairError, TimeoutError):
+    """The error of an attempt that exceeded its time limit."""
 
 
 class TransactionLeftOpen(TenantFairError):

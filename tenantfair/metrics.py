@@ -147,6 +147,10 @@ FAMILIES: Final = (
                 "launch_error",
                 "stall",
                 "outage",
+                "timeout",
+                "stuck",
+                "recycled",
+                "crashed",
             )
         },
     ),

@@ -45,8 +45,9 @@ CANCEL: Final = RunAction(
     tool=_("Cancel this run"),
     question=ngettext_lazy("%d run will be cancelled.", "%d runs will be cancelled."),
     explanation=_(
-        "A cancelled run cannot be brought back. A worker that is at one learns of it at its next heartbeat,"
-        " and its result is dropped."
+        "A cancelled run cannot be brought back. If it is running, its task is stopped within seconds and its"
+        " result is dropped. A task that does not stop is ended with its worker process, whose other runs"
+        " start again."
     ),
     done=ngettext_lazy("%d run was cancelled.", "%d runs were cancelled."),
     log="Cancelled.",

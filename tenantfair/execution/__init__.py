@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tenantfair.execution.context import AttemptEnded, LeaseMonitor, RunContext
+from tenantfair.execution.control import TaskInterrupted
 from tenantfair.execution.execute import execute
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.execution.results import change, from_lease, task_errors
@@ -11,6 +12,7 @@ __all__ = [
     "AttemptEnded",
     "LeaseMonitor",
     "RunContext",
+    "TaskInterrupted",
     "UnknownTask",
     "change",
     "execute",

@@ -21,7 +21,7 @@ import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
-from psycopg.pq import ExecStatus
+from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.rows import tuple_row
 
 from tenantfair.execution.transactions import in_transaction, log_left_open
@@ -29,6 +29,8 @@ from tenantfair.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 
+_ACTIVE: Final = TransactionStatus.ACTIVE
+_CANCEL_SECONDS: Final = 5.0
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 # What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
 _targets: Final[WeakKeyDictionary[BaseDatabaseWrapper, str]] = WeakKeyDictionary()
@@ -108,6 +110,15 @@ class TaskConnections:
             )
             connection.connection = None
         connection.close()
+
+
+def cancel_queries(thread: int) -> None:
+    """Cancel the PostgreSQL queries that the task in `thread` waits for; for any other thread."""
+    for connection in list(_opened.get(thread, ())):
+        session = connection.connection
+        with suppress(psycopg.Error):  # it has closed, or the server is away
+            if isinstance(session, psycopg.Connection) and session.pgconn.transaction_status == _ACTIVE:
+                session.cancel_safe(timeout=_CANCEL_SECONDS)
 
 
 def _on_connect(connection: Any, **_: Any) -> None:

@@ -25,6 +25,7 @@ from tenantfair.claim.base import Lease
 from tenantfair.compat import AnyTaskContext, AnyTaskResult
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import StaleClaim
+from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
 from tenantfair.runs.holder import saved_checkpoint
 
@@ -35,11 +36,13 @@ class LeaseMonitor:
 
     `lost` is set once the worker has lost the lease, and `draining` once it has been asked to stop.
     `excuses(error)` tells whether the task raised `error` because of a database outage.
+    `control` lets the worker stop the task.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
     lost: Event = field(default_factory=Event)
     draining: Event = field(default_factory=Event)
+    control: CallControl = field(default_factory=CallControl, repr=False)
 
 
 class AttemptEnded(BaseException):
@@ -187,8 +190,9 @@ class RunContext(AnyTaskContext):
         return not self.running.monitor.lost.is_set()
 
     def should_yield(self) -> bool:
-        """Return True once the worker is stopping or has lost the run. Makes no query."""
-        return self.running.monitor.draining.is_set() or self.running.monitor.lost.is_set()
+        """True once the worker stops, the run is lost or its time limit has passed. Asks no database."""
+        monitor = self.running.monitor
+        return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_overdue
 
     def snooze(
         self, *, until: datetime | None = None, delay: timedelta | None = None, state: Any = UNSET

@@ -9,19 +9,23 @@ from __future__ import annotations
 import logging
 import os
 import sys
+from collections.abc import Callable
 from contextlib import ExitStack
 from contextvars import Context
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
+from asgiref.sync import iscoroutinefunction
 from django.dispatch import Signal
 from django.utils import timezone
 
 from tenantfair import payloads
 from tenantfair.bounded_errors import bounded
 from tenantfair.claim.base import Lease
-from tenantfair.compat import AnyTask, TaskResultStatus, signals, task_backends
+from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, task_backends
+from tenantfair.conf import get_settings
 from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.execution import results
 from tenantfair.execution.caches import SharedCaches
@@ -59,6 +63,7 @@ def execute(
     - Stored arguments that are no list and mapping, or do not fit the task: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
+    - It ends after its time limit, in whatever way: as if it had raised `TaskTimeout`.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, for a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
@@ -70,10 +75,21 @@ def execute(
     `task_finished` once the run has ended: not for an attempt that will be followed by another. The task uses
     the backends of `caches`, or builds its own.
     """
-    attempt = Attempt(lease, using=using, monitor=monitor or LeaseMonitor())
+    return _execute(Attempt(lease, using=using, monitor=monitor or LeaseMonitor()), worker_id, caches, None)
+
+
+def fail_attempt(lease: Lease, error: Exception, *, using: str, worker_id: str) -> Outcome:
+    """Return and report the outcome that `execute()` gives when the task raises `error`, without a call."""
+    return _execute(Attempt(lease, using=using, monitor=LeaseMonitor()), worker_id, None, error)
+
+
+def _execute(
+    attempt: Attempt, worker_id: str | None, caches: SharedCaches | None, failure: Exception | None
+) -> Outcome:
+    lease = attempt.lease
     try:
         task = resolve(lease.task_path, lease.backend, lease.queue_name)
-        return Context().run(_Execution(task, attempt, worker_id).outcome, caches)
+        return Context().run(_Execution(task, attempt, worker_id).outcome, caches, failure)
     except UnknownTask as error:
         log_safely(
             logger,
@@ -106,8 +122,8 @@ class _Execution:
         self.backend = task_backends[attempt.lease.backend]
         self.result = results.from_lease(task, attempt.lease)
 
-    def outcome(self, caches: SharedCaches | None) -> Outcome:
-        """Set up the empty context for the run's tenant, and make the attempt in it."""
+    def outcome(self, caches: SharedCaches | None, failure: Exception | None) -> Outcome:
+        """Set up the empty context for the run's tenant, and make the attempt in it or count `failure`."""
         tenant_id = self.attempt.lease.tenant_id
         set_run_tenant(tenant_id)
         with ExitStack() as stack:
@@ -120,7 +136,12 @@ class _Execution:
                     stack.enter_context(self.backend.attempt_context(tenant_id))
                 except BaseException as error:
                     return self._retry(error)
-            return self._attempt()
+            if failure is None:
+                return self._attempt()
+            try:
+                raise failure
+            except Exception as error:
+                return self._retry(error)
 
     def _attempt(self) -> Outcome:
         try:
@@ -133,6 +154,8 @@ class _Execution:
         try:
             value = self._call(positional, named)
         except BaseException as error:  # whatever a task raises is one failed attempt
+            if self.attempt.monitor.control.is_abandoned or self._was_stopped_as_lost():
+                return Released(self.attempt.lease, started=True)  # dropped, and no failure to report
             if (ended := _ended_by(error)) is None:
                 return self._retry(error)
             # Use the current lease: this exception may have rolled back a block with checkpoints.
@@ -154,9 +177,7 @@ class _Execution:
         """
         process, transactions, callers_error = os.getpid(), OpenTransactions(), sys.exception()
         try:
-            if hasattr(self.backend, "call_task"):
-                return self.backend.call_task(self.task, positional, named)
-            return self.task.call(*positional, **named)
+            return self.attempt.monitor.control.call(self._bind(positional, named), self._timeout())
         finally:
             error = sys.exception()
             if os.getpid() != process:
@@ -166,6 +187,20 @@ class _Execution:
                     f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
                     " were rolled back. Commit, or leave the atomic block, before the task ends."
                 ) from None
+
+    def _bind(self, positional: list[Any], named: dict[str, Any]) -> Callable[[], Any]:
+        task = self.task
+        if iscoroutinefunction(task.func):
+            task = copy_task(task, func=self.attempt.monitor.control.cancellable(task.func))
+        if hasattr(self.backend, "call_task"):
+            return partial(self.backend.call_task, task, positional, named)
+        return partial(task.call, *positional, **named)
+
+    def _timeout(self) -> float | None:
+        return options_of(self.task).timeout or get_settings().default_timeout
+
+    def _was_stopped_as_lost(self) -> bool:
+        return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()
 
     def _arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """Return the call's arguments; TypeError when the stored ones do not fit the task's signature."""

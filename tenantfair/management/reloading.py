@@ -7,7 +7,6 @@ kills at SIGTERM and a quarter of a second after Ctrl-C, and a worker has to dra
 from __future__ import annotations
 
 import os
-import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +14,7 @@ from typing import Final, NoReturn, Self
 
 from django.utils import autoreload
 
-from tenantfair.management import exiting
+from tenantfair.management.replacing import Replacer
 from tenantfair.worker.stopping import StopRequests
 
 _LOOK_SECONDS: Final = 1.0
@@ -36,9 +35,7 @@ class Reloader:
         self._signals = StopRequests()
         # What has ended the watcher: SystemExit is how Django's tells of a change.
         self._watcher_end: BaseException | None = None
-        # As they are before any task has run.
-        self._folder = os.getcwd()
-        self._environment = {**os.environ, autoreload.DJANGO_AUTORELOAD_ENV: "true"}
+        self._replacer = Replacer({autoreload.DJANGO_AUTORELOAD_ENV: "true"})
 
     def __enter__(self) -> Self:
         autoreload.ensure_echo_on()
@@ -84,16 +81,8 @@ class Reloader:
         Exit hooks run only if `is_drained`, since they could wait for a task, and only until `deadline`.
         """
         if is_drained:
-            exiting.call_later(exiting.seconds_left(deadline), self._replace_process)
-            exiting.run_exit_hooks()
-        self._replace_process()
-
-    def _replace_process(self) -> NoReturn:
-        exiting.kill_children()
-        sys.stdout.flush()
-        sys.stderr.flush()
-        os.chdir(self._folder)
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)  # noqa: S606
+            self._replacer.replace_after_hooks(deadline)
+        self._replacer.replace()
 
     @property
     def _requests(self) -> int:

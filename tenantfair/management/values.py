@@ -37,6 +37,7 @@ _TERM: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?) *([A-Za-z]+)(?:,? +(?:and +)?)
 # What Django's parser may see: ISO 8601 and H:MM:SS. It would also take "P" for zero and guess at "1:30".
 _STANDARD_FORM: Final = re.compile(r"P.*[WDHMS]|([0-9]+ (days?,? )?)?[0-9]+:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?")
 _THOUSANDS: Final = re.compile(r"(?<![0-9:])[1-9][0-9]{0,2}[.,][0-9]{3}(?![0-9])")
+_SIZE: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) *(?:([KMG])(?:i?B)?)?", re.IGNORECASE | re.ASCII)
 _ADVICE: Final = (
     "write a number and a unit, such as 7d or '7 days': s (seconds), m (minutes), h (hours), d (days),"
     " w (weeks)"
@@ -72,6 +73,17 @@ def integer(low: int | None = None, high: int | None = None) -> Callable[[str], 
         return number
 
     return read
+
+
+def size(text: str) -> int:
+    """Read an amount of memory as bytes. Units are powers of 1024, and a bare number is megabytes."""
+    found = _SIZE.fullmatch(text.strip())
+    if found is None or _THOUSANDS.search(text):
+        raise ArgumentTypeError(f"{text!r} is not a size; write a number and a unit, such as 512M or 1.5G")
+    amount = int(float(found[1]) * 1024 ** " KMG".index((found[2] or "M").upper()))
+    if not 1024**2 <= amount <= 1024**4:
+        raise ArgumentTypeError(f"{text!r} is not between 1M and 1024G; a bare number is megabytes")
+    return amount
 
 
 def spell_duration(seconds: float) -> str:

@@ -36,6 +36,15 @@ def extend(leases: Sequence[Lease], *, using: str | None = None) -> dict[UUID, b
     return dict(_statements.retried(alias, lambda: _statements.rows(alias, load("heartbeat_leases"), params)))
 
 
+def held_tokens(leases: Sequence[Lease], *, using: str | None = None) -> set[UUID]:
+    """Return the claim tokens of the leases whose fence still holds, without extending them."""
+    params = {
+        "run_id": [lease.run_id for lease in leases],
+        "claim_token": [lease.claim_token for lease in leases],
+    }
+    return {token for (token,) in _statements.rows(_arguments.database(using), load("held_leases"), params)}
+
+
 def saved_checkpoint(lease: Lease, *, using: str | None = None) -> int:
     """Return the number of the last checkpoint stored under the claim of `lease`, -1 when that is lost."""
     alias = _arguments.database(using)

@@ -5,6 +5,7 @@
     executor      one thread per running task
     heartbeat     renews leases, with a watchdog process for when this one is held up
     completer     stores outcomes, each on its own fence
+    limiter       stops tasks that are past their time limit or have lost their run
     listener      wakes the dispatcher; polling finds the work without it
     timekeeper    fires periodic tasks and prunes finished runs
 
@@ -36,6 +37,7 @@ from tenantfair.logs import log_safely
 from tenantfair.worker import preflight, timekeeper
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.memory import resident_bytes
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.stopping import StopRequests
@@ -57,6 +59,8 @@ _BOOT_OPTIONS: Final = "-c lock_timeout=5s"
 _BOOT_DEADLINE_FACTOR: Final = 4
 # What the threads of a drained worker get to end, even when the drain timeout is over.
 _SHORTEST_CLOSING: Final = 1.0
+# How long a retiring worker waits for the outcomes of the tasks that it cuts off to be stored.
+_CUT_OFF_SECONDS: Final = 4.0
 
 
 def default_worker_id() -> str:
@@ -72,6 +76,10 @@ class Worker:
     `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
     `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
     above its share. Raises `ValueError` for bad `queues` or `reserve`.
+
+    It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
+    left to its thread, unless the worker `owns_process`: then `run()` returns, and the caller must end the
+    process. `owns_process` and `supervisor_pid` are for the command.
 
     `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. Times are seconds; None means what
     the settings say.
@@ -93,6 +101,9 @@ class Worker:
         on_event: Callable[..., None] | None = None,
         queues: Iterable[str] | None = None,
         reserve: int = 0,
+        max_rss: int | None = None,
+        owns_process: bool = False,
+        supervisor_pid: int | None = None,
     ) -> None:
         chosen = get_settings()
         names = validate_queues(queues)
@@ -110,12 +121,19 @@ class Worker:
             metrics_address=metrics_address,
             queues=None if names is None else tuple(sorted(set(names))),
             reserve=validate_reserve(reserve),
+            max_rss=max_rss,
+            owns_process=owns_process,
+            supervisor_pid=supervisor_pid,
         )
         # Set once `run()` has ended.
         self.finished = threading.Event()
         # For the command: when a drain has to end by `time.monotonic()`, and what to call as it begins.
         self.drain_deadline: float | None = None
         self.on_drain: Callable[[], None] = lambda: None
+        # Whether tasks still run that have their outcomes already, and only wait for the process to end.
+        self.has_cut_off = False
+        self._runtime: Runtime | None = None
+        self._is_too_large = False
         self._on_event = on_event
         self._requests = StopRequests()
         self._boot_abandoned = threading.Event()
@@ -150,6 +168,39 @@ class Worker:
     def stop(self) -> None:
         """Drain and end, as after a first signal; a second call ends at once."""
         self._requests.add()
+
+    def pass_on_signals(self, count: int) -> None:
+        """Act as after `count` signals, which a supervisor has received."""
+        self._requests.pass_on(count)
+
+    def retire(self) -> None:
+        """End soon: running tasks get `STOP_GRACE`, and then their runs are given back."""
+        if self._runtime is None:
+            self._requests.pass_on(1)
+        else:
+            self._runtime.retire()
+
+    @property
+    def is_asked_to_stop(self) -> bool:
+        """Whether a signal or `stop()` has asked the worker to end."""
+        return self._requests.count > 0
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether the worker has started, and the database answers it and takes writes."""
+        return self._runtime is not None and self._runtime.healthy
+
+    @property
+    def tasks_left(self) -> int | None:
+        """How many more tasks `max_tasks` allows."""
+        return self.config.max_tasks if self._runtime is None else self._runtime.dispatcher.tasks_left
+
+    @property
+    def wants_successor(self) -> bool:
+        """Whether the worker claims no more because of a stuck task, its memory or `max_tasks`."""
+        if self._runtime is None or self.is_asked_to_stop:
+            return False
+        return self._runtime.retiring_since is not None or self._is_too_large or self.tasks_left == 0
 
     def _refuse_open_transaction(self) -> None:
         if connections[self.config.using].in_atomic_block:
@@ -236,6 +287,7 @@ class Worker:
         )
         try:
             runtime.start()
+            self._runtime = runtime
             self._log(
                 logging.INFO,
                 "worker_started",
@@ -248,6 +300,7 @@ class Worker:
             self._supervise(runtime)
             code = self._drain(runtime)
         finally:
+            runtime.limiter.stop()
             runtime.close_watchdog()
         fatal = runtime.dispatcher.fatal
         if code == EXIT_DRAINED and fatal is not None:
@@ -259,6 +312,17 @@ class Worker:
         while self._requests.count == 0 and not runtime.dispatcher.stopping and not runtime.failed:
             self._look_after(runtime)
             self._requests.wait(_SUPERVISE_SECONDS)
+            self._check_memory(runtime)
+
+    def _check_memory(self, runtime: Runtime) -> None:
+        # Not before the first task: a limit below the size of a new process would restart it for ever.
+        if self.config.max_rss is None or not runtime.has_started_tasks:
+            return
+        if (size := resident_bytes()) > self.config.max_rss:
+            self._is_too_large = True
+            runtime.dispatcher.stop()
+            message = "Worker %s uses %d MiB, more than its limit, and claims no more"
+            self._log(logging.INFO, "worker_too_large", message, self.config.worker_id, size >> 20)
 
     def _look_after(self, runtime: Runtime) -> None:
         runtime.check_watchdog()
@@ -283,12 +347,27 @@ class Worker:
             self._look_after(runtime)
             if self._requests.count > 1 or runtime.failed:
                 return self._abandon(runtime, EXIT_FORCED)
+            if runtime.retiring_since is not None:
+                runtime.drain()
+                end = deadline or runtime.retiring_since + self.config.settings.stop_grace
+                if time.monotonic() > end or runtime.limiter.are_all_stuck:
+                    return self._cut_off(runtime)
             if deadline is not None and time.monotonic() > deadline:
                 return self._abandon(runtime, EXIT_UNDRAINED)
         left = math.inf if deadline is None else deadline - time.monotonic()
         ended = runtime.close(max(left, _SHORTEST_CLOSING))
         self._log(logging.INFO, "worker_stopped", "Worker %s stopped", self.config.worker_id)
         return EXIT_DRAINED if ended else EXIT_UNDRAINED
+
+    def _cut_off(self, runtime: Runtime) -> int:
+        """Store outcomes for the tasks that still run, so that their runs lose nothing with the process."""
+        runtime.limiter.cut_off()
+        if not runtime.wait_until_drained(_CUT_OFF_SECONDS):
+            return self._abandon(runtime, EXIT_UNDRAINED)
+        self.has_cut_off = True
+        message = "Worker %s ends its process to stop the tasks that still run"
+        self._log(logging.WARNING, "worker_retired", message, self.config.worker_id)
+        return EXIT_UNDRAINED
 
     def _abandon(self, runtime: Runtime, code: int) -> int:
         self._log(

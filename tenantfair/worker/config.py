@@ -25,3 +25,8 @@ class WorkerConfig:
     metrics_address: tuple[str, int] | None
     queues: tuple[str, ...] | None = None
     reserve: int = 0
+    max_rss: int | None = None
+    # The process exists for this worker, and may be ended to stop a task.
+    owns_process: bool = False
+    # The process that replaces this one when it ends. Without one, the process replaces itself.
+    supervisor_pid: int | None = None

@@ -128,6 +128,11 @@ class Dispatcher:
         """Whether no further lease may be started."""
         return self._stopping
 
+    @property
+    def tasks_left(self) -> int | None:
+        """How many more launches the limit allows."""
+        return self._left
+
     def run(self) -> None:
         """Poll until `stop()`, a fatal error, or the end of what was to be done."""
         with self._connections.own():

@@ -192,6 +192,9 @@ class Executor:
                 )
             finally:
                 slot.connections.after_task()
+                if held.monitor.control.is_asked:
+                    # The cancellation of a query may still be on its way to one of these sessions.
+                    slot.connections.close()
         except BaseException as error:  # the last resort: the lease must get an outcome
             report_failure(
                 logger,

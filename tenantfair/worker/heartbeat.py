@@ -3,6 +3,9 @@
 A thread of its own on a connection of its own, so neither a task nor the storing of outcomes can hold it up.
 It waits for no lock either: a locked row is tried again every 50 ms until it is free, so
 that a lease which has grown old in a long transaction is renewed soon after this has ended.
+
+Between renewals it reads whether the runs of long tasks are still this worker's, so that a cancelled one is
+stopped without waiting for the next heartbeat.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from django.db import Error, connections
 
 from tenantfair import metrics, policy
 from tenantfair.logs import log_safely
-from tenantfair.runs.holder import extend
+from tenantfair.runs.holder import extend, held_tokens
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.availability import HEARTBEAT, Availability
 from tenantfair.worker.backoff import backoff, is_logged
@@ -40,7 +43,7 @@ class Heartbeat:
     `lease_seconds` is the domain's lease at the start. When another worker's start has shortened it, this
     renews at least four times per that.
     `on_renewed` is told, after each renewal of everything there was to renew, when that began: what has been
-    claimed since then is not renewed yet.
+    claimed since then is not renewed yet. Leases older than `check_interval` are checked that often.
     """
 
     def __init__(
@@ -52,6 +55,7 @@ class Heartbeat:
         lease_seconds: float,
         worker_id: str,
         poll_interval: float = math.inf,
+        check_interval: float = math.inf,
         availability: Availability | None = None,
         on_renewed: Callable[[float], None] = lambda began: None,
     ) -> None:
@@ -62,6 +66,7 @@ class Heartbeat:
         self.lease_seconds = lease_seconds
         self._worker_id = worker_id
         self._poll_interval = poll_interval
+        self._check_interval = check_interval
         self._availability = availability or Availability(connections_of, worker_id)
         self._on_renewed = on_renewed
         self._stopping = threading.Event()
@@ -76,7 +81,14 @@ class Heartbeat:
             due = time.monotonic() + self._pause()
             while not self._stopping.wait(self._until(due)):
                 again = time.monotonic() < due
-                self._safely(self.renew_skipped if again else self.renew)
+                if not again:
+                    self._safely(self.renew)
+                elif self._skipped:
+                    self._safely(self.renew_skipped)
+                elif not self._failures and self._to_check():
+                    self._safely(self.check)
+                else:
+                    continue
                 if self._failures or not again:
                     due = time.monotonic() + self._pause()
 
@@ -86,7 +98,7 @@ class Heartbeat:
 
     def _until(self, due: float) -> float:
         left = max(0.0, due - time.monotonic())
-        return min(left, _SKIPPED_SECONDS) if self._skipped else left
+        return min(left, _SKIPPED_SECONDS if self._skipped else self._check_interval)
 
     def _pause(self) -> float:
         if self._failures:
@@ -105,6 +117,18 @@ class Heartbeat:
         """Renew what is still held of what was locked the last time."""
         skipped = self._skipped
         self._extend([held for held in self._leases.to_renew() if held in skipped])
+
+    def check(self) -> None:
+        """Mark the leases of long tasks that are no longer this worker's."""
+        entries = self._to_check()
+        ours = held_tokens([held.lease for held in entries], using=self._connections.alias)
+        for held in entries:
+            if held.lease.claim_token not in ours and self._leases.lose(held):
+                self._report_loss(held)
+
+    def _to_check(self) -> list[HeldLease]:
+        before = time.monotonic() - self._check_interval
+        return [held for held in self._leases.to_renew() if not held.ended and held.taken_at <= before]
 
     def _safely(self, renew: Callable[[], None]) -> None:
         try:

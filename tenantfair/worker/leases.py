@@ -29,6 +29,11 @@ class HeldLease:
     occupies: bool = True
     # Its outcome is on its way: the database's answer to that tells whether the fence held.
     ended: bool = False
+    concluded: threading.Lock = field(default_factory=threading.Lock)
+
+    def conclude(self) -> bool:
+        """Return True to the first caller only: the task's thread or the limiter gives the one outcome."""
+        return self.concluded.acquire(blocking=False)
 
 
 class HeldLeases:
@@ -44,6 +49,7 @@ class HeldLeases:
         *,
         threads: int,
         write_row: Callable[[int, Lease | None], None] | None = None,
+        write_deadline: Callable[[int, float], None] | None = None,
         excuses: Callable[[Lease, float, BaseException], bool] = lambda lease, began, error: False,
         on_freed: Callable[[], None] = lambda: None,
         on_settled_late: Callable[[], None] = lambda: None,
@@ -51,6 +57,7 @@ class HeldLeases:
         self.draining = threading.Event()
         self._threads = threads
         self._write_row = write_row
+        self._write_deadline = write_deadline
         self._excuses = excuses
         self._on_freed = on_freed
         self._on_settled_late = on_settled_late
@@ -73,6 +80,8 @@ class HeldLeases:
                 if self._rows and self._write_row is not None:
                     held.row = self._rows.pop()
                     self._write_row(held.row, held.lease)
+                    if self._write_deadline is not None:
+                        held.monitor.control.on_deadline = partial(self._write_deadline, held.row)
             self._occupied += len(taken)
             self._running += len(taken)
         return taken
@@ -154,6 +163,11 @@ class HeldLeases:
         """Return the leases that are not known to be lost."""
         with self._changed:
             return [held for held in self._held.values() if not held.monitor.lost.is_set()]
+
+    def unconcluded(self) -> list[HeldLease]:
+        """Return the leases that have no outcome yet, lost ones included."""
+        with self._changed:
+            return [held for held in self._held.values() if not (held.ended or held.concluded.locked())]
 
     def __len__(self) -> int:
         with self._changed:

@@ -10,9 +10,8 @@ from typing import Final
 
 from tenantfair import metrics
 from tenantfair.claim.base import Lease
-from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
-from tenantfair.runs import Released
+from tenantfair.runs import Outcome, Released
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.completer import Completer
@@ -21,23 +20,27 @@ from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLease, HeldLeases
+from tenantfair.worker.limiter import Limiter
 from tenantfair.worker.listener import Listener
-from tenantfair.worker.metrics_server import MetricsServer
+from tenantfair.worker.metrics_server import open_server
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.timekeeper import Timekeeper
-from tenantfair.worker.watchdog import Watchdog
+from tenantfair.worker.watchdog import Ending, Watchdog
 
 logger = logging.getLogger("tenantfair.worker")
 
 _CLOSING_SECONDS: Final = 5.0
 _STALE_SECONDS: Final = 30.0
+# How soon a worker notices that the run of a task has been cancelled.
+_CHECK_SECONDS: Final = 1.0
 _MAY_BE_LEFT: Final = frozenset({"heartbeat", "listener", "timekeeper"})
 
 
 class Runtime:
     """Starts, drains and stops the service threads.
 
-    `prepare` verifies and synchronises the domain; `on_ended` is called when a thread has ended.
+    `prepare` verifies and synchronises the domain; `on_ended` is called when a thread has ended, and when
+    the worker retires.
     """
 
     def __init__(
@@ -53,6 +56,9 @@ class Runtime:
         self._on_ended = on_ended
         # Whether a service thread has died: then this worker can keep none of its promises any more.
         self.failed = False
+        # Since when the process is meant to end, whatever its tasks do.
+        self.retiring_since: float | None = None
+        self.has_started_tasks = False
         self._threads: dict[str, threading.Thread] = {}
         self._beat_seconds = config.settings.heartbeat_seconds
         self._connections = connections_of
@@ -61,6 +67,7 @@ class Runtime:
         self.leases = HeldLeases(
             threads=config.concurrency,
             write_row=self.watchdog.write_row if self.watchdog else None,
+            write_deadline=self.watchdog.write_deadline if self.watchdog and config.owns_process else None,
             excuses=self.availability.excuses,
             on_freed=self._poll,
             on_settled_late=self._poll,
@@ -72,6 +79,7 @@ class Runtime:
             lease_seconds=config.settings.lease_seconds,
             worker_id=config.worker_id,
             poll_interval=config.interval,
+            check_interval=_CHECK_SECONDS,
             availability=self.availability,
             on_renewed=self.watchdog.renewed if self.watchdog else lambda began: None,
         )
@@ -87,10 +95,17 @@ class Runtime:
         self.executor = Executor(
             using=config.using,
             worker_id=config.worker_id,
-            on_outcome=self.completer.put,
+            on_outcome=self._conclude,
             recoveries=lambda: self.availability.recoveries,
         )
         self._timekeeper = Timekeeper(config, connections_of, on_done=self._poll)
+        self.limiter = Limiter(
+            config,
+            self.leases,
+            store=self.completer.put,
+            on_stuck=self.retire,
+            on_look=self.watchdog.alive if self.watchdog else lambda: None,
+        )
         self.dispatcher = Dispatcher(
             connections_of=connections_of,
             free=lambda: self.leases.free,
@@ -118,7 +133,7 @@ class Runtime:
                 on_wakeup=self._poll,
                 worker_id=config.worker_id,
             )
-        self._metrics_server = _metrics_server(config.metrics_address)
+        self._metrics_server = open_server(config.metrics_address)
 
     def start(self) -> None:
         """Start all threads, and the watchdog process."""
@@ -129,6 +144,7 @@ class Runtime:
         services: dict[str, Callable[[], None]] = {
             "heartbeat": self.heartbeat.run,
             "completer": self.completer.run,
+            "limiter": self.limiter.run,
             "dispatcher": self.dispatcher.run,
             "timekeeper": self._timekeeper.run,
         }
@@ -151,7 +167,7 @@ class Runtime:
         late = time.monotonic() - asked_at > self.heartbeat.lease_seconds
         unstarted = [held for held in taken if late or not self._start(held)]
         for held in unstarted:
-            self.completer.put(held, Released(held.lease, started=False), 0.0)
+            self._conclude(held, Released(held.lease, started=False), 0.0)
         return len(taken) - len(unstarted)
 
     def _start(self, held: HeldLease) -> bool:
@@ -170,15 +186,28 @@ class Runtime:
                 extra=about("launch_failed", held.lease, self.config.worker_id),
             )
             return False
+        self.has_started_tasks = True
         return True
+
+    def _conclude(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
+        if held.conclude():
+            self.completer.put(held, outcome, seconds)
+
+    def retire(self) -> None:
+        """Claim no more, because the process has to end."""
+        self.retiring_since = self.retiring_since or time.monotonic()
+        self.dispatcher.stop()
+        self._on_ended()
 
     def drain(self) -> None:
         """Give back what has not begun, and let running tasks know that their thread is wanted back."""
+        if self.leases.draining.is_set():
+            return
         metrics.increment("tenantfair_worker_events_total", event="draining")
         self.leases.draining.set()
         self._timekeeper.stop()
         for held in self.executor.take_unstarted():
-            self.completer.put(held, Released(held.lease, started=False), 0.0)
+            self._conclude(held, Released(held.lease, started=False), 0.0)
 
     def wait_until_drained(self, seconds: float) -> bool:
         """Wait for the claim in flight and for the last lease to go; False when it took longer."""
@@ -197,6 +226,7 @@ class Runtime:
         self.completer.stop()
         self.heartbeat.stop()
         self._timekeeper.stop()
+        self.limiter.stop()
         if self._listener:
             self._listener.stop()
         if self._metrics_server:
@@ -204,7 +234,7 @@ class Runtime:
         seconds = min(seconds, _CLOSING_SECONDS)
         deadline = time.monotonic() + seconds
         ended = self.executor.stop(seconds)
-        for name in ("dispatcher", "completer", "heartbeat", "listener", "timekeeper"):
+        for name in ("dispatcher", "completer", "limiter", "heartbeat", "listener", "timekeeper"):
             if (thread := self._threads.get(name)) is None:
                 continue
             thread.join(max(0.0, deadline - time.monotonic()))
@@ -262,14 +292,8 @@ class Runtime:
             params=lambda: connections_of.params(self.config.using),
             session_settings=connections_of.session_settings,
             deadline_seconds=connections_of.deadline_seconds / 2,
+            ending=Ending(self.config.settings.stop_grace, self.config.using, self.config.supervisor_pid)
+            if self.config.owns_process
+            else None,
             worker_id=self.config.worker_id,
         )
-
-
-def _metrics_server(address: tuple[str, int] | None) -> MetricsServer | None:
-    if address is None:
-        return None
-    try:
-        return MetricsServer(*address)
-    except OSError as error:
-        raise ConfigurationError(f"metrics cannot be served on {address[0]}:{address[1]}: {error}") from error

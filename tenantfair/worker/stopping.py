@@ -28,12 +28,17 @@ class StopRequests:
     """Counts requests to stop: signals, when used as a context manager in the main thread, and `add()`."""
 
     def __init__(self) -> None:
-        self.count = 0
+        self._own = self._passed_on = 0
         self._reader, self._writer = os.pipe()
         os.set_blocking(self._reader, False)
         os.set_blocking(self._writer, False)
         self._previous: dict[int, Any] = {}
         self._previous_fd: int | None = None
+
+    @property
+    def count(self) -> int:
+        """How many requests there were. A signal sent to a supervisor and its children counts once."""
+        return max(self._own, self._passed_on)
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
@@ -50,11 +55,16 @@ class StopRequests:
             signal.set_wakeup_fd(self._previous_fd)
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
-        self.count += 1
+        self._own += 1
 
     def add(self) -> None:
         """Count one request and wake the waiter; for any thread."""
-        self.count += 1
+        self._own += 1
+        self.poke()
+
+    def pass_on(self, count: int) -> None:
+        """Note that there were `count` requests elsewhere, and wake the waiter; for any thread."""
+        self._passed_on = max(self._passed_on, count)
         self.poke()
 
     def poke(self) -> None:

@@ -4,6 +4,9 @@ A C call that keeps the interpreter's lock stops every thread here, the heartbea
 leases of healthy work. So leases are also written into memory shared with a child process, together with the
 time of the last renewal; `watchdog_process` renews them when that falls silent and this process is still
 given CPU time. A stopped, dead or deadlocked worker uses none: its leases end as they should (decision 0006).
+
+The table also holds the deadline of each running task, so that the watchdog can end a process that such a
+call keeps frozen past a time limit or a cancellation (decision 0036).
 """
 
 from __future__ import annotations
@@ -12,7 +15,6 @@ import json
 import logging
 import mmap
 import os
-import struct
 import subprocess
 import sys
 import tempfile
@@ -20,7 +22,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from tenantfair.claim.base import Lease
 from tenantfair.logs import log_safely
@@ -29,9 +31,16 @@ from tenantfair.worker import watchdog_process
 
 logger = logging.getLogger("tenantfair.worker")
 
-_EMPTY: Final = bytes(watchdog_process.ROW_BYTES)
 # How long a process may take to see that it is not wanted any more; one that is connecting does not look.
 _CLOSING_SECONDS: Final = 0.5
+
+
+class Ending(NamedTuple):
+    """What the watchdog needs to end a frozen worker. Without a supervisor, the worker replaces itself."""
+
+    grace: float
+    using: str
+    supervisor: int | None
 
 
 class Watchdog:
@@ -47,6 +56,7 @@ class Watchdog:
         params: Callable[[], Mapping[str, Any]],
         session_settings: Mapping[str, str] | None = None,
         deadline_seconds: float = 10.0,
+        ending: Ending | None = None,
         worker_id: str,
     ) -> None:
         self._rows = rows
@@ -54,12 +64,13 @@ class Watchdog:
         self._params = params
         self._session_settings = dict(session_settings or {})
         self._deadline_seconds = deadline_seconds
+        self._ending = ending
         self._worker_id = worker_id
         self._process: subprocess.Popen[bytes] | None = None
         # The parameters that the process has, and until when they are not compared again.
         self._told: dict[str, Any] = {}
         self._told_until = 0.0
-        size = watchdog_process.HEADER_BYTES + rows * watchdog_process.ROW_BYTES
+        size = watchdog_process.row_start(rows)
         self._file = tempfile.TemporaryFile()  # noqa: SIM115 - closed by stop()
         self._file.truncate(size)
         self._table = mmap.mmap(self._file.fileno(), size)
@@ -67,17 +78,26 @@ class Watchdog:
 
     def renewed(self, began: float) -> None:
         """Note that a renewal of all leases, which began at `began`, has succeeded."""
-        if self._table.closed:
-            return
-        struct.pack_into(watchdog_process.HEADER, self._table, 0, began)
+        self._write_time(watchdog_process.RENEWED_AT, began)
+
+    def alive(self) -> None:
+        """Note that Python code can run in this process."""
+        self._write_time(watchdog_process.ALIVE_AT, time.monotonic())
+
+    def write_deadline(self, row: int, deadline: float) -> None:
+        """Note the deadline of the task in `row`: infinity if it has none, 0 if it does not run."""
+        self._write_time(watchdog_process.row_start(row) + watchdog_process.DEADLINE_AT, deadline)
+
+    def _write_time(self, offset: int, moment: float) -> None:
+        if not self._table.closed:
+            watchdog_process.TIME.pack_into(self._table, offset, moment)
 
     def write_row(self, row: int, lease: Lease | None) -> None:
         """Put a lease into `row`, or clear it."""
         if self._table.closed:
             return  # stopped; a task that outlives its worker ends late
-        content = _EMPTY if lease is None else lease.run_id.bytes + lease.claim_token.bytes
-        start = watchdog_process.HEADER_BYTES + row * watchdog_process.ROW_BYTES
-        self._table[start : start + watchdog_process.ROW_BYTES] = content
+        ids = (b"", b"") if lease is None else (lease.run_id.bytes, lease.claim_token.bytes)
+        watchdog_process.ROW.pack_into(self._table, watchdog_process.row_start(row), *ids, 0.0)
 
     @property
     def pid(self) -> int | None:
@@ -197,6 +217,9 @@ class Watchdog:
             "settings": self._session_settings,
             "deadline": self._deadline_seconds,
             "sql": load("heartbeat_leases"),
+            "held_sql": load("held_leases"),
+            "ending": self._ending and self._ending._asdict(),
+            "worker_id": self._worker_id,
         }
 
     def _extra(self, event: str) -> dict[str, str]:

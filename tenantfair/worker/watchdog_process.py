@@ -1,4 +1,4 @@
-"""Watchdog process: renews leases while a task holds the GIL. Runs as a script, without Django.
+"""Watchdog process: renews leases while a task holds the GIL. Runs as a script.
 
 Reads one line of JSON from its input, then looks at the shared table once per heartbeat interval. Further
 lines are connection parameters, for the next connection. It renews only when the worker's last renewal is
@@ -6,9 +6,13 @@ more than one and a half intervals old and the worker has used CPU time since th
 that first happens, and ends when its input closes or its parent is another process.
 
 Renewals are fenced by run id and claim token: a stale or half written row of the table renews nothing.
+
+Where the worker owns its process, this also ends it when it stays frozen a grace past a task's time limit or
+cancellation. Only then is Django set up here, to record the outcomes that the worker no longer can.
 """
 
 import json
+import math
 import mmap
 import os
 import select
@@ -17,14 +21,36 @@ import struct
 import subprocess
 import sys
 import time
-from typing import Any
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, NamedTuple
 from uuid import UUID
 
-HEADER = "=d"
-HEADER_BYTES = 8
-ROW_BYTES = 32
+# The table: the times of the last renewal and of the last sign of life, then a row for each lease.
+TIME = struct.Struct("=d")
+RENEWED_AT, ALIVE_AT = 0, TIME.size
+ROW = struct.Struct("=16s16sd")
+DEADLINE_AT = ROW.size - TIME.size
+# Makes a frozen worker replace its process: a signal that hardly any program uses. Windows has no watchdog.
+REPLACE_SIGNAL = getattr(signal, "SIGVTALRM", signal.SIGTERM)
 
 _SILENCE = 1.5
+_LOOK_SECONDS = 0.5
+_FROZEN_LOOKS = 3
+_SIGNAL_SECONDS = 0.001
+_REPLACE_SECONDS = 10.0
+
+
+class _Row(NamedTuple):
+    run_id: UUID
+    token: UUID
+    # Infinity for a task without a time limit, 0 for one that does not run.
+    deadline: float
+
+
+def row_start(row: int) -> int:
+    """Return the offset of a row in the table."""
+    return 2 * TIME.size + row * ROW.size
 
 
 def main() -> None:
@@ -35,7 +61,7 @@ def main() -> None:
     while lines.open and not lines.found:
         lines.read()
     if lines.found:
-        _Renewer(json.loads(lines.found.pop(0)), lines).run()
+        _Watch(json.loads(lines.found.pop(0)), lines).run()
 
 
 class _Lines:
@@ -54,8 +80,14 @@ class _Lines:
         *lines, self._rest = (self._rest + received).split(b"\n")
         self.found += lines
 
+    def wait(self, seconds: float) -> bool:
+        """Take what comes within `seconds`, and return whether the worker's end is still open."""
+        if select.select([self.number], [], [], seconds)[0]:
+            self.read()
+        return self.open
 
-class _Renewer:
+
+class _Watch:
     def __init__(self, configuration: dict[str, Any], lines: _Lines) -> None:
         self._lines = lines
         self._worker: int = configuration["worker"]
@@ -64,7 +96,15 @@ class _Renewer:
         self._settings: dict[str, str] = configuration["settings"]
         self._deadline: float = configuration["deadline"]
         self._sql: str = configuration["sql"]
-        size = HEADER_BYTES + configuration["rows"] * ROW_BYTES
+        self._held_sql: str = configuration["held_sql"]
+        self._ending: dict[str, Any] = configuration["ending"] or {}
+        self._worker_id: str = configuration["worker_id"]
+        self._alive_at = 0.0
+        self._silent_looks = 0
+        # When this process first saw that a claim token is lost, and that the supervisor is gone.
+        self._lost_at: dict[UUID, float] = {}
+        self._orphaned_at = math.inf
+        size = row_start(configuration["rows"])
         self._table = mmap.mmap(configuration["table"], size, access=mmap.ACCESS_READ)
         self._connection: Any = None
         self._failing = False
@@ -77,21 +117,84 @@ class _Renewer:
         while os.getppid() == self._worker:
             while self._lines.found:
                 self._params = json.loads(self._lines.found.pop(0))
-            if select.select([self._lines.number], [], [], max(0.0, due - time.monotonic()))[0]:
-                self._lines.read()
-                if not self._lines.open:
-                    return
+            pause = min(max(0.0, due - time.monotonic()), _LOOK_SECONDS if self._ending else math.inf)
+            if not self._lines.wait(pause):
+                return
+            if self._ending and self._must_end():
+                self._end_worker()
+            if time.monotonic() < due:
                 continue
             due = time.monotonic() + self._interval
             before, used = used, cpu_time(self._worker)
-            (renewed_at,) = struct.unpack_from(HEADER, self._table)
-            if time.monotonic() - renewed_at > _SILENCE * self._interval and used != before:
-                self._renew()
+            if time.monotonic() - self._time(RENEWED_AT) > _SILENCE * self._interval and used != before:
+                self._query(self._sql)
 
-    def _renew(self) -> None:
-        leases = self._leases()
+    def _must_end(self) -> bool:
+        """Return whether the worker is frozen, and one of its tasks should have stopped a grace ago."""
+        now, grace = time.monotonic(), self._ending["grace"]
+        before, self._alive_at = self._alive_at, self._time(ALIVE_AT)
+        # Counted in looks, not by the clock: after a pause of the whole container both processes wake up.
+        self._silent_looks = self._silent_looks + 1 if self._alive_at == before else 0
+        if self._silent_looks < _FROZEN_LOOKS or is_stopped(self._worker):
+            self._lost_at.clear()
+            return False
+        running = [row for row in self._rows() if row.deadline]
+        if (found := self._query(self._held_sql)) is not None:
+            for token in {row.token for row in running} - {token for (token,) in found}:
+                self._lost_at.setdefault(token, now)
+        if self._ending["supervisor"] is not None and not exists(self._ending["supervisor"]):
+            self._orphaned_at = min(self._orphaned_at, now)
+        stops = (min(row.deadline, self._lost_at.get(row.token, math.inf)) for row in running)
+        return now > min([self._orphaned_at, *stops]) + grace
+
+    def _end_worker(self) -> None:
+        """End the worker's process, and then record an outcome for each of its runs."""
+        now = time.monotonic()
+        # Before the worker ends, so that its leases do not run out while Django starts.
+        self._query(self._sql)
+        settle = self._load_settle()
+        self._query(self._sql)
+        if self._time(ALIVE_AT) != self._alive_at:
+            return  # it runs again, and stops its tasks by itself
+        self._say("a task holds the GIL past a time limit or a cancellation; ending the process")
+        if self._ending["supervisor"] is None:
+            # The worker's end of the pipe closes when its process is replaced.
+            give_up_at = time.monotonic() + _REPLACE_SECONDS
+            while self._lines.wait(_SIGNAL_SECONDS) and time.monotonic() < give_up_at:
+                self._signal(REPLACE_SIGNAL)
+        if self._lines.open:
+            self._signal(signal.SIGKILL)
+        if settle is not None:
+            rows = self._rows()
+            settle(
+                {row.token: row.run_id for row in rows},
+                {row.token for row in rows if 0.0 < row.deadline <= now},
+                using=self._ending["using"],
+                worker_id=self._worker_id,
+            )
+        sys.stderr.flush()
+        os._exit(0)  # threads that the host's code has started must not keep this process
+
+    def _load_settle(self) -> Callable[..., None] | None:
+        try:
+            import django  # noqa: PLC0415 - most watchdogs never need it
+
+            django.setup()
+            from tenantfair.worker.frozen import settle  # noqa: PLC0415
+        except Exception as error:  # the host's settings and apps may raise anything
+            self._say(f"Django cannot be set up, so runs go on when their leases end: {error!r}")
+            return None
+        return settle
+
+    def _signal(self, number: int) -> None:
+        if os.getppid() == self._worker:
+            os.kill(self._worker, number)
+
+    def _query(self, sql: str) -> list[Any] | None:
+        """Run a statement on all leases and return its rows; None if it has failed."""
+        leases = self._rows()
         if not leases:
-            return
+            return []
         import psycopg  # noqa: PLC0415 - most watchdogs never connect
 
         from tenantfair.db.deadlines import Deadline  # noqa: PLC0415
@@ -104,37 +207,63 @@ class _Renewer:
             setup = [
                 cursor.mogrify("SELECT set_config(%s, %s, true);", pair) for pair in self._settings.items()
             ]
-            run_ids, tokens = zip(*leases, strict=True)
-            renewal = cursor.mogrify(self._sql, {"run_id": list(run_ids), "claim_token": list(tokens)})
+            params = {"run_id": [row.run_id for row in leases], "claim_token": [row.token for row in leases]}
             with Deadline(lambda: self._connection, self._deadline):
-                cursor.execute("\n".join([*setup, renewal]))
-            self._failing = False
+                cursor.execute("\n".join([*setup, cursor.mogrify(sql, params)]))
+            while cursor.nextset():
+                pass
         except psycopg.Error as error:
             if not self._failing:
-                print(f"tenantfair watchdog of worker {self._worker}: {error}", file=sys.stderr, flush=True)  # noqa: T201
+                self._say(str(error))
             self._failing = True
             if self._connection is not None:
                 self._connection.close()
                 self._connection = None
+            return None
+        self._failing = False
+        return cursor.fetchall()
 
-    def _leases(self) -> list[tuple[UUID, UUID]]:
-        table = self._table[HEADER_BYTES:]
-        rows = (table[start : start + ROW_BYTES] for start in range(0, len(table), ROW_BYTES))
-        return [(UUID(bytes=row[:16]), UUID(bytes=row[16:])) for row in rows if any(row[16:])]
+    def _rows(self) -> list[_Row]:
+        return [
+            _Row(UUID(bytes=run_id), UUID(bytes=token), deadline)
+            for run_id, token, deadline in ROW.iter_unpack(self._table[row_start(0) :])
+            if any(token)
+        ]
+
+    def _time(self, offset: int) -> float:
+        return float(TIME.unpack_from(self._table, offset)[0])
+
+    def _say(self, message: str) -> None:
+        with suppress(OSError):
+            print(f"tenantfair watchdog of worker {self._worker}: {message}", file=sys.stderr, flush=True)  # noqa: T201
 
 
 def cpu_time(pid: int) -> str:
     """Return the CPU time that a process has used, in whatever form the system tells it."""
+    return _status(pid, slice(11, 13), "time")
+
+
+def is_stopped(pid: int) -> bool:
+    """Return whether a signal or a debugger has stopped a process."""
+    return _status(pid, slice(1), "state").startswith(("T", "t"))
+
+
+def exists(pid: int) -> bool:
+    """Return whether a process exists and has not ended."""
+    return _status(pid, slice(1), "state")[:1] not in ("", "Z")
+
+
+def _status(pid: int, fields: slice, keyword: str) -> str:
+    """Return `fields` of /proc/PID/stat, counted from the state; without that file, `keyword` of ps."""
     try:
         with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
-            # The name, in parentheses, may hold anything. The state follows as field 3, utime and stime
-            # are fields 14 and 15.
-            after_name = stat.read().rpartition(")")[2].split()
-        return " ".join(after_name[11:13])
+            # The name, in parentheses, may hold anything.
+            return " ".join(stat.read().rpartition(")")[2].split()[fields])
     except OSError:
-        command = ["ps", "-o", "time=", "-p", str(pid)]
-        answer = subprocess.run(command, check=False, capture_output=True, text=True)  # noqa: S603
-        return answer.stdout.strip()
+        command = ["ps", "-o", f"{keyword}=", "-p", str(pid)]
+        with suppress(OSError):  # a small image has no ps
+            return subprocess.run(command, check=False, capture_output=True, text=True).stdout.strip()  # noqa: S603
+        return ""
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from django.core.management import get_commands, load_command_class
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from tenantfair.management.values import DAY, HOUR, duration, integer, spell_duration
+from tenantfair.management.values import DAY, HOUR, duration, integer, size, spell_duration
 
 read = duration(0, 1000 * DAY)
 
@@ -93,3 +93,16 @@ def test_any_text_gives_every_option_a_value_or_a_usage_error(text):
     for option in OPTIONS:
         with suppress(ArgumentTypeError):
             assert option.type(text) is not None
+
+
+@pytest.mark.parametrize(
+    ("text", "megabytes"), [("512", 512), ("512M", 512), (" 512 MiB ", 512), ("1.5gb", 1536), ("2048K", 2)]
+)
+def test_a_size_is_read_with_or_without_a_unit(text, megabytes):
+    assert size(text) == megabytes * 1024**2
+
+
+@pytest.mark.parametrize("text", ["", "0", "-1", "M", "1K", "1,5G", "1.500M", "536870912", "nan", "5 MM"])
+def test_a_size_that_is_unclear_or_out_of_range_is_refused(text):
+    with pytest.raises(ArgumentTypeError):
+        size(text)

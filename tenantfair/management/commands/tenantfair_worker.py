@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import sys
 import time
 from argparse import ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
@@ -15,13 +16,31 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.failures import FRAMEWORK_LOGGERS
-from tenantfair.management import exiting
+from tenantfair.management import exiting, replacing
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
 from tenantfair.management.reloading import Reloader, is_first_start
-from tenantfair.management.values import DAY, HOUR, duration, integer
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
+from tenantfair.management.values import DAY, HOUR, duration, integer, size
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
+from tenantfair.worker.child import SupervisorLink
+from tenantfair.worker.supervisor import Supervisor
 
 _SWITCH_SECONDS: Final = 0.001
+_LONGEST_WORKER_ID: Final = 63
+# The options that a supervisor hands to its children as they are.
+_CHILD_OPTIONS: Final = (
+    "batch",
+    "concurrency",
+    "database",
+    "drain_timeout",
+    "interval",
+    "max_rss",
+    "max_tasks",
+    "no_listen",
+    "queue",
+    "reload",
+    "reserve",
+    "verbosity",
+)
 
 HELP: Final = """\
 Claim runs of one fairness domain (one database and schema) and run them until told to stop.
@@ -30,6 +49,8 @@ A worker serves all queues unless --queue names some. A tenant's cap holds acros
 
 SIGTERM or SIGINT drains: nothing more is claimed, what has not begun is given back, running tasks may end or
 yield until --drain-timeout. A second signal ends the process at once.
+
+A task that does not stop at its time limit or after a cancel is ended with its process, which is replaced.
 
 Exit codes: 0 drained, 1 forced by a second signal or one of its own threads has died, 2 wrong usage, 75 tasks
 still ran at the drain timeout, 78 settings or a schema that do not fit.
@@ -46,6 +67,9 @@ class Command(BaseCommand):
     requires_system_checks = ()
     _last_worker: Worker | None = None
     _owns_process = False
+    # How this process is replaced: by its supervisor, by itself, or, if it is a host's, not at all.
+    _link: SupervisorLink | None = None
+    _replacer: replacing.Replacer | None = None
 
     def run_from_argv(self, argv: list[str]) -> None:
         self._owns_process = True
@@ -72,6 +96,12 @@ class Command(BaseCommand):
             help='tasks at once; TENANTFAIR["CONCURRENCY"] unless given',
         )
         parser.add_argument(
+            "--processes",
+            type=integer(1, 256),
+            metavar="N",
+            help="supervise N worker processes, each with --concurrency threads (default: work in this one)",
+        )
+        parser.add_argument(
             "--queue",
             action="append",
             type=_queue,
@@ -91,7 +121,16 @@ class Command(BaseCommand):
             help="end with 0 once nothing in its queues can start; throttled and paused runs stay",
         )
         parser.add_argument(
-            "--max-tasks", type=integer(1), metavar="N", help="start N tasks, then drain and end with 0"
+            "--max-tasks",
+            type=integer(1),
+            metavar="N",
+            help="start N tasks, then drain and end with 0; with --processes, replace each after N tasks",
+        )
+        parser.add_argument(
+            "--max-rss",
+            type=size,
+            metavar="SIZE",
+            help="replace a worker process that uses more memory than this, such as 512M or 2G",
         )
         parser.add_argument(
             "--interval",
@@ -137,17 +176,28 @@ class Command(BaseCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
+        if (link := SupervisorLink.inherited()) is not None:
+            self._link = link
+            options |= link.options
         alias = options["database"]
         if alias is not None and alias not in django_settings.DATABASES:
             raise CommandError(
                 f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE
             )
         _show_log(options["verbosity"])
-        ends_by_itself = options["batch"] or options["max_tasks"] is not None
-        reloads = options["reload"]
-        if reloads is None:
-            reloads = django_settings.DEBUG and not ends_by_itself
-        if reloads:
+        if options["reload"] is None:
+            ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
+            options["reload"] = django_settings.DEBUG and not ends_by_itself
+        if options["processes"] is not None:
+            self._supervise(options)
+            return
+        if self._link is None and self._owns_process and replacing.is_own_command_line():
+            options["max_tasks"] = replacing.take_over(options["max_tasks"])
+            self._replacer = replacing.Replacer()
+            self._replacer.when_frozen(self._end_frozen)
+        if options["reload"] and self._link is not None:
+            self._work_until_changed(options)
+        elif options["reload"]:
             if is_first_start():
                 _require_settings()
             self._work_until_reloaded(options)
@@ -156,6 +206,31 @@ class Command(BaseCommand):
         # Under `call_command()` the exit is the caller's business, unless a signal has asked for it.
         if not self._owns_process and self._last_worker and self._last_worker.drain_deadline is not None:
             exiting.limit_exit(EXIT_DRAINED, self._exit_deadline())
+
+    def _supervise(self, options: dict[str, Any]) -> None:
+        if os.name != "posix":
+            raise CommandError("--processes needs a POSIX system", returncode=EXIT_USAGE)
+        _require_settings()
+        command, environment = replacing.command_line(), dict(os.environ)
+        if not (self._owns_process and replacing.is_own_command_line()):
+            if "DJANGO_SETTINGS_MODULE" not in environment:
+                raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
+            command = [sys.executable, "-m", "django", "tenantfair_worker"]
+            environment["PYTHONPATH"] = os.pathsep.join(sys.path)
+        drain_timeout = options["drain_timeout"]
+        with exit_codes():
+            code = Supervisor(
+                processes=options["processes"],
+                command=command,
+                environment=environment,
+                options=lambda number: _child_options(options, number),
+                drain_timeout=get_settings().drain_timeout if drain_timeout is None else drain_timeout,
+                until_idle=options["batch"],
+                health_file=options["health_file"],
+                metrics_address=options["metrics_port"],
+            ).run()
+        if code != EXIT_DRAINED:
+            raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
 
     def _exit_deadline(self) -> float:
         """Return when the process must be gone: at the end of the drain, else a drain timeout from now."""
@@ -180,6 +255,9 @@ class Command(BaseCommand):
                 metrics_address=options["metrics_port"],
                 queues=queues,
                 reserve=options["reserve"],
+                max_rss=options["max_rss"],
+                owns_process=self._link is not None or self._replacer is not None,
+                supervisor_pid=self._link.supervisor_pid if self._link else None,
             )
 
     def _run(self, worker: Worker) -> int:
@@ -187,6 +265,8 @@ class Command(BaseCommand):
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         self._last_worker = worker
         worker.on_drain = lambda: exiting.abort_if_frozen(worker.config.drain_timeout)
+        if self._link is not None:
+            self._link.attach(worker)
         try:
             with exit_codes():
                 return worker.run()
@@ -198,6 +278,15 @@ class Command(BaseCommand):
         finally:
             if worker.drain_deadline is not None:
                 exiting.cancel_abort()
+            if self._link is not None:
+                self._link.report(worker)
+
+    def _work_until_changed(self, options: dict[str, Any]) -> None:
+        """Work as a supervisor's child, which ends at a change of code: its successor loads the new code."""
+        with Reloader() as reloader:
+            worker = self._worker(options)
+            code = reloader.supervise(lambda: self._run(worker), worker.stop)
+        self._leave(code)
 
     def _work_until_reloaded(self, options: dict[str, Any]) -> None:
         code = EXIT_DRAINED
@@ -213,7 +302,21 @@ class Command(BaseCommand):
         if reloader.should_restart:
             reloader.restart(is_drained=code == EXIT_DRAINED, deadline=self._exit_deadline())
 
+    def _end_frozen(self) -> None:
+        """End all tasks at the watchdog's signal; the watchdog then records their outcomes."""
+        worker = self._last_worker
+        if self._replacer is None or worker is None or worker.is_asked_to_stop or worker.tasks_left == 0:
+            os._exit(EXIT_UNDRAINED)
+        self._replacer.replace_now(worker.tasks_left)
+
     def _leave(self, code: int) -> None:
+        if (worker := self._last_worker) is not None and code in (EXIT_DRAINED, EXIT_UNDRAINED):
+            if self._replacer is not None and worker.wants_successor and worker.tasks_left != 0:
+                if code == EXIT_DRAINED:
+                    self._replacer.replace_after_hooks(self._exit_deadline(), worker.tasks_left)
+                self._replacer.replace(worker.tasks_left)
+            if worker.has_cut_off:
+                exiting.exit_now(EXIT_DRAINED)
         if code == EXIT_DRAINED:
             return
         # Tasks still run in threads that nothing can end; an ordinary exit would wait or crash under them.
@@ -222,6 +325,17 @@ class Command(BaseCommand):
         else:
             message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
         exiting.exit_now(code, lambda: self.stderr.write(message))
+
+
+def _child_options(options: dict[str, Any], number: int) -> dict[str, Any]:
+    """Return the options of a supervisor's child. The health file and the metrics port stay with it."""
+    worker_id, suffix = options["worker_id"], f"-{number}"
+    return {name: options[name] for name in _CHILD_OPTIONS} | {
+        "worker_id": worker_id and worker_id[: _LONGEST_WORKER_ID - len(suffix)] + suffix,
+        "processes": None,
+        "health_file": None,
+        "metrics_port": None,
+    }
 
 
 def _require_settings() -> None:
@@ -247,7 +361,7 @@ def _show_log(verbosity: int) -> None:
 
 
 def _worker_id(text: str) -> str:
-    if not (text.isascii() and text.isprintable() and 1 <= len(text) <= 63):
+    if not (text.isascii() and text.isprintable() and 1 <= len(text) <= _LONGEST_WORKER_ID):
         raise ArgumentTypeError(f"{text!r} is not 1..63 printable ASCII characters")
     return text
 

@@ -51,6 +51,13 @@ def until(condition: Callable[[], Any], what: str, seconds: float = LONGEST_WAIT
     return found
 
 
+def is_running(pid: int | None) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
+    except OSError:
+        return False
+
+
 class WorkerProcess:
     """One `manage.py tenantfair_worker`; its log is a file."""
 
@@ -159,13 +166,13 @@ class Stage:
             return cursor.fetchall() if cursor.description else []
 
     def enqueue(self, task: str, *args: Any, tenant: str = "acme", count: int = 1) -> list[str]:
-        """Create runs of `tests.long.processes.tasks.TASK` and return their ids."""
+        """Create runs of a task in `tasks.py`, or of `MODULE.TASK` beside it, and return their ids."""
         ids = [str(uuid.uuid4()) for _ in range(count)]
         self.query(
             "INSERT INTO tenantfair_run (run_id, tenant_id, task_path, args, wake_at)"
             " SELECT run_id, %s, %s, %s::jsonb, clock_timestamp() FROM unnest(%s::uuid[]) AS run_id",
             tenant,
-            f"tests.long.processes.tasks.{task}",
+            f"tests.long.processes.{task if '.' in task else f'tasks.{task}'}",
             json.dumps(args),
             ids,
         )

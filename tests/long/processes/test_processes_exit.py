@@ -8,16 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.long.processes.stage import until
+from tests.long.processes.stage import is_running, until
 
 UNSHARE = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
-
-
-def is_running(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    except OSError:
-        return False
 
 
 @pytest.mark.parametrize("kind", ["thread", "exit hook", "thread pool", "child"])

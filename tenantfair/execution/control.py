@@ -1,0 +1,136 @@
+"""Stops the call of a task from another thread, as far as Python can do that within a process."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import math
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial, wraps
+from types import TracebackType
+from typing import Any
+
+from tenantfair.exceptions import TaskTimeout
+
+
+class TaskInterrupted(BaseException):
+    """Raised inside a task that is past its time limit or has lost its run. Clean up and let it pass."""
+
+
+class CallControl:
+    """The state of one task's call, shared by the task's thread and the worker.
+
+    `on_deadline` is told the deadline when the call begins (infinity without a limit), and 0 when it ends.
+    """
+
+    __slots__ = (
+        "_cancel",
+        "_is_coroutine",
+        "_lock",
+        "deadline",
+        "is_abandoned",
+        "is_asked",
+        "on_deadline",
+        "thread",
+        "timeout",
+    )
+
+    def __init__(self) -> None:
+        self.on_deadline: Callable[[float], None] | None = None
+        self.timeout: float | None = None
+        # By `time.monotonic()`.
+        self.deadline = math.inf
+        # The identifier of the task's thread, while the call lasts.
+        self.thread: int | None = None
+        self.is_asked = False
+        # The worker has recorded an outcome without waiting for the call to end.
+        self.is_abandoned = False
+        self._lock = threading.Lock()
+        self._is_coroutine = False
+        self._cancel: Callable[[], object] | None = None
+
+    def call(self, function: Callable[[], Any], timeout: float | None) -> Any:
+        """Return `function()`. Raise `TaskTimeout` if it ends after `timeout`, however it ends."""
+        if timeout is not None:
+            self.timeout, self.deadline = timeout, time.monotonic() + timeout
+        try:
+            value = self._interruptible(function)
+        except BaseException as error:
+            if self.is_overdue:
+                raise timeout_error(timeout) from error
+            raise
+        finally:
+            if self.on_deadline is not None:
+                self.on_deadline(0.0)
+        if self.is_overdue:
+            raise timeout_error(timeout)
+        return value
+
+    def _interruptible(self, function: Callable[[], Any]) -> Any:
+        if self.on_deadline is not None:
+            self.on_deadline(self.deadline)
+        try:
+            try:
+                self.thread = threading.get_ident()
+                return function()
+            finally:
+                self._leave()
+        finally:
+            # The one interruption may have hit the first `_leave()`. If it is still pending, it arrives here.
+            self._leave()
+
+    def _leave(self) -> None:
+        with self._lock:
+            self.thread = None
+
+    def cancellable(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap a coroutine function so that `ask()` cancels it."""
+        self._is_coroutine = True
+
+        @wraps(function)
+        async def run(*args: Any, **kwargs: Any) -> Any:
+            if (task := asyncio.current_task()) is not None:
+                self._cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
+            if self.is_asked:
+                raise asyncio.CancelledError
+            return await function(*args, **kwargs)
+
+        return run
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the time limit has passed."""
+        return self.timeout is not None and time.monotonic() >= self.deadline
+
+    def ask(self) -> None:
+        """Ask the task to end: a coroutine is cancelled, and a function can see it in its context."""
+        self.is_asked = True
+        if self._cancel is not None:
+            with suppress(RuntimeError):  # its loop has closed
+                self._cancel()
+
+    def interrupt(self) -> None:
+        """Raise `TaskInterrupted` in a function's thread when it next runs Python code. Call it only once."""
+        with self._lock:
+            if self.thread is not None and not self._is_coroutine:
+                ctypes.pythonapi.PyThreadState_SetAsyncExc(
+                    ctypes.c_ulong(self.thread), ctypes.py_object(TaskInterrupted)
+                )
+
+    def stack(self) -> TracebackType | None:
+        """Return where the task's thread is now, as a traceback."""
+        frame, found = sys._current_frames().get(self.thread or 0), None
+        while frame is not None and frame.f_code is not CallControl._interruptible.__code__:
+            found = TracebackType(found, frame, frame.f_lasti, frame.f_lineno or 0)
+            frame = frame.f_back
+        return found
+
+
+def timeout_error(timeout: float | None) -> TaskTimeout:
+    """Return the error of an attempt that has exceeded `timeout` seconds."""
+    limit = "" if timeout is None else f" of {timeout:g} s"
+    return TaskTimeout(f"the task exceeded its time limit{limit}")

@@ -1,0 +1,42 @@
+"""Records outcomes for a worker that the watchdog has ended because a task held the GIL past its grace.
+
+The watchdog process imports this only then, after it has set Django up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from uuid import UUID
+
+from tenantfair import runs
+from tenantfair.claim.base import Lease
+from tenantfair.execution.control import timeout_error
+from tenantfair.execution.execute import fail_attempt
+from tenantfair.models import Run
+
+
+def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, worker_id: str) -> None:
+    """Fail the attempts whose tokens are `overdue`, and give the others back with no attempt spent.
+
+    `held` has the run id of each claim token.
+    """
+    found = Run.objects.using(using).filter(run_id__in=held.values(), claim_token__in=held)
+    outcomes = [
+        fail_attempt(lease, timeout_error(None), using=using, worker_id=worker_id)
+        if lease.claim_token in overdue
+        else runs.Released(lease, started=False)
+        for lease in map(_lease, found)
+    ]
+    runs.finish(outcomes, using=using)
+
+
+def _lease(run: Run) -> Lease:
+    renamed = {
+        "attempt": run.claim_attempts,
+        "signals": run.pending_signals,
+        "abandons": run.claim_abandons,
+        # Only the claim knew these two, and no outcome depends on them.
+        "work_class": "admitted_ready",
+        "eligible_at": run.claimed_at,
+    }
+    return Lease._make(renamed[name] if name in renamed else getattr(run, name) for name in Lease._fields)

@@ -1,0 +1,165 @@
+"""Stops tasks that are past their time limit or whose run is lost, in three steps (decision 0036).
+
+    at once                  the task is asked: `should_yield()` is True, a coroutine is cancelled
+    a third into the grace   `TaskInterrupted` is raised in its thread, and its queries are cancelled
+    after the grace          it is stuck: only the end of its process can stop it
+
+A worker that owns its process then retires, to be replaced. In a host's process it abandons the thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from typing import Final
+
+from django.db import connections
+
+from tenantfair import metrics
+from tenantfair.execution.connections import cancel_queries
+from tenantfair.execution.control import timeout_error
+from tenantfair.execution.execute import fail_attempt
+from tenantfair.logs import log_safely
+from tenantfair.runs import Outcome, Released, Retry
+from tenantfair.runs.log_facts import about
+from tenantfair.runs.outcomes import retry_backoff
+from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.leases import HeldLease, HeldLeases
+
+logger = logging.getLogger("tenantfair.worker")
+
+_LOOK_SECONDS: Final = 0.2
+_INTERRUPT_SHARE: Final = 1 / 3
+# Time for a retiring process to end, so that a retry does not run beside the attempt that is stuck.
+_SHORTEST_RETRY: Final = timedelta(seconds=1)
+
+
+@dataclass(slots=True)
+class _Stopping:
+    asked_at: float
+    is_interrupted: bool = False
+    is_stuck: bool = False
+
+
+class Limiter:
+    """Watches the running tasks from a thread of its own.
+
+    `store` takes the outcomes of tasks that have not ended. `on_stuck` is called when the process has to end,
+    and `on_look` at each look, as a sign that Python code can run.
+    """
+
+    def __init__(
+        self,
+        config: WorkerConfig,
+        leases: HeldLeases,
+        *,
+        store: Callable[[HeldLease, Outcome, float], None],
+        on_stuck: Callable[[], None],
+        on_look: Callable[[], None],
+    ) -> None:
+        self._config = config
+        self._leases = leases
+        self._store = store
+        self._on_stuck = on_stuck
+        self._on_look = on_look
+        self._ending = threading.Event()
+        self._stopping: dict[HeldLease, _Stopping] = {}
+
+    def run(self) -> None:
+        """Watch until `stop()`."""
+        while not self._ending.wait(_LOOK_SECONDS):
+            self._on_look()
+            self.look(time.monotonic())
+
+    def stop(self) -> None:
+        """Let `run()` end."""
+        self._ending.set()
+
+    def look(self, now: float) -> None:
+        """Take the step that is due at `now` for each task that has to stop."""
+        self._stopping = {
+            held: self._stopping.get(held) or self._ask(held, now)
+            for held in self._leases.unconcluded()
+            if held in self._stopping or _must_stop(held, now)
+        }
+        grace = self._config.settings.stop_grace
+        for held, stopping in self._stopping.items():
+            waited = now - stopping.asked_at
+            if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
+                stopping.is_interrupted = True
+                held.monitor.control.interrupt()
+                if (thread := held.monitor.control.thread) is not None:
+                    _in_thread(cancel_queries, thread)
+            elif not stopping.is_stuck and waited >= grace:
+                stopping.is_stuck = True
+                self._stuck(held)
+
+    @property
+    def are_all_stuck(self) -> bool:
+        """Whether no task is left that may still end by itself."""
+        stuck = {held for held, stopping in self._stopping.items() if stopping.is_stuck}
+        return stuck.issuperset(self._leases.unconcluded())
+
+    def cut_off(self) -> None:
+        """Have an outcome stored for every task that still runs; the process is about to end."""
+        _in_thread(self._abandon, self._leases.unconcluded())
+
+    def _ask(self, held: HeldLease, now: float) -> _Stopping:
+        held.monitor.control.ask()
+        if not held.monitor.lost.is_set():
+            metrics.increment("tenantfair_worker_events_total", event="timeout")
+            self._log(logging.WARNING, "run_timed_out", "Run %s has reached its time limit", held)
+        return _Stopping(now)
+
+    def _stuck(self, held: HeldLease) -> None:
+        metrics.increment("tenantfair_worker_events_total", event="stuck")
+        if self._config.owns_process:
+            self._log(logging.ERROR, "task_stuck", "Run %s does not stop; its process will end", held)
+            self._on_stuck()
+        else:
+            self._log(logging.ERROR, "task_stuck", "Run %s does not stop; its thread is abandoned", held)
+            _in_thread(self._abandon, [held])
+
+    def _abandon(self, running: Sequence[HeldLease]) -> None:
+        taken = [held for held in running if held.conclude()]
+        for held in taken:
+            held.monitor.control.is_abandoned = True
+        try:
+            # All are decided before one is stored: a run that is given back can start elsewhere at once.
+            outcomes = [self._outcome(held) for held in taken]
+            for held, outcome in zip(taken, outcomes, strict=True):
+                self._store(held, outcome, time.monotonic() - held.taken_at)
+        finally:
+            connections.close_all()
+
+    def _outcome(self, held: HeldLease) -> Outcome:
+        control = held.monitor.control
+        if held.monitor.lost.is_set() or not control.is_overdue:
+            return Released(held.lease, started=False)
+        error = timeout_error(control.timeout).with_traceback(control.stack())
+        outcome = fail_attempt(held.lease, error, using=self._config.using, worker_id=self._config.worker_id)
+        if isinstance(outcome, Retry):
+            delay = retry_backoff(held.lease.failures) if outcome.delay is None else outcome.delay
+            return replace(outcome, delay=max(delay, _SHORTEST_RETRY))
+        return outcome
+
+    def _log(self, level: int, event: str, message: str, held: HeldLease) -> None:
+        extra = about(event, held.lease, self._config.worker_id)
+        log_safely(logger, level, message, held.lease.run_id, extra=extra)
+
+
+def _must_stop(held: HeldLease, now: float) -> bool:
+    control = held.monitor.control
+    return held.monitor.lost.is_set() or (control.thread is not None and now >= control.deadline)
+
+
+def _in_thread(function: Callable[..., None], *arguments: object) -> None:
+    """Call what may wait for the network or for the host's code, without holding up the other limits."""
+    try:
+        threading.Thread(target=function, args=arguments, name="tenantfair-stop", daemon=True).start()
+    except RuntimeError:  # the system has no thread
+        function(*arguments)

@@ -1,0 +1,72 @@
+"""Tasks that run too long. Each ends by itself after `_HANG_SECONDS`, so a failed test leaves nothing."""
+
+import ctypes
+import hashlib
+import os
+import re
+import subprocess
+import time
+
+from tenantfair.backend import task_options
+from tenantfair.compat import task
+from tests.long.processes import ledger
+
+_HANG_SECONDS = 90
+
+
+def _loop():
+    end = time.monotonic() + _HANG_SECONDS
+    while True:
+        if time.monotonic() > end:
+            return
+
+
+def _backtrack():
+    """Compute in a C call that holds the GIL, for about as long as the other tasks hang."""
+    began = time.process_time()
+    re.match(r"(a+)+$", "a" * 20 + "b")
+    doublings = int(_HANG_SECONDS / 2 / (time.process_time() - began)).bit_length() - 1
+    re.match(r"(a+)+$", "a" * (20 + doublings) + "b")
+
+
+def _sleep_with_the_gil():
+    ctypes.PyDLL(None).sleep(_HANG_SECONDS)
+
+
+HANGS = {
+    "loop": _loop,
+    "sleep": lambda: time.sleep(_HANG_SECONDS),
+    "c_call": lambda: hashlib.pbkdf2_hmac("sha256", b"a", b"b", 100_000_000),
+    "gil_asleep": _sleep_with_the_gil,
+    "gil_busy": _backtrack,
+}
+
+
+@task_options(timeout=1, retry_backoff=3600)
+@task(takes_context=True)
+def limited(context, how):
+    with ledger.execution(context):
+        HANGS[how]()
+
+
+@task(takes_context=True)
+def unlimited(context, how):
+    with ledger.execution(context):
+        HANGS[how]()
+
+
+@task(takes_context=True)
+def with_subprocess(context, path):
+    with ledger.execution(context), subprocess.Popen(["sleep", str(_HANG_SECONDS)]) as child:
+        with open(path, "w") as file:
+            print(child.pid, file=file)
+        child.wait()
+
+
+_KEPT = []
+
+
+@task
+def grow(megabytes):
+    _KEPT.append(b"x" * (megabytes << 20))
+    return os.getpid()

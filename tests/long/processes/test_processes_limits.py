@@ -1,0 +1,125 @@
+"""A task stops at its time limit or after a cancel, whatever it does, and the worker keeps serving."""
+
+import signal
+
+import pytest
+
+from tests.long.processes.stage import until
+
+PLAIN, SUPERVISED = (), ("--processes=1",)
+either_way = pytest.mark.parametrize("options", [PLAIN, SUPERVISED], ids=["plain", "supervised"])
+
+
+@pytest.fixture
+def stage(make_stage):
+    # With a lease longer than any wait, nothing here can be explained by a heartbeat or an expiry.
+    return make_stage(STOP_GRACE=1, LEASE_SECONDS=600)
+
+
+def cancel(stage, *run_ids):
+    done = stage.manage("shell", "-c", f"from tenantfair import runs; [runs.cancel(i) for i in {run_ids!r}]")
+    assert done.returncode == 0, done.stderr
+
+
+def timeout_of(stage, run_id):
+    """Wait for the run's first failure, and return its traceback."""
+    (error,) = until(lambda: stage.run(run_id)["errors"], "the attempt fails")
+    run = stage.run(run_id)
+    assert error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
+    assert (run["status"], run["failures"], run["claim_token"]) == ("running", 1, None)
+    assert (run["wake_at"] - run["updated_at"]).total_seconds() == 3600
+    return error["traceback"]
+
+
+def assert_lost_nothing(stage, neighbour, gate, *, starts):
+    stage.until_started(neighbour, times=starts)
+    assert stage.run(neighbour)["claim_attempts"] == 1
+    gate.open()
+    until(lambda: stage.run(neighbour)["status"] == "completed", "the neighbour completes")
+    run = stage.run(neighbour)
+    assert (run["failures"], run["errors"], len(run["worker_ids"])) == (0, [], 1)
+    assert len(stage.until_started(neighbour)) == starts
+
+
+def test_a_loop_is_stopped_within_its_process(stage):
+    worker, gate = stage.start_worker(), stage.gate()
+    (neighbour,) = stage.enqueue("hold", str(gate), tenant="other")
+    (looping,) = stage.enqueue("limited_tasks.limited", "loop")
+
+    assert "in _loop" in timeout_of(stage, looping)
+
+    assert_lost_nothing(stage, neighbour, gate, starts=1)
+    assert worker.said().count(" started on ") == 1
+
+
+@pytest.mark.parametrize(
+    ("how", "options"),
+    [
+        ("sleep", PLAIN),
+        ("c_call", SUPERVISED),
+        ("gil_busy", PLAIN),
+        ("gil_asleep", PLAIN),
+        ("gil_asleep", SUPERVISED),
+    ],
+)
+def test_code_that_cannot_be_interrupted_ends_with_its_process(stage, how, options):
+    worker, gate = stage.start_worker(*options), stage.gate()
+    (neighbour,) = stage.enqueue("hold", str(gate), tenant="other")
+    stage.until_started(neighbour)
+    (hanging,) = stage.enqueue("limited_tasks.limited", how)
+
+    traceback = timeout_of(stage, hanging)
+
+    assert how.startswith("gil") or "in limited" in traceback
+    assert_lost_nothing(stage, neighbour, gate, starts=2)
+    assert hanging not in [line["run"] for line in stage.ledger.events("end")]
+    worker.signal(signal.SIGTERM)
+    assert worker.exit_code() == 0
+
+
+@either_way
+def test_cancelled_runs_that_hang_do_not_keep_another_tenant_waiting(stage, options):
+    stage.start_worker("--concurrency=4", *options)
+    hung = stage.enqueue("limited_tasks.unlimited", "sleep", count=4)
+    first = until(lambda: len(found := stage.ledger.events("start")) == 2 and found, "two runs start")
+    cancel(stage, *(line["run"] for line in first))
+
+    (quiet,) = stage.enqueue("quick", tenant="quiet")
+
+    until(lambda: stage.run(quiet)["status"] == "completed", "the other tenant's run completes")
+    assert [line["run"] for line in stage.ledger.events("end")] == [quiet]
+    assert [stage.run(run_id)["failures"] for run_id in hung] == [0] * 4
+
+
+def test_a_cancelled_task_that_holds_the_gil_is_ended_too(stage):
+    worker = stage.start_worker()
+    (frozen,) = stage.enqueue("limited_tasks.unlimited", "gil_asleep")
+    stage.until_started(frozen)
+    (quiet,) = stage.enqueue("quick", tenant="quiet")
+
+    cancel(stage, frozen)
+
+    until(lambda: stage.run(quiet)["status"] == "completed", "the other tenant's run completes")
+    assert stage.run(quiet)["result"] == worker.pid
+
+
+def test_max_tasks_counts_on_in_the_process_that_replaces_a_stuck_one(stage):
+    (hanging,) = stage.enqueue("limited_tasks.limited", "sleep")
+    stage.enqueue("quick", count=3)
+
+    worker = stage.start_worker("--max-tasks=3", "--concurrency=1", ready=False)
+
+    assert worker.exit_code() == 0
+    assert stage.statuses() == {"completed": 2, "running": 2}
+    timeout_of(stage, hanging)
+
+
+def test_a_worker_that_is_stopping_is_not_replaced_for_a_stuck_task(stage):
+    worker = stage.start_worker("--drain-timeout=3600")
+    (hanging,) = stage.enqueue("limited_tasks.limited", "sleep")
+    stage.until_started(hanging)
+
+    worker.signal(signal.SIGTERM)
+
+    assert worker.exit_code() == 0
+    timeout_of(stage, hanging)

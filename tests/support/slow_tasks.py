@@ -1,0 +1,78 @@
+"""Tasks that outlast their time limit in the test's own process. Each ends by itself in the end."""
+
+import asyncio
+import time
+
+from django.db import connection, transaction
+
+from tenantfair.backend import task_options
+from tenantfair.compat import task
+from tenantfair.execution import TaskInterrupted
+from tests.support.threads import LONGEST_WAIT_SECONDS
+from tests.support.worker_parts import GATES, until
+
+limited = task_options(timeout=0.05, retry_limit=0)
+
+
+@limited
+@task
+async def coroutine(seen):
+    try:
+        await asyncio.sleep(LONGEST_WAIT_SECONDS)
+    except asyncio.CancelledError:
+        GATES[seen].set()
+        raise
+
+
+@limited
+@task(takes_context=True)
+def cooperative(context, seen):
+    until(context.should_yield, "the task is asked to stop")
+    GATES[seen].set()
+    context.yield_()
+
+
+@limited
+@task
+def swallows_errors(seen):
+    end = time.monotonic() + LONGEST_WAIT_SECONDS
+    try:
+        while time.monotonic() < end:
+            try:
+                while time.monotonic() < end:
+                    time.sleep(0.001)
+            except Exception:
+                continue
+    except TaskInterrupted:
+        GATES[seen].set()
+    return "too late"
+
+
+@limited
+@task
+def query(seen):
+    try:
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("SELECT pg_sleep(%s)", [LONGEST_WAIT_SECONDS])
+    finally:
+        GATES[seen].set()
+
+
+@task
+def blocked(gate):
+    GATES[f"{gate} reached"].set()
+    try:
+        GATES.wait(gate)
+    finally:
+        GATES[f"{gate} left"].set()
+
+
+@task
+def nap(seconds):
+    time.sleep(seconds)
+
+
+@task_options(timeout=3600)
+@task
+def patient_nap(seconds):
+    time.sleep(seconds)

@@ -1,0 +1,88 @@
+"""A `Worker` in a host's process stops tasks at their limit, and abandons the threads that it cannot stop."""
+
+from uuid import uuid4
+
+import pytest
+
+from tenantfair import runs
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.testing import drain
+from tenantfair.worker import EXIT_DRAINED, Worker
+from tests.support import slow_tasks
+from tests.support.worker_parts import GATES, run_until_idle, running, until
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+TIMEOUT = "tenantfair.exceptions.TaskTimeout"
+
+
+@pytest.fixture
+def configure(settings):
+    def change(**values):
+        settings.TENANTFAIR = {**settings.TENANTFAIR, **values}
+
+    return change
+
+
+def errors(run_id):
+    return [error["exception_class_path"] for error in runs.get(run_id).errors]
+
+
+def events(caplog):
+    return [getattr(record, "event", None) for record in caplog.records]
+
+
+def test_tasks_that_can_be_stopped_fail_at_their_limit_however_they_end(configure, caplog):
+    configure(DEFAULT_MAX_ACTIVE_RUNS=4, STOP_GRACE=3)
+    tasks = [slow_tasks.coroutine, slow_tasks.cooperative, slow_tasks.swallows_errors, slow_tasks.query]
+    signs = [str(uuid4()) for _ in tasks]
+    ids = [runs.enqueue(task, args=[sign], tenant_id="a") for task, sign in zip(tasks, signs, strict=True)]
+
+    assert run_until_idle(concurrency=4) == EXIT_DRAINED
+
+    assert [(runs.get(run_id).state, errors(run_id)) for run_id in ids] == [("failed", [TIMEOUT])] * 4
+    assert all(GATES[sign].is_set() for sign in signs)
+    assert events(caplog).count("run_failed") == 4
+    assert "task_stuck" not in events(caplog)
+
+
+@pytest.mark.parametrize("reason", ["timeout", "cancel"])
+def test_a_stuck_thread_is_abandoned_and_its_late_end_changes_nothing(configure, caplog, reason):
+    configure(STOP_GRACE=0.1, DEFAULT_TIMEOUT=0.05 if reason == "timeout" else None)
+    gate = str(uuid4())
+    stuck = runs.enqueue(slow_tasks.blocked, args=[gate], tenant_id="a", retry_limit=0)
+
+    with running(Worker(concurrency=1, listen=False, interval=0.05)) as code:
+        GATES.wait(f"{gate} reached")
+        if reason == "cancel":
+            runs.cancel(stuck)
+        quiet = runs.enqueue(slow_tasks.patient_nap, args=[0], tenant_id="quiet")
+        until(lambda: runs.get(quiet).state == "completed", "the other tenant's run completes")
+        assert not GATES[f"{gate} left"].is_set()
+        GATES[gate].set()
+
+    assert code.result() == EXIT_DRAINED
+    expected = ("failed", [TIMEOUT]) if reason == "timeout" else ("cancelled", [])
+    assert (runs.get(stuck).state, errors(stuck)) == expected
+    assert events(caplog).count("task_stuck") == 1
+    assert events(caplog).count("run_failed") == (reason == "timeout")
+
+
+def test_the_default_applies_to_tasks_without_a_limit_of_their_own_also_in_drain(configure):
+    configure(DEFAULT_TIMEOUT=0.01)
+    late = runs.enqueue(slow_tasks.nap, args=[0.02], tenant_id="a", retry_limit=0)
+    patient = runs.enqueue(slow_tasks.patient_nap, args=[0.02], tenant_id="a")
+
+    drain()
+
+    assert (errors(late), runs.get(patient).state) == ([TIMEOUT], "completed")
+
+
+@pytest.mark.parametrize("name", ["DEFAULT_TIMEOUT", "STOP_GRACE"])
+@pytest.mark.parametrize("value", [0, -1, "30", True, float("nan")])
+def test_a_duration_that_cannot_work_is_refused(configure, name, value):
+    configure(**{name: value})
+
+    with pytest.raises(ConfigurationError, match=name):
+        get_settings()

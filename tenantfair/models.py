@@ -131,10 +131,14 @@ class Partition(models.Model):
     paused = models.BooleanField(_("paused"), db_default=False)
     # The parent's scope key; a parent has its own, and a tenant outside any group has none.
     group_key = models.TextField(_("group"), null=True, db_collation="C")  # noqa: DJ001
-    # Written by claims: the token bucket, the position in the group's rotation, and the last loan.
+    # Written by claims: the token bucket and the last loan.
     bucket_empty_at = models.DateTimeField(_("token bucket empty at"), null=True)
-    member_turn = models.BigIntegerField(_("place in its group"), db_default=0)
     lent_at = models.DateTimeField(_("last borrowed at"), null=True)
+    # A group serves the member with the lowest turn. Claims for all queues use member_turn. Claims for a set
+    # of queues use its entry in queue_turns, or joined_turn until they have served the member.
+    member_turn = models.BigIntegerField(_("place in its group"), db_default=0)
+    queue_turns = models.JSONField(_("places by set of queues"), null=True)
+    joined_turn = models.BigIntegerField(_("place on joining"), db_default=0)
     created_at = models.DateTimeField(_("created at"), db_default=Now())
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 

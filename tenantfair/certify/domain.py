@@ -19,13 +19,12 @@ from tenantfair.certify.record import NEVER, Change, Claim, Nudges, Options, Pol
 class Tenant:
     """One tenant, with its runs by state and queue.
 
-    `joined` is the tick at which its group last changed, and `in_line` when it last went to the back.
+    `joined` is the tick at which its group last changed.
     """
 
     options: Options
     position: int = 0
     joined: int = 0
-    in_line: int = 0
     runs: dict[tuple[str, str], Times] = field(default_factory=dict)
 
     @property
@@ -157,7 +156,7 @@ class Domain:
             self._groups[before].discard(options.scope)
             if options.group is not None:
                 self._groups[options.group].add(options.scope)
-            tenant.joined = tenant.in_line = self.tick()
+            tenant.joined = self.tick()
         tenant.options = options
         return {before, tenant.place}
 

@@ -68,8 +68,14 @@ class Options(NamedTuple):
     paused: bool = False
     group: str | None = None
     member_turn: int = 0
+    queue_turns: Mapping[str, int] | None = None
     epoch: int = 0
     bucket: int = -NEVER
+
+    @property
+    def turns(self) -> tuple[int, Mapping[str, int] | None]:
+        """Where the tenant stands in its group, for all queues and for each set of queues."""
+        return self.member_turn, self.queue_turns
 
 
 class Position(NamedTuple):

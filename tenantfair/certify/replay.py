@@ -65,11 +65,7 @@ class _Judge:
         walk = Walk(call, rotation, self._domain, self.verdict, others, self._failures)
         edited = {change.scope for change in call.during if isinstance(change, Options)}
         for batch in call.batches:
-            had_turn = walk.take(batch)
-            # A start ends the tenant's waits at the other cursors too.
-            for other in self.rotations.values():
-                for scope in had_turn if other is not rotation else ():
-                    other.waits.end(scope)
+            walk.take(batch)
             for place in sorted(self._grant(batch, claim, edited)):
                 if rotation.waits.at(place):
                     rotation.review(place, claim)

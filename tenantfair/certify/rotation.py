@@ -27,6 +27,8 @@ class Rotation:
         self.affected = domain.busy_places()
         # The runs of the turn that is open, and the greatest weight that its tenant had during it.
         self.turn = (0, 0)
+        # The tick at which each member of a group last went to the back of this cursor's order.
+        self.sent_back: dict[str, int] = {}
         self._domain, self._older = domain, older
         self._cursor: Cursor | None = None
         self._lease = 0
@@ -48,6 +50,9 @@ class Rotation:
             for wait in waits.at(place):
                 wait.budget = min(wait.budget, budget)
             if scopes and has_more_alarms and not (position in alarms or self._domain.is_awake(place, claim)):
+                # A call of another cursor may have parked the place since its waits began.
+                for wait in waits.at(place):
+                    waits.end(wait.scope)
                 self.affected.add(place)
                 continue
             for scope in sorted(scope for scope in scopes if scope not in waits.by_scope):

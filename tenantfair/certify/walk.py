@@ -53,15 +53,15 @@ class Walk:
         # For each group, the members that went to the back in visits without a grant.
         self._in_vain: defaultdict[str, deque[set[str]]] = defaultdict(deque)
 
-    def take(self, batch: Batch) -> set[str]:
-        """Follow a batch before its changes are applied; return the tenants that had their turn in it."""
+    def take(self, batch: Batch) -> None:
+        """Follow a batch before its changes are applied."""
         domain = self._domain
         grants: defaultdict[str, list[Grant]] = defaultdict(list)
         for grant in batch.grants:
             grants[domain[grant.scope].place].append(grant)
         moved: defaultdict[str, set[str]] = defaultdict(set)
         for change in batch.changes:
-            if isinstance(change, Options) and change.member_turn != domain[change.scope].options.member_turn:
+            if isinstance(change, Options) and change.turns != domain[change.scope].options.turns:
                 moved[domain[change.scope].place].add(change.scope)
         for place in moved.keys() - grants.keys():
             self._in_vain[place].append(moved[place])
@@ -72,7 +72,6 @@ class Walk:
         else:
             for place, own in grants.items():
                 self._turn(place, own, moved[place])
-        return {grant.scope for grant in batch.grants}.union(*moved.values())
 
     def finish(self) -> None:
         """Follow the cursor to its end, and check that the call had a reason to stop there."""
@@ -168,7 +167,7 @@ class Walk:
         self._visited.add(place)
         missed = []
         for wait in self._waits.at(place):
-            elders = sum(self._domain[scope].in_line < wait.in_line for scope in moved - {wait.scope})
+            elders = sum(self._in_line(scope) < wait.in_line for scope in moved - {wait.scope})
             wait.elders += elders
             if wait.scope in moved or not elders:
                 missed.append(wait)
@@ -187,6 +186,10 @@ class Walk:
                 detail = f"passed {wait.unexplained_misses} times in a row, at most {self._failures}"
                 self._verdict.broken(Rule.FAILURES, detail, wait.scope)
 
+    def _in_line(self, scope: str) -> int:
+        """Return the tick at which a member took its place in this cursor's order."""
+        return max(self._domain[scope].joined, self._rotation.sent_back.get(scope, 0))
+
     def _send_back(self, scopes: Iterable[str]) -> None:
         for scope in scopes:
-            self._domain[scope].in_line = self._domain.tick()
+            self._rotation.sent_back[scope] = self._domain.tick()

@@ -29,6 +29,11 @@ class Migration(migrations.Migration):
         ),
         migrations.AddField(
             model_name="partition",
+            name="joined_turn",
+            field=models.BigIntegerField(db_default=0, verbose_name="place on joining"),
+        ),
+        migrations.AddField(
+            model_name="partition",
             name="lent_at",
             field=models.DateTimeField(null=True, verbose_name="last borrowed at"),
         ),
@@ -41,6 +46,11 @@ class Migration(migrations.Migration):
             model_name="partition",
             name="paused",
             field=models.BooleanField(db_default=False, verbose_name="paused"),
+        ),
+        migrations.AddField(
+            model_name="partition",
+            name="queue_turns",
+            field=models.JSONField(null=True, verbose_name="places by set of queues"),
         ),
         migrations.AddField(
             model_name="partition",

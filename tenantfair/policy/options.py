@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Any, Final
 
 from django.db import transaction
-from django.db.models import F, Max, Q, QuerySet
+from django.db.models import BigIntegerField, F, Func, Q, QuerySet, Value
 from django.db.models.functions import Now
 
 from tenantfair import wakeups
@@ -168,15 +168,15 @@ def _regroup(partitions: QuerySet[Partition], tenant: Partition, parent: Partiti
         return
     own = partitions.filter(scope_key=tenant.scope_key)
     if parent is None:
-        own.update(group_key=None, member_turn=0)
+        own.update(group_key=None, member_turn=0, joined_turn=0, queue_turns=None)
     else:
         if tenant.group_key == tenant.scope_key:
             raise InvalidOption("parent", f"{tenant.scope_key!r} has members, so it cannot have a parent")
         if options_of(parent).parent is not None:
             raise InvalidOption("parent", f"{parent.scope_key!r} has a parent, so it cannot be one")
         _mark_parent(partitions, parent.scope_key, is_parent=True)
-        last = partitions.filter(group_key=parent.scope_key).aggregate(turn=Max("member_turn"))["turn"]
-        own.update(group_key=parent.scope_key, member_turn=last + 1)
+        turn = Func(Value(parent.scope_key), function="tenantfair_next_turn", output_field=BigIntegerField())
+        own.update(group_key=parent.scope_key, member_turn=turn, joined_turn=turn, queue_turns=None)
     if former is not None:
         members = partitions.filter(group_key=former).exclude(scope_key=former)
         _mark_parent(partitions, former, is_parent=members.exists())

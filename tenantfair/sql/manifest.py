@@ -40,6 +40,7 @@ INSTALLED_BY: Final = {
         "tenantfair_queue_head.v1",
         "tenantfair_work.v1",
         "tenantfair_park.v1",
+        "tenantfair_rotation.v1",
         "tenantfair_candidates.v1",
         "tenantfair_plan_turns.v1",
         "tenantfair_pick_runs.v1",

@@ -47,6 +47,16 @@ BUILDS = {
         _BROKEN.CONTIGUOUS,
     ),
     "a tenant is skipped": Build(_SKIPPING, scenarios.backlog, Rule.FAILURES, _BROKEN.SKIPPED),
+    "the sets of queues share one order of members": Build(
+        with_body(
+            "tenantfair_rotation",
+            "SELECT scope_key FROM tenantfair_members(p_parent)"
+            " ORDER BY (SELECT max(value::bigint) FROM jsonb_each(queue_turns)) NULLS FIRST, scope_key",
+        ),
+        scenarios.group_in_queue_sets,
+        Rule.FAILURES,
+        _BROKEN.IN_VAIN,
+    ),
     "a lap never ends": Build(
         with_body("tenantfair_lap_end", "BEGIN RETURN 1000000000; END"),
         scenarios.backlog,
@@ -70,7 +80,7 @@ BUILDS = {
         _BROKEN.LOAN,
     ),
     "members do not rotate": Build(
-        with_body("tenantfair_charge_groups", "BEGIN END"), scenarios.group, Rule.FAILURES, _BROKEN.IN_VAIN
+        with_body("tenantfair_rotate", "BEGIN END"), scenarios.group, Rule.FAILURES, _BROKEN.IN_VAIN
     ),
     "alarms are not taken": Build(
         with_body("tenantfair_due_alarms", "SELECT * FROM tenantfair_alarm LIMIT 0"),

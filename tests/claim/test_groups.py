@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 from psycopg import errors
 
+from tenantfair import policy
 from tests.support.claim_support import at
 
 
@@ -62,6 +63,35 @@ def test_a_member_with_a_locked_head_does_not_stop_the_others(domain):
     domain.locking_runs(*domain.queued("a"))
     domain.queued("b")
     assert domain.claim().scopes + domain.claim().scopes == ["b"]
+
+
+@pytest.mark.parametrize(
+    ("other", "own"),
+    [(["video"], ["mail"]), (None, ["mail"]), (["video"], None), (["mail", "video"], ["mail"])],
+)
+def test_each_set_of_queues_has_its_own_order_of_members(domain, other, own):
+    domain.policy(cap=1000)
+    domain.group("parent", "a", "b")
+    domain.queued("a", 20, queue_name="video", priority=1)
+    domain.queued("a", 20, queue_name="mail")
+    domain.queued("b", 20, queue_name="mail")
+    served = []
+    for _ in range(6):
+        domain.claim(queues=other)
+        served += domain.claim(queues=own).scopes
+    assert served == list("ababab")
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("queues", [None, ["default"], ["default", "mail"]])
+def test_a_new_member_is_last_for_each_set_of_queues(domain, queues):
+    for name in "abc":
+        policy.configure(name, parent="parent")
+        domain.queued(name, 5)
+    assert domain.claim(5, queues=["default"]).scopes == list("abcab")
+    policy.configure("a", parent="other")
+    policy.configure("a", parent="parent")
+    assert domain.claim(3, queues=queues).scopes == list("cba" if queues == ["default"] else "bca")
 
 
 def test_queued_runs_follow_their_tenant_into_a_group_and_out_of_it(domain):

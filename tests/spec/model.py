@@ -67,6 +67,13 @@ class Tenant:
     empty_at: Any = None
     member_turn: int = 0
     lent_at: Any = None
+    joined_turn: int = 0
+    # Replaced and never changed, so that copies of a tenant may share it.
+    queue_turns: Mapping[frozenset[str], int] = field(default_factory=dict)
+
+    def turn(self, queues: frozenset[str] | None) -> int:
+        """Return where the tenant stands in its group for the claims of one cursor."""
+        return self.member_turn if queues is None else self.queue_turns.get(queues, self.joined_turn)
 
 
 class Cursor(NamedTuple):
@@ -129,6 +136,15 @@ class Domain:
     def members(self, scope: str) -> list[str]:
         """Return `scope` and the tenants that have it as their parent."""
         return [name for name, tenant in self.tenants.items() if scope in (name, tenant.group)]
+
+    def rotation(self, parent: str, queues: frozenset[str] | None) -> list[str]:
+        """Return the members in the order in which the claims of one cursor serve them."""
+        return sorted(self.members(parent), key=lambda name: (self.tenants[name].turn(queues), name))
+
+    def next_turn(self, parent: str) -> int:
+        """Return a turn behind every member in every order."""
+        members = [self.tenants[name] for name in self.members(parent)]
+        return 1 + max(turn for each in members for turn in (each.member_turn, *each.queue_turns.values()))
 
     def admitted(self, *scopes: str, queue: str | None = None) -> int:
         return sum(row.admitted and row.scope in scopes and queue in (None, row.queue) for row in self.rows)
@@ -401,10 +417,17 @@ class Call(Moment):
                 granted.append(row)
                 promoted += not row.admitted
         for member in served:
-            last = max(domain.tenants[name].member_turn for name in domain.members(scope))
-            domain.tenants[member].member_turn = last + 1
+            self.send_back(domain.tenants[member])
         self.lease(granted)
         return len(granted), denial, 0 < promoted == room
+
+    def send_back(self, member: Tenant) -> None:
+        domain = self.domain
+        if self.queues is None:
+            last = max(domain.tenants[name].member_turn for name in domain.members(member.group))
+            member.member_turn = last + 1
+        else:
+            member.queue_turns = {**member.queue_turns, self.queues: domain.next_turn(member.group)}
 
     def queue(self, scope: str, limit: int) -> list[Row]:
         """Return the first queued runs of a tenant, as far as it and each of its queues have room."""
@@ -441,7 +464,7 @@ class Call(Moment):
         if tenants[parent].group != parent:
             # A member's own position takes no turns.
             return []
-        members = sorted(self.domain.members(parent), key=lambda name: (tenants[name].member_turn, name))
+        members = self.domain.rotation(parent, self.queues)
         each = [
             self.candidates(name, share, min(share, room)) for name in members if not tenants[name].locked
         ]

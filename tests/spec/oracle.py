@@ -80,7 +80,7 @@ class Wait:
     # M of the bound: the members that stood before it, when it began and after each lock miss.
     elders: int
     is_beyond_lap: bool
-    # Its group and its place in that, after the last call. An edit of them begins a new wait.
+    # Its group and the turn at which it joined, after the last call. An edit of them begins a new wait.
     line: tuple[str | None, int] | None = None
     is_served: bool = False
     misses: int = 0
@@ -108,18 +108,14 @@ def judge(trace: Iterable[Call]) -> list[Wait]:
     cursors: dict[frozenset[str] | None, _Rotation] = {}
     ended: list[Wait] = []
     for call in trace:
-        rotation = cursors.setdefault(call.queues, _Rotation(ended))
-        had_turn = _Replay(call, rotation).run()
-        for other in cursors.values():
-            if other is not rotation:
-                other.end(had_turn)
+        _Replay(call, cursors.setdefault(call.queues, _Rotation(ended))).run()
     for rotation in cursors.values():
         rotation.end(set(rotation.waits))
     return ended
 
 
 def _line(domain: Domain, scope: str) -> tuple[str | None, int]:
-    return domain.tenants[scope].group, domain.tenants[scope].member_turn
+    return domain.tenants[scope].group, domain.tenants[scope].joined_turn
 
 
 def _require(holds: object, rule: Rule, where: object) -> None:
@@ -162,10 +158,8 @@ class _Replay(Moment):
         self.grants = self.turns = 0
         self.has_rounds = False
         self.visited: set[str] = set()
-        self.started: set[str] = set()
 
-    def run(self) -> set[str]:
-        """Judge the call, and return the tenants that were started or went to the back of their group."""
+    def run(self) -> None:
         call, rotation = self.call, self.rotation
         if rotation.cursor is None:
             rotation.turn_runs, rotation.turn_weight = self.first.turn_used, self.first.turn_used + 1
@@ -184,11 +178,6 @@ class _Replay(Moment):
         for wait in self.waits.values():
             wait.finished_calls += 1
             wait.line = _line(call.after, wait.scope)
-        return self.started | {
-            scope
-            for scope, tenant in call.after.tenants.items()
-            if tenant.member_turn != call.before.tenants[scope].member_turn
-        }
 
     # Who waits
 
@@ -222,13 +211,16 @@ class _Replay(Moment):
         )
 
     def begin_waits(self) -> None:
-        tenants = self.domain.tenants
         self.rotation.end(
-            {scope for scope, wait in self.waits.items() if wait.line != _line(self.domain, scope)}
+            {
+                scope
+                for scope, wait in self.waits.items()
+                if wait.line != _line(self.domain, scope) or self.position(wait.place) in self.call.asleep
+            }
         )
         for scope, place in self.end_waits().items():
             if scope not in self.waits and self.position(place) not in self.call.asleep:
-                line = sorted(self.domain.members(place), key=lambda name: (tenants[name].member_turn, name))
+                line = self.domain.rotation(place, self.call.queues)
                 is_beyond_lap = self.position(place) > self.lap_end
                 self.waits[scope] = Wait(scope, place, self.domain.budget, line.index(scope), is_beyond_lap)
         for wait in self.waits.values():
@@ -320,7 +312,6 @@ class _Replay(Moment):
             row.wake_at, row.claimed_at, row.admitted = None, None if is_poison else self.now, not is_poison
         for scope in {rows[run].scope for run in visit.runs}:
             domain.tenants[scope].epoch += 1
-            self.started.add(scope)
         self.left -= len(visit.runs)
         self.grants += bool(visit.runs)
 

@@ -127,6 +127,15 @@ def queue_sets(witness: Witness) -> None:
         witness.claim(queues=[queue])
 
 
+def group_in_queue_sets(witness: Witness) -> None:
+    for scope in "ab":
+        witness.regroup(scope, "parent")
+        witness.enqueue(scope, 8, queue="mail")
+    witness.enqueue("a", 8, queue="imports")
+    for queue in QUEUES * 5:
+        witness.claim(queues=[queue])
+
+
 def timer(witness: Witness) -> None:
     witness.enqueue("later", wake=5)
     witness.enqueue("busy", 8)
@@ -171,6 +180,6 @@ def paused_queue(witness: Witness) -> None:
 
 
 SHORT = (
-    backlog, wide_backlog, weights, newcomers, group, loans, queue_sets, timer, cap, group_cap, queue_cap,
-    rate, group_rate, pause, paused_queue,
+    backlog, wide_backlog, weights, newcomers, group, loans, queue_sets, group_in_queue_sets, timer, cap,
+    group_cap, queue_cap, rate, group_rate, pause, paused_queue,
 )  # fmt: skip

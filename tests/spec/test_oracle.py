@@ -154,6 +154,13 @@ class FixedMembers(model.Call):
             tenant.member_turn = 0
 
 
+class OneOrderOfMembers(model.Call):
+    def send_back(self, member):
+        member.queue_turns = dict.fromkeys(
+            (frozenset([queue]) for queue in scenarios.QUEUES), self.domain.next_turn(member.group)
+        )
+
+
 class NoGroupLimits(model.Call):
     def group_room(self, group):
         return model.UNLIMITED, model.UNLIMITED
@@ -172,6 +179,7 @@ class NoQueueCap(model.Call):
         (DoubleWeight, scenarios.weights, Rule.TURN),
         (EagerLender, scenarios.loans, Rule.LOAN),
         (FixedMembers, scenarios.group, Rule.IN_VAIN),
+        (OneOrderOfMembers, scenarios.group_in_queue_sets, Rule.IN_VAIN),
         (NoGroupLimits, scenarios.group_cap, Rule.CAP),
         (NoGroupLimits, scenarios.group_rate, Rule.RATE),
         (NoQueueCap, scenarios.queue_cap, Rule.CAP),

@@ -67,8 +67,8 @@ class ModelWitness:
         turn = 0
         if parent is not None:
             self.configure(parent, group=parent)
-            turn = 1 + max(self.domain.tenants[name].member_turn for name in self.domain.members(parent))
-        self.configure(scope, group=parent, member_turn=turn)
+            turn = self.domain.next_turn(parent)
+        self.configure(scope, group=parent, member_turn=turn, joined_turn=turn, queue_turns={})
 
     def claim(
         self,
@@ -149,9 +149,8 @@ class DatabaseWitness:
         turn = 0
         if parent is not None:
             self._bench.options(parent, group_key=parent)
-            last = "SELECT max(member_turn) FROM tenantfair_partition WHERE group_key = %s"
-            turn = 1 + self._bench.db.execute(last, [parent]).fetchone()[0]
-        self._bench.options(scope, group_key=parent, member_turn=turn)
+            (turn,) = self._bench.db.execute("SELECT tenantfair_next_turn(%s)", [parent]).fetchone()
+        self._bench.options(scope, group_key=parent, member_turn=turn, joined_turn=turn, queue_turns=None)
 
     def claim(
         self,

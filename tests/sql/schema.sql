@@ -38,9 +38,11 @@ CREATE TABLE tenantfair_partition (
     bucket_empty_at timestamp with time zone,
     burst integer,
     group_key text COLLATE "C",
+    joined_turn bigint DEFAULT 0 NOT NULL,
     lent_at timestamp with time zone,
     member_turn bigint DEFAULT 0 NOT NULL,
     paused boolean DEFAULT false NOT NULL,
+    queue_turns jsonb,
     rate text,
     rate_micros bigint,
     weight smallint DEFAULT 1 NOT NULL,
@@ -254,7 +256,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_now timestamp with time zone)
 --     RETURNS void
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 ff2a87458090b940a8aa01b209553cb9
+--     body md5 fcc136f7031cb4330833461e09235a6a
 
 -- FUNCTION tenantfair_claim(p_now timestamp with time zone,
 --         p_expired_before timestamp with time zone,
@@ -386,7 +388,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_share integer)
 --     RETURNS SETOF tenantfair_candidate
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 b68252f723cbbab38e74728c29c2850e
+--     body md5 7ec6c1d1363876db8d5b2d71c0b5f3b5
 
 -- FUNCTION tenantfair_group_work(p_parent tenantfair_partition,
 --         p_member text,
@@ -416,10 +418,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_picked tenantfair_picked,
 --         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
+--         p_queues text[],
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 e7570d7296126d5638ee89666d0d9ee8
+--     body md5 13fb55df9c9c30f91cd0e26ed672688d
 
 -- FUNCTION tenantfair_load_cursor(p_policy tenantfair_policy, p_queues text[])
 --     RETURNS tenantfair_cursor
@@ -459,6 +462,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS bigint
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 eca29461abef9d116bedda315095dd07
+
+-- FUNCTION tenantfair_next_turn(p_parent text)
+--     RETURNS bigint
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 55c1483b5cf7e984a5abd58931ace171
 
 -- FUNCTION tenantfair_outlook(p_scope text, p_now timestamp with time zone)
 --     RETURNS TABLE(is_queued boolean,
@@ -610,6 +618,16 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 7d3cdb822ccf638e233d9c59139c7efe
 
+-- FUNCTION tenantfair_rotate(p_members text[], p_queues text[])
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 8c97e5820f195137048577f3ef34db77
+
+-- FUNCTION tenantfair_rotation(p_parent text, p_queues text[])
+--     RETURNS TABLE(scope_key text)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 3000b4d0030261fc25f4145b42cf739b
+
 -- FUNCTION tenantfair_run_changed()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
@@ -743,7 +761,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 d6208eb5236f2ded5644924db72cbf99
+--     body md5 cb4a6632810a6b610ca95e9e09360cbb
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

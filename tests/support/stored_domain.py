@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection
 from datetime import datetime
 from typing import Any
@@ -15,7 +16,8 @@ _POLICY = "SELECT *, rate_micros * interval '1 microsecond' AS token FROM tenant
 _TENANTS = """
     SELECT
         scope_key, ring_position, max_active, weight, rate_micros * interval '1 microsecond', burst,
-        paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at
+        paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at,
+        joined_turn, coalesce(queue_turns, '{}')
     FROM tenantfair_partition JOIN tenantfair_schedule USING (scope_key)
 """
 _ROWS = """
@@ -46,7 +48,7 @@ def read_domain(
     )
     tenants = _tuples(session, _TENANTS, list(locked_scopes))
     return model.Domain(
-        tenants={scope: model.Tenant(*rest) for scope, *rest in tenants},
+        tenants={scope: model.Tenant(*rest, _by_set(turns)) for scope, *rest, turns in tenants},
         rows=[model.Row(*row) for row in _tuples(session, _ROWS, list(locked_runs))],
         cap=policy.max_active,
         interval=policy.token,
@@ -70,6 +72,10 @@ def read_due_alarms(
 ) -> list[model.Nudge]:
     """Return the oldest `limit` due alarms of each kind."""
     return [model.Nudge(*row) for row in _tuples(session, _DUE_ALARMS, now, limit, expired_before, limit)]
+
+
+def _by_set(turns: dict[str, int]) -> dict[frozenset[str], int]:
+    return {frozenset(json.loads(queues)): turn for queues, turn in turns.items()}
 
 
 def _tuples(session: Session, query: str, *parameters: Any) -> list[tuple[Any, ...]]:

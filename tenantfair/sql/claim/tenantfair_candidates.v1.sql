@@ -92,10 +92,7 @@ BEGIN
     IF p_parent.paused THEN
         RETURN;
     END IF;
-    FOR v_scope IN
-        SELECT member.scope_key FROM tenantfair_members(p_parent.scope_key) AS member
-        ORDER BY member.member_turn, member.scope_key
-    LOOP
+    FOR v_scope IN SELECT scope_key FROM tenantfair_rotation(p_parent.scope_key, p_request.queues) LOOP
         -- The lock and the count are two statements: the count needs a snapshot taken after the lock.
         -- step: lock_member
         SELECT member AS tenant, member.ctid AS partition INTO v_member FROM tenantfair_partition AS member

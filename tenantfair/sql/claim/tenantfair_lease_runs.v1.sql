@@ -18,7 +18,7 @@ BEGIN
 END
 $tenantfair_admissions$;
 
--- Moves the members that had their turn to the back of their groups, and spends the tokens of their parents.
+-- Spends the tokens of the parents for the runs that their members admitted.
 CREATE OR REPLACE FUNCTION tenantfair_charge_groups(
     p_picks tenantfair_pick[], p_served tid[], p_members text[], p_policy tenantfair_policy, p_now timestamptz
 )
@@ -26,23 +26,16 @@ CREATE OR REPLACE FUNCTION tenantfair_charge_groups(
     LANGUAGE plpgsql
 AS $tenantfair_charge_groups$
 DECLARE
-    v_parent   text;
     v_admitted bigint;
 BEGIN
     FOR i IN 1..cardinality(p_members) LOOP
-        UPDATE tenantfair_partition AS member
-        SET member_turn = 1 + (
-            SELECT last.member_turn FROM tenantfair_partition AS last
-            WHERE last.group_key = member.group_key ORDER BY last.member_turn DESC LIMIT 1
-        )
-        WHERE member.scope_key = p_members[i]
-        RETURNING member.group_key INTO v_parent;
-        -- A parent's own runs were charged to the same bucket already.
-        CONTINUE WHEN v_parent = p_members[i];
         v_admitted := tenantfair_admissions(p_picks, p_served[i]);
         UPDATE tenantfair_partition AS parent
         SET bucket_empty_at = tenantfair_spend(parent, p_policy, p_now, v_admitted)
-        WHERE parent.scope_key = v_parent AND parent.rate_micros IS NOT NULL AND v_admitted > 0;
+        WHERE parent.rate_micros IS NOT NULL AND v_admitted > 0 AND parent.scope_key = (
+            -- A parent's own runs were charged to the same bucket already.
+            SELECT nullif(group_key, scope_key) FROM tenantfair_partition WHERE scope_key = p_members[i]
+        );
     END LOOP;
 END
 $tenantfair_charge_groups$;
@@ -50,7 +43,7 @@ $tenantfair_charge_groups$;
 -- Leases or poisons the picked runs and returns their outcome rows. p_call is the call row so far.
 CREATE OR REPLACE FUNCTION tenantfair_lease_runs(
     p_plan tenantfair_plan, p_picked tenantfair_picked, p_policy tenantfair_policy, p_now timestamptz,
-    p_call tenantfair_claim_row
+    p_queues text[], p_call tenantfair_claim_row
 )
     RETURNS SETOF tenantfair_claim_row
     LANGUAGE plpgsql
@@ -126,6 +119,7 @@ BEGIN
         END
     WHERE part.ctid = ANY (ARRAY (SELECT pick.partition FROM unnest(p_picked.picks) AS pick));
     IF p_picked.served IS NOT NULL THEN
+        PERFORM tenantfair_rotate(v_members, p_queues);
         PERFORM tenantfair_charge_groups(p_picked.picks, p_picked.served, v_members, p_policy, p_now);
     END IF;
     IF p_plan.is_loan THEN

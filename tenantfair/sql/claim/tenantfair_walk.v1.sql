@@ -178,7 +178,9 @@ BEGIN
             v_demand := v_demand - v_count;
             IF v_count > 0 OR v_picked.served IS NOT NULL THEN
                 -- step: lease
-                RETURN QUERY SELECT * FROM tenantfair_lease_runs(v_plan, v_picked, p_policy, p_request.now, v_call);
+                RETURN QUERY SELECT * FROM tenantfair_lease_runs(
+                    v_plan, v_picked, p_policy, p_request.now, p_request.queues, v_call
+                );
             END IF;
             v_denials := tenantfair_end_visits(v_plan, v_picked, v_demand = 0, p_policy, p_request);
             IF p_trace THEN

@@ -63,7 +63,7 @@ MUTANTS = (
     Mutant(
         "group-rotation",
         "The members of a group take its turn in rotation.",
-        SqlFunction("tenantfair_group_candidates", "member.member_turn,", ""),
+        SqlFunction("tenantfair_rotation", "member.member_turn,", ""),
         "claim/test_groups.py::test_the_parents_rate_holds_for_the_members_together",
     ),
     Mutant(

@@ -64,9 +64,16 @@ if django.VERSION >= (6, 1):
 else:
     EMAIL_BACKEND = MAIL_BACKEND
 
-# All that tenantfair needs: its backend, and a cap on each customer's runs. SHARE is optional.
+# All that tenantfair needs: its backend, and a cap on each customer's runs. The rest is optional.
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
 TENANTFAIR = {
     "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
     "SHARE": env("SHARE", default="slots"),
+    "PERIODIC": {
+        "remind": {
+            "task": "example_project.statements.reminders.remind",
+            "cron": "0 6 * * *",
+            "tenants": "example_project.statements.reminders.customers_to_remind",
+        },
+    },
 }

@@ -24,7 +24,7 @@ ON_DJANGOS_BASE = """
 from django.contrib import admin
 from tenantfair import admin as ours, models
 
-for name in ("Run", "Partition", "Policy"):
+for name in ("Run", "Partition", "PeriodicTask", "Policy"):
     admin.site.unregister(getattr(models, name))
     bases = (getattr(ours, f"{name}AdminMixin"), admin.ModelAdmin)
     admin.site.register(getattr(models, name), type(f"{name}Admin", bases, {}))
@@ -57,6 +57,14 @@ assert "Runs of this scope" in page_of(client.get(partition_url("acme"))).text
 client.post(runs_url(), {"action": "cancel_runs", "_selected_action": created["queued"].pk, "post": "yes"})
 client.post(partition_url("acme"), {"max_active": 4, "expected_version": 1})
 assert (policy.inspect("acme").queued, policy.inspect("acme").cap) == (0, 4)
+
+from tests.admin.test_periodic import ALL, TYPED, url
+
+client = person(*ALL, name="planner")
+assert "Enter either a cron" in page_of(client.post(url("add"), TYPED | {"cron": "x"})).text
+edited = client.post(url("add"), TYPED | {"_continue": "1"}, follow=True)
+assert page_of(edited).fields["cron"] == ["0 6 * * *"]
+assert "daily" in page_of(client.get(url("changelist"))).text
 """
 
 

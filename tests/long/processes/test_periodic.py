@@ -1,0 +1,68 @@
+"""Three workers, and a kill at each step of firing, give one run for each tick and tenant."""
+
+import signal
+
+from tests.long.processes.stage import until
+
+TASKS = "tests.long.processes.periodic_tasks"
+# Its latest tick was in 2001, so a tick is due only when the test forgets that one.
+RARELY = 10**9
+
+
+def survive(stage, steps, make_due, table, tenants):
+    for _ in range(3):
+        stage.start_worker(ready=False)
+
+    def alive():
+        return [worker for worker in stage.workers if worker.process.poll() is None]
+
+    def runs():
+        rows = stage.query("SELECT tenant_id, count(*) AS n FROM tenantfair_run GROUP BY tenant_id")
+        return {row["tenant_id"]: row["n"] for row in rows}
+
+    for ticks, step in enumerate(steps, 1):
+        for worker in alive():
+            worker.until_said(" started on ")
+        (stage.folder / step).touch()
+        until(lambda: stage.query(make_due), "a tick is made due")
+        until(lambda: len(alive()) == 2, f"a worker dies at {step}")
+        until(lambda: stage.query(f"SELECT 1 FROM {table} WHERE last_tick_at IS NOT NULL"), "the tick fires")
+        assert runs() == dict.fromkeys(tenants, ticks), step
+        stage.start_worker(ready=False)
+
+    for worker in alive():
+        worker.until_said(" started on ")
+        worker.signal(signal.SIGTERM)
+    assert sorted(worker.exit_code() for worker in stage.workers) == [-signal.SIGKILL] * len(steps) + [0] * 3
+    assert runs() == dict.fromkeys(tenants, len(steps))
+
+
+def test_an_entry_of_the_settings(make_stage):
+    stage = make_stage(
+        PERIODIC={"a": {"task": f"{TASKS}.report", "every": RARELY, "tenants": f"{TASKS}.tenants"}}
+    )
+    make_due = """
+        UPDATE tenantfair_periodictick
+        SET last_tick_at = NULL,
+            schedules = (SELECT jsonb_object_agg(key, '2000-01-01T00:00Z') FROM jsonb_each(schedules))
+        RETURNING name
+    """
+    steps = ["listing", "periodic_take_tick", "enqueued", "committed"]
+    survive(stage, steps, make_due, "tenantfair_periodictick", ["acme", "globex", "initech"])
+
+
+def test_a_row(stage):
+    stage.query(
+        "INSERT INTO tenantfair_periodictask"
+        " (tenant, name, task, cron, every, timezone, missed, args, kwargs, enabled, last_error)"
+        " VALUES ('acme', 'a', %s, '', %s, '', 'once', '[]', '{}', true, '')",
+        f"{TASKS}.report",
+        RARELY,
+    )
+    make_due = """
+        UPDATE tenantfair_periodictask
+        SET last_tick_at = NULL, open_from = '2000-01-01', check_at = '2000-01-01'
+        RETURNING id
+    """
+    steps = ["periodic_advance_row", "enqueued", "committed"]
+    survive(stage, steps, make_due, "tenantfair_periodictask", ["acme"])

@@ -78,7 +78,8 @@ class _Inspection:
             repr(member)
         # Deep tracebacks would be too slow under the trace function, and the exception's code has ended once.
         sys.settrace(None)
-        return sum(map(len, traceback.format_exception(self.members[0]))) <= _TRACEBACK_CHARACTERS
+        text = "".join(traceback.format_exception(self.members[0]))
+        return len(text) <= _TRACEBACK_CHARACTERS and text == _encodable(text)
 
     def _interrupt(self, frame: FrameType, event: str, argument: object) -> Any:
         """Trace function that ends an endless loop, which would otherwise take CPU time for ever."""
@@ -142,4 +143,9 @@ def _grouped(error: BaseException) -> tuple[BaseException, ...]:
 
 def _shortened(text: str) -> str:
     half = _MESSAGE_CHARACTERS // 2
-    return text if len(text) <= _MESSAGE_CHARACTERS else text[:half] + _CUT + text[-half:]
+    return _encodable(text if len(text) <= _MESSAGE_CHARACTERS else text[:half] + _CUT + text[-half:])
+
+
+def _encodable(text: str) -> str:
+    """Escape lone surrogates: a log handler that writes UTF-8 would drop the whole record."""
+    return text.encode(errors="backslashreplace").decode()

@@ -715,6 +715,11 @@ class TestCheckpoints:
         assert runs.finish([execute(lease)]) == {lease.run_id}
         assert runs.get(lease.run_id).failures == 1
 
+    def test_an_error_with_a_lone_surrogate_is_logged_as_utf_8(self, claimed: Any, caplog: Any) -> None:
+        execute(claimed(tasks.raise_named, "surrogate"))
+
+        assert b"\\ud" in caplog.text.encode()
+
     @pytest.mark.parametrize("name", tasks.UNSTORABLE)
     def test_a_result_that_cannot_be_stored_leaves_a_failed_run_with_a_reason(
         self, claimed: Any, name: str

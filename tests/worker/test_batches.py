@@ -189,13 +189,13 @@ class Asking:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.times = 0
-        ask = claim.due_work_exists
+        ask = claim.next_claim_in
 
-        def counted(**options: Any) -> bool:
+        def counted(**options: Any) -> float | None:
             self.times += 1
             return ask(**options)
 
-        monkeypatch.setattr(claim, "due_work_exists", counted)
+        monkeypatch.setattr(claim, "next_claim_in", counted)
 
 
 def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(

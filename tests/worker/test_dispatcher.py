@@ -342,13 +342,12 @@ def test_no_pause_is_longer_than_the_interval(
     """However long the poll took, and however often it has failed."""
     dispatcher = Bench(threads=1, interval=0.5).dispatcher
 
-    def slow(**_: Any) -> bool:
+    def slow(**_: Any) -> None:
         clock.now += 3
         if error is not None:
             raise error
-        return False
 
-    monkeypatch.setattr(claim, "due_work_exists", slow)
+    monkeypatch.setattr(claim, "next_claim_in", slow)
     for _ in range(8):
         dispatcher._poll_safely()
         assert 0 < dispatcher._latest - clock.now <= 0.5

@@ -33,7 +33,9 @@ _PAUSE_SECONDS: Final = 0.2
 class Stop(Protocol):
     """How a recording learns that it should end: once to end early, twice to give up at once."""
 
-    count: int
+    @property
+    def count(self) -> int:
+        """How many requests to stop there were."""
 
     def wait(self, seconds: float) -> None:
         """Return after so many seconds, or as soon as there is a request."""

@@ -69,10 +69,11 @@ class Deadline:
             self._waited_on_current = 0.0
             self.expired = True
             self._on_expiry()
-            _shut_down(session)
+            shut_down(session)
 
 
-def _shut_down(session: psycopg.Connection[Any]) -> None:
+def shut_down(session: psycopg.Connection[Any]) -> None:
+    """Shut a session's socket down. Unlike `close()`, this is safe while another thread uses the session."""
     with suppress(OSError, psycopg.Error), socket.socket(fileno=os.dup(session.fileno())) as duplicate:
         # Raises if the connection was closed meanwhile, when the number may have become another file's.
         session.fileno()

@@ -24,12 +24,12 @@ from django.db.backends.signals import connection_created
 from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.rows import tuple_row
 
+from tenantfair.db.deadlines import shut_down
 from tenantfair.execution.transactions import in_transaction, log_left_open
 from tenantfair.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 
-_ACTIVE: Final = TransactionStatus.ACTIVE
 _CANCEL_SECONDS: Final = 5.0
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 # What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
@@ -114,11 +114,21 @@ class TaskConnections:
 
 def cancel_queries(thread: int) -> None:
     """Cancel the PostgreSQL queries that the task in `thread` waits for; for any other thread."""
-    for connection in list(_opened.get(thread, ())):
-        session = connection.connection
+    for session in _sessions(thread):
         with suppress(psycopg.Error):  # it has closed, or the server is away
-            if isinstance(session, psycopg.Connection) and session.pgconn.transaction_status == _ACTIVE:
+            if session.pgconn.transaction_status == TransactionStatus.ACTIVE:
                 session.cancel_safe(timeout=_CANCEL_SECONDS)
+
+
+def disconnect(thread: int) -> None:
+    """Cut the PostgreSQL sessions of the task in `thread`, so that they roll back and release their locks."""
+    for session in _sessions(thread):
+        shut_down(session)
+
+
+def _sessions(thread: int) -> list[psycopg.Connection[Any]]:
+    sessions = [connection.connection for connection in list(_opened.get(thread, ()))]
+    return [session for session in sessions if isinstance(session, psycopg.Connection)]
 
 
 def _on_connect(connection: Any, **_: Any) -> None:

@@ -190,7 +190,7 @@ class RunContext(AnyTaskContext):
         return not self.running.monitor.lost.is_set()
 
     def should_yield(self) -> bool:
-        """True once the worker stops, the run is lost or its time limit has passed. Asks no database."""
+        """Return True once the worker is stopping, the run is lost or its time is up. Makes no query."""
         monitor = self.running.monitor
         return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_overdue
 

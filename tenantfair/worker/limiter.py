@@ -20,7 +20,7 @@ from typing import Final
 from django.db import connections
 
 from tenantfair import metrics
-from tenantfair.execution.connections import cancel_queries
+from tenantfair.execution.connections import cancel_queries, disconnect
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.logs import log_safely
@@ -131,6 +131,10 @@ class Limiter:
         try:
             # All are decided before one is stored: a run that is given back can start elsewhere at once.
             outcomes = [self._outcome(held) for held in taken]
+            for held in taken:
+                # An open transaction may lock the run's row, and must not commit after this outcome.
+                if (thread := held.monitor.control.thread) is not None:
+                    disconnect(thread)
             for held, outcome in zip(taken, outcomes, strict=True):
                 self._store(held, outcome, time.monotonic() - held.taken_at)
         finally:

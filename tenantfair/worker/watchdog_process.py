@@ -131,7 +131,7 @@ class _Watch:
 
     def _must_end(self) -> bool:
         """Return whether the worker is frozen, and one of its tasks should have stopped a grace ago."""
-        now, grace = time.monotonic(), self._ending["grace"]
+        now, grace = time.monotonic(), float(self._ending["grace"])
         before, self._alive_at = self._alive_at, self._time(ALIVE_AT)
         # Counted in looks, not by the clock: after a pause of the whole container both processes wake up.
         self._silent_looks = self._silent_looks + 1 if self._alive_at == before else 0

@@ -67,6 +67,14 @@ def blocked(gate):
         GATES[f"{gate} left"].set()
 
 
+@limited
+@task(takes_context=True)
+def blocked_with_its_row_locked(context, gate):
+    with transaction.atomic():
+        context.checkpoint("uncommitted")
+        GATES.wait(gate)
+
+
 @task
 def nap(seconds):
     time.sleep(seconds)

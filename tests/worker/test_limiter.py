@@ -7,6 +7,7 @@ import pytest
 from tenantfair import runs
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import EXIT_DRAINED, Worker
 from tests.support import slow_tasks
@@ -67,6 +68,18 @@ def test_a_stuck_thread_is_abandoned_and_its_late_end_changes_nothing(configure,
     assert (runs.get(stuck).state, errors(stuck)) == expected
     assert events(caplog).count("task_stuck") == 1
     assert events(caplog).count("run_failed") == (reason == "timeout")
+
+
+def test_a_stuck_task_cannot_block_its_own_failure_by_locking_its_run(configure):
+    configure(STOP_GRACE=0.1)
+    gate = str(uuid4())
+    stuck = runs.enqueue(slow_tasks.blocked_with_its_row_locked, args=[gate], tenant_id="a")
+
+    with running(Worker(listen=False, interval=0.05)):
+        until(lambda: runs.get(stuck).state == "failed", "the run fails")
+        GATES[gate].set()
+
+    assert (errors(stuck), Run.objects.get(run_id=stuck).state) == ([TIMEOUT], None)
 
 
 def test_the_default_applies_to_tasks_without_a_limit_of_their_own_also_in_drain(configure):

@@ -65,9 +65,10 @@ def as_init(stage, monkeypatch):
     return terminate
 
 
-def test_as_pid_1_it_drains_and_ends(stage, as_init):
+@pytest.mark.parametrize("options", [(), ("--processes=1",)], ids=["plain", "supervised"])
+def test_as_pid_1_it_drains_and_ends(stage, as_init, options):
     stage.enqueue("leave_behind", "thread")
-    worker = stage.start_worker("--drain-timeout=1")
+    worker = stage.start_worker("--drain-timeout=1", *options)
     stage.until_all("completed")
 
     as_init(worker)

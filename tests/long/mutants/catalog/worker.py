@@ -53,7 +53,7 @@ MUTANTS = (
         "isolate-context",
         "A task does not see its caller's context variables.",
         PythonFunction(
-            "tenantfair.execution.execute:execute",
+            "tenantfair.execution.execute:_execute",
             "Context().run(_Execution(task, attempt, worker_id).outcome, caches, failure)",
             "_Execution(task, attempt, worker_id).outcome(caches, failure)",
         ),

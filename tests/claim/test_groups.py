@@ -58,11 +58,15 @@ def test_the_parents_pause_stops_queued_and_admitted_runs(domain):
     assert domain.claim(5).scopes == [name, name]
 
 
-def test_a_member_with_a_locked_head_does_not_stop_the_others(domain):
-    domain.group("parent", "a", "b")
-    domain.locking_runs(*domain.queued("a"))
-    domain.queued("b")
-    assert domain.claim().scopes + domain.claim().scopes == ["b"]
+@pytest.mark.parametrize("share", ["starts", "slots"])
+@pytest.mark.parametrize(("locked", "demand"), [(1, 1), (12, 1), (3, 2)])
+def test_members_with_locked_heads_do_not_stop_the_others(domain, locked, demand, share):
+    domain.options(share=share)
+    *names, last = keys(domain, locked + 1, 0)
+    domain.locking_runs(*(domain.queued(name, 2)[0] for name in names))
+    domain.queued(last)
+    assert domain.claim(demand).scopes == [last]
+    assert domain.claim(demand).call.disposition == "exhausted"
 
 
 @pytest.mark.parametrize(
@@ -103,14 +107,29 @@ def test_queued_runs_follow_their_tenant_into_a_group_and_out_of_it(domain):
     assert domain.claim(5).scopes == ["a", "a"]
 
 
-def test_a_write_that_commits_after_its_tenant_left_the_group_still_wakes_it(domain):
+def leave_during_a_write(domain):
+    """Leave the only nudge for a due run of "a" at the position of its former parent."""
     domain.group("parent", "a")
     (run,) = domain.queued("a", wake=3600)
     writer = domain.holding("UPDATE tenantfair_run SET wake_at = %s WHERE id = %s", [at(-1), run])
     domain.options("a", group_key=None)
-    assert domain.claim().scopes == []
+    assert domain.claim(2).scopes == []
     writer.commit()
-    assert domain.claim().scopes + domain.claim().scopes == ["a"]
+    assert domain.awake() == {"parent"}
+
+
+def test_a_write_that_commits_after_its_tenant_left_the_group_starts_in_the_next_call(domain):
+    leave_during_a_write(domain)
+    assert domain.claim(2).scopes == ["a"]
+
+
+@pytest.mark.parametrize("reserve", [0, 1])
+def test_a_nudge_at_a_borrowers_position_does_not_wait_for_a_loan(domain, reserve):
+    domain.options(share="slots")
+    domain.claimed("parent")
+    leave_during_a_write(domain)
+    domain.queued("parent")
+    assert domain.claim(reserve=reserve).scopes == ["a"]
 
 
 def test_the_database_refuses_a_parent_that_has_a_parent(domain):

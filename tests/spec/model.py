@@ -242,6 +242,7 @@ class Call(Moment):
         self.cursor = domain.cursors.get(self.queues, Cursor())
         self.left, self.grants_left = min(demand, OUTCOMES), GRANTS
         self.refused: set[str] = set()
+        self.has_parked = False
         self.outcomes: list[Outcome] = []
         self.inspections: list[Inspection] = []
         self.disposition = "exhausted"
@@ -259,7 +260,7 @@ class Call(Moment):
         self.disposition = "exhausted" if is_done else "budget" if self.left else "filled"
         if is_done:
             self.cursor = self.cursor._replace(lap_end=None)
-        if self.inspections or self.alarms:
+        if self.inspections or self.has_parked:
             self.domain.cursors[self.queues] = self.cursor
 
     def serves(self, queue: str) -> bool:
@@ -289,7 +290,9 @@ class Call(Moment):
         """Serve turns, and return whether the call has seen that no tenant waits for one."""
         while self.left and self.grants_left and len(self.inspections) < self.domain.budget:
             shares, is_whole = self.plan_turns()
-            if not self.serve(shares, is_loan=False) and is_whole:
+            if self.serve(shares, is_loan=False) or not is_whole:
+                continue
+            if self.domain.share != "slots" or not self.park(self.untidy_positions()):
                 return True
         return False
 
@@ -356,7 +359,7 @@ class Call(Moment):
     # Visits
 
     def serve(self, shares: Mapping[int, int], *, is_loan: bool) -> bool:
-        """Make the visits of one plan until the demand is filled, and return whether any had a grant."""
+        """Make the visits of one plan until the demand is filled, and return whether to plan again."""
         demand, to_park = self.left, set()
         # A plan wraps at most once, at its first position outside the lap.
         wraps_at = next((at for at in shares if not self.is_in_lap(at)), None)
@@ -383,8 +386,7 @@ class Call(Moment):
             self.inspections.append(
                 Inspection(number, before, self.cursor.position, scope, disposition, granted)
             )
-        self.park(to_park)
-        return self.left < demand
+        return self.park(to_park) or self.left < demand
 
     def visit(self, scope: str, share: int) -> tuple[int, str | None, bool]:
         """Grant up to `share` runs. Return how many, the denial by a lock, and whether no room is left."""
@@ -465,11 +467,18 @@ class Call(Moment):
             # A member's own position takes no turns.
             return []
         members = self.domain.rotation(parent, self.queues)
-        each = [
-            self.candidates(name, share, min(share, room)) for name in members if not tenants[name].locked
-        ]
-        rounds = zip_longest(*[rows for rows in each if rows][:share])
-        return [row for rows in rounds for row in rows if row is not None][: share + SPARE]
+        each: list[list[Row]] = []
+        missed = 0
+        for name in members:
+            rows = [] if tenants[name].locked else self.candidates(name, share, min(share, room))
+            if not rows or len(each) - missed == share:
+                continue
+            head = next((row for row in rows if not row.admitted), None)
+            is_missed = all(row.locked for row in rows if row.admitted or row is head)
+            each.append(rows[:1] if is_missed else rows)
+            missed += is_missed
+        rounds = zip_longest(*each)
+        return [row for rows in rounds for row in rows if row is not None][: share + SPARE + missed]
 
     def denial(self, scope: str) -> str:
         members = self.domain.members(scope) if self.domain.turn_of(scope) == scope else []
@@ -501,7 +510,7 @@ class Call(Moment):
             row.wake_at, row.claimed_at = None, None if poison else self.now
             row.admitted, row.inactive = not poison, "poisoned" if poison else None
             if poison:
-                self.nudges.append(Nudge(domain.tenants[domain.turn_of(row.scope)].position, row.scope))
+                self.nudges.append(Nudge(self.place(row.scope), row.scope))
         self.left -= len(rows)
 
     def spend(self, tenant: Tenant, interval: Any, admissions: int) -> None:
@@ -517,12 +526,25 @@ class Call(Moment):
             return not tenant.locked and tenant.epoch % 32 == 31
         return not tenant.locked and sum(nudge.position == position for nudge in self.nudges) >= 64
 
-    def park(self, positions: Collection[int], alarms: Iterable[Nudge] = ()) -> None:
-        """Replace the nudges of some positions by those that the work of the tenants they name needs."""
+    def untidy_positions(self) -> set[int]:
+        """Return the positions that a call parks before it lends."""
+        written = {nudge.position for nudge in self.nudges if not nudge.queue}
+        return written & {each.position for each in self.nudges if each.position != self.place(each.scope)}
+
+    def place(self, scope: str) -> int:
+        return self.domain.tenants[self.domain.turn_of(scope)].position
+
+    def park(self, positions: Collection[int], alarms: Iterable[Nudge] = ()) -> bool:
+        """Replace the nudges of some positions by those that the work of the tenants they name needs.
+
+        Return whether one of those tenants takes its turn at another position.
+        """
+        self.has_parked |= bool(positions)
         named = {each.scope for each in (*self.nudges, *alarms) if each.position in positions}
         turns = {self.domain.turn_of(scope) for scope in named | {self.scope_at[at] for at in positions}}
         self.nudges = [nudge for nudge in self.nudges if nudge.position not in positions]
         self.nudges += self.nudges_for({member for turn in turns for member in self.domain.members(turn)})
+        return any(self.place(turn) not in positions for turn in turns)
 
     def nudges_for(self, scopes: Collection[str] | None) -> list[Nudge]:
         work = {(self.domain.turn_of(row.scope), row.queue) for row in self.startable(scopes)}

@@ -1,4 +1,4 @@
--- The runs that one visit would like to start, in the order in which it wants them. Nothing here locks a run.
+-- The runs that one visit would like to start, in the order in which it wants them. Only a group locks runs here.
 
 -- The head of a tenant's queue, as far as the tenant may admit runs and p_share goes. One run more is read, so that
 -- a tenant with nothing left is parked at once and not at its next visit.
@@ -74,7 +74,28 @@ BEGIN
 END
 $tenantfair_tenant_candidates$;
 
--- The candidates of a group: one of each member in rotation, then a second of each, and so on.
+-- Locks the first of a member's candidates that tenantfair_pick_runs could grant, and returns whether there is one.
+CREATE OR REPLACE FUNCTION tenantfair_lock_one(p_candidates tenantfair_candidate[])
+    RETURNS boolean
+    LANGUAGE plpgsql
+AS $tenantfair_lock_one$
+DECLARE
+    v_run        tenantfair_candidate;
+    v_is_blocked boolean := false;
+BEGIN
+    FOREACH v_run IN ARRAY p_candidates LOOP
+        CONTINUE WHEN v_is_blocked AND v_run.work_class = 'queued_ready';
+        IF v_run.version = (SELECT ctid FROM tenantfair_run WHERE id = v_run.id FOR NO KEY UPDATE SKIP LOCKED) THEN
+            RETURN true;
+        END IF;
+        v_is_blocked := v_is_blocked OR v_run.work_class = 'queued_ready';
+    END LOOP;
+    RETURN false;
+END
+$tenantfair_lock_one$;
+
+-- The candidates of a group: one of each member in rotation, then a second of each, and so on. A member whose runs
+-- are locked does not count against the share, so a visit without a grant has tried every member.
 CREATE OR REPLACE FUNCTION tenantfair_group_candidates(
     p_parent tenantfair_partition, p_policy tenantfair_policy, p_request tenantfair_request, p_share integer
 )
@@ -88,6 +109,7 @@ DECLARE
     v_own    tenantfair_candidate[];
     v_all    tenantfair_candidate[];
     v_found  integer := 0;
+    v_missed integer := 0;
 BEGIN
     IF p_parent.paused THEN
         RETURN;
@@ -104,14 +126,21 @@ BEGIN
                 v_member.tenant, v_member.partition, p_policy, p_request, p_share, least(p_share, c_room)
             ) AS candidate
         );
-        v_all := v_all || v_own;
-        v_found := v_found + least(cardinality(v_own), 1);
+        CONTINUE WHEN cardinality(v_own) = 0;
+        IF tenantfair_lock_one(v_own) THEN
+            v_all := v_all || v_own;
+            v_found := v_found + 1;
+        ELSE
+            -- One candidate records the miss and moves the member to the back.
+            v_all := v_all || v_own[1];
+            v_missed := v_missed + 1;
+        END IF;
         EXIT WHEN v_found = p_share;
     END LOOP;
     RETURN QUERY
     SELECT id, version, partition, work_class, eligible_at, is_poison, c_room
     FROM unnest(v_all) WITH ORDINALITY
     ORDER BY row_number() OVER (PARTITION BY partition ORDER BY ordinality), ordinality
-    LIMIT p_share + 8;
+    LIMIT p_share + 8 + v_missed;
 END
 $tenantfair_group_candidates$;

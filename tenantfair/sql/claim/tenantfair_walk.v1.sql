@@ -84,17 +84,16 @@ END
 $tenantfair_trace_rows$;
 
 -- Parks the visited tenants that may have nothing left, and returns why each visit without a grant had none.
+-- `has_moved` says that this may have put another position on the walk.
 CREATE OR REPLACE FUNCTION tenantfair_end_visits(
     p_plan tenantfair_plan, p_picked tenantfair_picked, p_is_filled boolean, p_policy tenantfair_policy,
-    p_request tenantfair_request
+    p_request tenantfair_request, OUT denials text[], OUT has_moved boolean
 )
-    RETURNS text[]
     LANGUAGE plpgsql
 AS $tenantfair_end_visits$
 DECLARE
     v_parked  bigint[];
     v_reasons jsonb;
-    v_denials text[];
 BEGIN
     FOR i IN 1..p_picked.visited LOOP
         IF p_picked.is_spent[i] OR (p_plan.visits[i]).is_untidy
@@ -104,19 +103,19 @@ BEGIN
         END IF;
     END LOOP;
     IF v_parked IS NULL THEN
-        RETURN NULL;
+        RETURN;
     END IF;
     v_reasons := tenantfair_park(v_parked, p_policy, p_request.now, p_request.expired_before);
+    has_moved := tenantfair_has_moved(v_parked, v_reasons);
     FOR i IN 1..p_picked.visited LOOP
         CONTINUE WHEN p_picked.granted[i] > 0;
-        v_denials[i] := coalesce(
+        denials[i] := coalesce(
             CASE WHEN (p_plan.visits[i]).is_skipped THEN 'partition_lock_skip' END,
             p_picked.misses[i],
             replace(v_reasons ->> (p_plan.visits[i]).ring_position::text, 'at_cap', 'cap_debt_denial'),
             'empty_page'
         );
     END LOOP;
-    RETURN v_denials;
 END
 $tenantfair_end_visits$;
 
@@ -138,7 +137,10 @@ DECLARE
     v_alarms  bigint[];
     v_plan    tenantfair_plan;
     v_picked  tenantfair_picked;
+    v_ended   record;
     v_denials text[];
+    v_untidy  bigint[];
+    v_parked  boolean;
     v_lends   boolean := false;
     v_refused bigint[] := '{}';
     v_count   integer;
@@ -153,7 +155,8 @@ BEGIN
         SELECT ring_position FROM tenantfair_due_alarms(p_request.now, p_request.expired_before, p_policy.scan_budget)
         WHERE NOT p_policy.paused
     );
-    IF v_alarms <> '{}' THEN
+    v_parked := v_alarms <> '{}';
+    IF v_parked THEN
         PERFORM tenantfair_park(
             ARRAY (SELECT DISTINCT unnest(v_alarms)), p_policy, p_request.now, p_request.expired_before
         );
@@ -182,7 +185,8 @@ BEGIN
                     v_plan, v_picked, p_policy, p_request.now, p_request.queues, v_call
                 );
             END IF;
-            v_denials := tenantfair_end_visits(v_plan, v_picked, v_demand = 0, p_policy, p_request);
+            v_ended := tenantfair_end_visits(v_plan, v_picked, v_demand = 0, p_policy, p_request);
+            v_denials := v_ended.denials;
             IF p_trace THEN
                 RETURN QUERY SELECT * FROM tenantfair_trace_rows(v_plan, v_picked, v_denials, v_call);
             END IF;
@@ -201,7 +205,17 @@ BEGIN
             v_call.outcome_count := v_call.outcome_count + v_count;
             v_call.inspections := v_call.inspections + v_picked.visited;
             v_call.cursor_after := v_cursor.ring_position;
-            v_done := v_plan.is_whole IS TRUE AND v_count = 0;
+            v_done := v_plan.is_whole IS TRUE AND v_count = 0 AND v_ended.has_moved IS NOT TRUE;
+        END IF;
+
+        IF v_done AND NOT v_lends AND p_policy.share = 'slots' THEN
+            v_untidy := tenantfair_untidy_positions();
+            IF v_untidy <> '{}' THEN
+                v_parked := true;
+                v_done := NOT tenantfair_has_moved(
+                    v_untidy, tenantfair_park(v_untidy, p_policy, p_request.now, p_request.expired_before)
+                );
+            END IF;
         END IF;
 
         IF v_demand = 0 THEN
@@ -221,7 +235,7 @@ BEGIN
         END IF;
     END LOOP;
 
-    IF v_call.inspections > 0 OR v_alarms <> '{}' THEN
+    IF v_call.inspections > 0 OR v_parked THEN
         -- step: save_cursor
         v_done := tenantfair_save_cursor(v_cursor, p_policy_row, p_request.now);
     END IF;

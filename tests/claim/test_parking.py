@@ -120,13 +120,28 @@ def test_a_write_between_the_visit_and_its_parking_is_allowed_for(domain):
     assert found.scopes + domain.claim().scopes == ["a"]
 
 
-def test_nudges_do_not_pile_up_on_a_tenant_that_is_never_parked(domain):
+def nudges(domain):
+    return domain.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0]
+
+
+@pytest.mark.parametrize(("demand", "calls"), [(1, 100), (64, 4), (256, 2)])
+def test_nudges_do_not_pile_up_on_a_tenant_that_is_never_parked(domain, demand, calls):
     domain.policy(cap=1000)
-    domain.queued("a", 5)
-    for _ in range(100):
+    domain.queued("a", demand * calls + 1)
+    for _ in range(calls):
+        runs = domain.ids(domain.claim(demand).outcomes)
+        assert nudges(domain) < 64
+        for run in runs:
+            domain.finish(run)
+
+
+def test_nudges_do_not_pile_up_on_a_borrower_that_gets_no_loan(domain):
+    domain.options(share="slots")
+    domain.claimed("a")
+    for _ in range(70):
         domain.queued("a")
-        domain.claim()
-    assert domain.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0] <= 33
+    assert domain.claim(reserve=1).scopes == []
+    assert nudges(domain) == 1
 
 
 @pytest.mark.django_db(transaction=True)

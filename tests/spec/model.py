@@ -24,6 +24,8 @@ ROUNDS = 8
 LAP_MARGIN = 32
 # A visit reads this many candidates more than its share, in case some are locked.
 SPARE = 8
+# A position with this many nudges is parked even if it has more work.
+UNTIDY = 64
 UNLIMITED = 2**31 - 1
 
 
@@ -522,14 +524,14 @@ class Call(Moment):
     def is_untidy(self, position: int) -> bool:
         """Return whether a visit parks the position whatever it grants, so that its nudges do not pile up."""
         tenant = self.domain.tenants[self.scope_at[position]]
-        if tenant.group is None:
-            return not tenant.locked and tenant.epoch % 32 == 31
-        return not tenant.locked and sum(nudge.position == position for nudge in self.nudges) >= 64
+        return not tenant.locked and sum(nudge.position == position for nudge in self.nudges) >= UNTIDY
 
     def untidy_positions(self) -> set[int]:
         """Return the positions that a call parks before it lends."""
         written = {nudge.position for nudge in self.nudges if not nudge.queue}
-        return written & {each.position for each in self.nudges if each.position != self.place(each.scope)}
+        counts = Counter(nudge.position for nudge in self.nudges)
+        misplaced = {nudge.position for nudge in self.nudges if nudge.position != self.place(nudge.scope)}
+        return {at for at in written if counts[at] >= UNTIDY or at in misplaced}
 
     def place(self, scope: str) -> int:
         return self.domain.tenants[self.domain.turn_of(scope)].position

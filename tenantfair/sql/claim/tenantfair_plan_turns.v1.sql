@@ -104,15 +104,11 @@ BEGIN
                 -- A tenant that has joined a group may still have nudges at its own position.
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
                 CASE WHEN p_share = 'slots' THEN tenantfair_running(scope_key, p_request) END AS running,
-                -- Nudges pile up on a tenant that is never parked; every 32nd grant clears them. A group's grants
-                -- raise the epochs of its members, so its nudges are counted instead.
-                CASE
-                    WHEN group_key IS NULL THEN admission_epoch % 32 = 31
-                    ELSE EXISTS (
-                        SELECT FROM tenantfair_nudge AS nudge
-                        WHERE nudge.ring_position > 0 AND nudge.ring_position = ring.ring_position OFFSET 63
-                    )
-                END AS is_untidy
+                -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
+                EXISTS (
+                    SELECT FROM tenantfair_nudge AS nudge
+                    WHERE nudge.ring_position > 0 AND nudge.ring_position = ring.ring_position OFFSET 63
+                ) AS is_untidy
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
             FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key
             ORDER BY scope_key DESC LIMIT 1

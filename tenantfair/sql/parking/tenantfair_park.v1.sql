@@ -98,8 +98,8 @@ AS $tenantfair_has_moved$
     SELECT (p_reasons - p_positions::text[] <> '{}') IS TRUE
 $tenantfair_has_moved$;
 
--- The positions with a nudge from a write to a tenant that now takes its turn elsewhere. A call parks them before
--- it lends: it does not visit a borrower, and the tenant may be below its share.
+-- The positions that a call parks before it lends, because it may never visit a borrower: those with 64 nudges, and
+-- those with a nudge for a tenant that now takes its turn elsewhere and may be below its share.
 CREATE OR REPLACE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]
     LANGUAGE plpgsql
@@ -111,13 +111,13 @@ BEGIN
         -- Writes nudge every queue, so theirs are the nudges that an empty set of queues sees.
         FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') AS ring
         CROSS JOIN LATERAL (
-            SELECT array_agg(DISTINCT scope_key) AS scopes
+            SELECT count(*) AS nudges, array_agg(DISTINCT scope_key) AS scopes
             FROM (
                 SELECT scope_key FROM tenantfair_nudge
                 WHERE ring_position > 0 AND ring_position = ring.ring_position LIMIT 64
             ) AS nudge
         ) AS named
-        WHERE EXISTS (
+        WHERE named.nudges = 64 OR EXISTS (
             SELECT FROM unnest(named.scopes) AS tenant (scope_key)
             WHERE ring.ring_position <> (SELECT turn.ring_position FROM tenantfair_turn_of(tenant.scope_key) AS turn)
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from psycopg import sql
 
 from tests.support.claim_support import Bench
 from tests.support.plans import (
@@ -43,3 +44,16 @@ def test_an_old_snapshot_adds_no_page_to_the_lock_of_a_partition(domain: Bench) 
     holder.rollback()
     # The versions fill 26 pages.
     assert held - fresh <= 3
+
+
+def test_the_outlook_of_a_member_does_not_read_the_other_members(domain: Bench) -> None:
+    domain.group("parent", "a")
+    domain.queued("a")
+    outlook = sql.SQL("SELECT * FROM tenantfair_outlook('a', now())")
+    alone = measured(domain.db, outlook)
+    domain.db.execute(
+        "INSERT INTO tenantfair_partition (scope_key, group_key)"
+        " SELECT repeat('m', 100) || n, 'parent' FROM generate_series(1, 2000) AS n"
+    )
+    # Each lookup passes one more level of its index.
+    assert measured(domain.db, outlook) - alone <= 10

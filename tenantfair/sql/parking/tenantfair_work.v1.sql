@@ -88,8 +88,9 @@ BEGIN
         END,
         work.claimed_at
     FROM (
-        SELECT member FROM tenantfair_members(p_parent.scope_key) AS member
-        WHERE (member.scope_key = p_member) IS NOT FALSE
+        SELECT member FROM tenantfair_members(p_parent.scope_key) AS member WHERE p_member IS NULL
+        UNION ALL
+        SELECT member FROM tenantfair_partition AS member WHERE member.scope_key = p_member
         OFFSET 0
     ) AS found
     CROSS JOIN LATERAL (

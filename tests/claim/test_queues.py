@@ -5,6 +5,11 @@ from collections import Counter
 import pytest
 from psycopg import errors
 
+from tenantfair.claim import claim_due
+from tests.support import markers
+from tests.support.claim_support import Gate
+from tests.support.rows import in_background, result
+
 
 def test_priority_orders_a_tenants_due_runs_across_its_queues(domain):
     low = domain.queued("a", wake=-300, priority=-5)
@@ -77,3 +82,25 @@ def test_an_admitted_run_behind_hundreds_of_a_paused_queue_is_not_parked_away(do
 
     assert domain.claim(queues=["other"]).outcomes == []
     assert domain.ids(domain.claim(5, queues=["mail"]).outcomes) == last
+
+
+def test_only_the_call_row_has_inspections(domain):
+    domain.queued("a", priority=7)
+    assert [row.inspections for row in domain.claim(trace=False).rows] == [None, 1]
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("queues", [None, ["default"]])
+def test_a_run_that_is_enqueued_during_the_call_is_leased_with_its_priority(domain, queues):
+    domain.replace(markers.with_statement("plan", "PERFORM tests_barrier();"))
+    gate = Gate(domain)
+
+    def enqueue():
+        gate.await_arrival()
+        domain.queued("a", priority=7)
+        gate.open()
+
+    writer = in_background(enqueue)
+    leases = claim_due(1, queues=queues).leases
+    result(writer)
+    assert [lease.priority for lease in leases] == [7]

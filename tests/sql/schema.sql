@@ -341,10 +341,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_picked tenantfair_picked,
 --         p_is_filled boolean,
 --         p_policy tenantfair_policy,
---         p_request tenantfair_request)
---     RETURNS text[]
+--         p_request tenantfair_request,
+--         OUT denials text[],
+--         OUT has_moved boolean)
+--     RETURNS record
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 251ca31dd7b1b74947cd5d2086ee578e
+--     body md5 5a13cef3ff202ba78e38320521120af3
 
 -- FUNCTION tenantfair_find_lost(p_now timestamp with time zone,
 --         p_after bigint,
@@ -388,7 +390,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_share integer)
 --     RETURNS SETOF tenantfair_candidate
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 7ec6c1d1363876db8d5b2d71c0b5f3b5
+--     body md5 97f794d389460bfc57ffebe1e9c892b0
 
 -- FUNCTION tenantfair_group_work(p_parent tenantfair_partition,
 --         p_member text,
@@ -402,7 +404,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         reason text,
 --         claimed_at timestamp with time zone)
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 0f8ad99cc190e34c8faf35f4bbd37ea0
+--     body md5 6ecf46c199b1864a99628b6510d58adb
+
+-- FUNCTION tenantfair_has_moved(p_positions bigint[], p_reasons jsonb)
+--     RETURNS boolean
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 5af0a595c2e43193ef8b3f5cc4745e45
 
 -- FUNCTION tenantfair_lanes(p_scope text)
 --     RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
@@ -422,12 +429,17 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 13fb55df9c9c30f91cd0e26ed672688d
+--     body md5 aa9f7b2bbff4351c0c479285c8777067
 
 -- FUNCTION tenantfair_load_cursor(p_policy tenantfair_policy, p_queues text[])
 --     RETURNS tenantfair_cursor
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 91d15f8dec55a26a213cd06b405e264b
+
+-- FUNCTION tenantfair_lock_one(p_candidates tenantfair_candidate[])
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 d482e5b96962c4e5118342ff3f881baa
 
 -- FUNCTION tenantfair_lock_policy(OUT policy tenantfair_policy, OUT version tid, OUT phase text, OUT refusal text)
 --     RETURNS record
@@ -560,6 +572,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 038c0750306d59096af654fa6a6b0e56
 
+-- FUNCTION tenantfair_priority(p_run_id uuid)
+--     RETURNS smallint
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, STRICT, SECURITY INVOKER
+--     SET enable_seqscan=off
+--     body md5 12a1890b3b9ede5f95f059014139b01c
+
 -- FUNCTION tenantfair_queue_head(p_scope text,
 --         p_policy tenantfair_policy,
 --         p_request tenantfair_request,
@@ -690,7 +708,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_request tenantfair_request)
 --     RETURNS tenantfair_visit[]
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 3eecc025867c2585a702ce61853aaf1e
+--     body md5 9cba681e10e7c85825a81511c63fcbb2
 
 -- FUNCTION tenantfair_schedule_guard()
 --     RETURNS trigger
@@ -753,6 +771,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 a3f7546e0d2410518f5f15f3f96aef13
 
+-- FUNCTION tenantfair_untidy_positions()
+--     RETURNS bigint[]
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 b3e8c07886f18e73d18c18204c8ae15b
+
 -- FUNCTION tenantfair_walk(p_request tenantfair_request,
 --         p_reserve integer,
 --         p_trace boolean,
@@ -761,7 +784,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 cb4a6632810a6b610ca95e9e09360cbb
+--     body md5 2b7eb19856cc075d7bd21af465eaa97e
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

@@ -36,8 +36,7 @@ SELECT
     claimed.poison_reason,
     claimed.work_class,
     claimed.eligible_at,
-    -- The function's result columns are fixed, so an outcome row has the run's priority in this one.
-    coalesce(claimed.inspections, 0) AS priority,
+    tenantfair_priority(claimed.run_id) AS priority,
     -- the call
     claimed.inspections,
     claimed.outcome_count,

@@ -138,3 +138,16 @@ BEGIN
     );
 END
 $tenantfair_claim$;
+
+-- The priority of a run that the calling statement has claimed. A subquery would not do: the claim can lease a run
+-- that was enqueued after that statement took its snapshot. A volatile function takes a new one.
+CREATE OR REPLACE FUNCTION tenantfair_priority(p_run_id uuid)
+    RETURNS smallint
+    LANGUAGE plpgsql
+    STRICT
+    SET enable_seqscan = off
+AS $tenantfair_priority$
+BEGIN
+    RETURN (SELECT priority FROM tenantfair_run WHERE run_id = p_run_id);
+END
+$tenantfair_priority$;

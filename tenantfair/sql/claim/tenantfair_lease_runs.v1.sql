@@ -97,10 +97,7 @@ BEGIN
             WHEN 'expired' THEN 'expired_recovery'
             ELSE 'admitted_reacquisition'
         END,
-        NULL::integer, 1::bigint,
-        -- In the column `inspections`, which only the call row needs.
-        nullif(run.priority, 0)::integer,
-        NULL::jsonb;
+        NULL::integer, 1::bigint, NULL::integer, NULL::jsonb;
 
     IF p_picked.served IS NOT NULL THEN
         -- Read before the rows are updated and get other tids.

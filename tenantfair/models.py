@@ -431,18 +431,19 @@ class PeriodicTask(models.Model):
     def __str__(self) -> str:
         return self.name
 
-    def save(self, **options: Any) -> None:  # type: ignore[override]
+    def save(self, **options: Any) -> None:
         """Save the row without the fields that workers write, so that an old copy cannot repeat a tick.
 
         A row whose schedule changes, or that is enabled again, starts anew from now.
         """
         fields = self._meta.concrete_fields
-        if self.pk is None and not self._state.adding:  # a copy starts with no ticks
+        is_new = getattr(self, "pk", None) is None
+        if is_new and not self._state.adding:  # a copy starts with no ticks
             for field in fields:
                 if not field.editable:
                     setattr(self, field.attname, field.get_default())
         using = options["using"] = options.get("using") or router.db_for_write(type(self), instance=self)
-        if self._state.adding or self.pk is None or options.get("force_insert") or using != self._state.db:
+        if self._state.adding or is_new or options.get("force_insert") or using != self._state.db:
             super().save(**options)
             return
         if (names := options.get("update_fields")) is None:

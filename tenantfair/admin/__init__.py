@@ -10,8 +10,8 @@ They are registered with Django's default site. For another base class, put the 
             # Staff see the runs of their own tenants: in lists, searches, pages and actions.
             return super().get_queryset(request).filter(scope_key__in=tenants_of(request.user))
 
-Payloads need the permission `view_payload`; claim tokens are never shown. Every change is a POST and goes
-through `tenantfair.runs` and `tenantfair.policy`.
+Payloads need the permission `view_payload`; claim tokens are never shown. Every change is a POST; runs,
+partitions and the policy change only through `tenantfair.runs` and `tenantfair.policy`.
 """
 
 from django.contrib import admin

@@ -90,7 +90,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     @admin.display(description=_("last tick"))
     def last_tick(self, obj: PeriodicTask) -> str | None:
-        return obj.last_tick_at and _shown(_in_utc(obj.last_tick_at))
+        return None if obj.last_tick_at is None else _shown(_in_utc(obj.last_tick_at))
 
 
 class PeriodicTaskAdmin(PeriodicTaskAdminMixin, ThemedModelAdmin):

@@ -17,7 +17,10 @@ from tenantfair.admin.theme import select, text_area, text_input
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask
 
-ModelForm = forms.ModelForm[PeriodicTask] if TYPE_CHECKING else forms.ModelForm
+if TYPE_CHECKING:
+    ModelForm = forms.ModelForm[PeriodicTask]
+else:
+    ModelForm = forms.ModelForm
 
 
 class _ArgumentsField(forms.JSONField):
@@ -89,6 +92,8 @@ class PeriodicTaskForm(ModelForm):
     )
 
     def clean(self) -> dict[str, Any] | None:
+        # Without a router, Django would check the unique name of a new row on the default database.
+        self.instance._state.db = self.visible.db
         tenant = self.cleaned_data.get("tenant")
         if tenant is not None and not self._would_be_visible():
             self.add_error("tenant", _("You cannot manage periodic tasks of this tenant."))

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 
 from django.db import connection
 
+from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.models import PeriodicTask, Run
 from tests.support.worker_parts import GATES
@@ -15,6 +16,12 @@ REPORT = f"{HERE}.report"
 @task
 def report(days=1):
     return days
+
+
+@task_options(unique_key=lambda: "only")
+@task
+def single():
+    return None
 
 
 def not_a_task():

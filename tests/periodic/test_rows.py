@@ -59,6 +59,16 @@ def test_only_a_new_schedule_or_enabling_forgets_missed_ticks(before, change, ru
     assert len(fired()) == runs
 
 
+def test_a_copy_has_ticks_of_its_own():
+    copy = row()
+    fire("2090-01-01 06:00")
+    copy.refresh_from_db()
+    copy.pk, copy.tenant = None, "globex"
+    copy.save()
+    fire("2090-01-01 06:00")
+    assert [tenant for tenant, _ in fired()] == ["acme", "globex"]
+
+
 def test_a_disabled_row_does_not_fire():
     row(enabled=False)
     fire("2090-01-01 06:00")

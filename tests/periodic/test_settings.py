@@ -111,6 +111,13 @@ def test_drain_fires_and_runs_ticks_only_when_given_a_time(settings):
     assert drain(now=at("2090-01-01 07:00")) == []
 
 
+def test_a_unique_key_keeps_ticks_from_overlapping(settings):
+    configure(settings, a=daily(task=f"{HERE}.single", tenants=f"{HERE}.three"))
+    row(task=f"{HERE}.single", tenant="row")
+    fire("2090-01-01 06:00", "2090-01-02 06:00")
+    assert fired() == [(tenant, at("2090-01-01 06:00")) for tenant in ("acme", "globex", "7", "row")]
+
+
 def test_none_is_the_tenantless_scope(settings):
     configure(settings, a=daily(tenant=None, every=timedelta(hours=1)))
     fire("2020-01-01 06:00")

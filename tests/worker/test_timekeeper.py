@@ -126,3 +126,22 @@ def test_a_role_needs_rights_only_for_what_the_settings_use(settings, used, gran
                 timekeeper.check_rights(Worker().config)
         finally:
             cursor.execute("RESET ROLE; DROP ROLE tf_ticks")
+
+
+def test_a_role_without_rights_on_the_new_tables_still_works(monkeypatch, caplog):
+    caplog.set_level("INFO", "tenantfair.worker")
+    runs.enqueue(report, tenant_id="acme")
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "CREATE ROLE tf_ticks; GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_ticks;"
+            " REVOKE ALL ON tenantfair_periodictask, tenantfair_periodictick FROM tf_ticks"
+        )
+        try:
+            monkeypatch.setitem(connection.settings_dict["OPTIONS"], "assume_role", "tf_ticks")
+            assert run_until_idle() == 0
+        finally:
+            cursor.execute("DROP OWNED BY tf_ticks; DROP ROLE tf_ticks")
+    assert completed("acme") == 1
+    events = [getattr(record, "event", None) for record in caplog.records]
+    assert "periodic_not_granted" in events
+    assert "timekeeper_failed" not in events

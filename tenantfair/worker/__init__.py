@@ -301,6 +301,7 @@ class Worker:
             code = self._drain(runtime)
         finally:
             runtime.limiter.stop()
+            runtime.timekeeper.stop()
             runtime.close_watchdog()
         fatal = runtime.dispatcher.fatal
         if code == EXIT_DRAINED and fatal is not None:

@@ -98,7 +98,7 @@ class Runtime:
             on_outcome=self._conclude,
             recoveries=lambda: self.availability.recoveries,
         )
-        self._timekeeper = Timekeeper(config, connections_of, on_done=self._poll)
+        self.timekeeper = Timekeeper(config, connections_of, on_done=self._poll)
         self.limiter = Limiter(
             config,
             self.leases,
@@ -110,7 +110,7 @@ class Runtime:
             connections_of=connections_of,
             free=lambda: self.leases.free,
             soon=lambda: self.leases.settling,
-            busy=lambda: self._timekeeper.is_busy or len(self.leases) > 0,
+            busy=lambda: self.timekeeper.is_busy or len(self.leases) > 0,
             launch=self.launch,
             prepare=prepare,
             interval=config.interval,
@@ -146,7 +146,7 @@ class Runtime:
             "completer": self.completer.run,
             "limiter": self.limiter.run,
             "dispatcher": self.dispatcher.run,
-            "timekeeper": self._timekeeper.run,
+            "timekeeper": self.timekeeper.run,
         }
         if self._listener:
             services["listener"] = self._listener.run
@@ -205,7 +205,7 @@ class Runtime:
             return
         metrics.increment("tenantfair_worker_events_total", event="draining")
         self.leases.draining.set()
-        self._timekeeper.stop()
+        self.timekeeper.stop()
         for held in self.executor.take_unstarted():
             self._conclude(held, Released(held.lease, started=False), 0.0)
 
@@ -225,7 +225,7 @@ class Runtime:
         """
         self.completer.stop()
         self.heartbeat.stop()
-        self._timekeeper.stop()
+        self.timekeeper.stop()
         self.limiter.stop()
         if self._listener:
             self._listener.stop()

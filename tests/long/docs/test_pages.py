@@ -279,7 +279,7 @@ def test_the_backends_options_states_and_context_are_shown() -> None:
 def test_the_states_and_operations_of_runs_are_shown() -> None:
     page = REFERENCE / "runs.md"
     assert set(firsts(table(page, "States"))) == set(get_args(runs.State))
-    shown = {name.split("(")[0] for name in firsts(table(page, "For anybody: tenantfair.runs"))}
+    shown = {name.split("(")[0] for name in firsts(table(page, "Operations"))}
     assert shown == {
         "enqueue",
         "enqueue_many",

@@ -117,9 +117,7 @@ class CallControl:
         """Raise `TaskInterrupted` in a function's thread when it next runs Python code. Call it only once."""
         with self._lock:
             if self.thread is not None and not self._is_coroutine:
-                ctypes.pythonapi.PyThreadState_SetAsyncExc(
-                    ctypes.c_ulong(self.thread), ctypes.py_object(TaskInterrupted)
-                )
+                _raise_in(self.thread)
 
     def stack(self) -> TracebackType | None:
         """Return where the task's thread is now, as a traceback."""
@@ -128,6 +126,22 @@ class CallControl:
             found = TracebackType(found, frame, frame.f_lasti, frame.f_lineno or 0)
             frame = frame.f_back
         return found
+
+
+def _raise_in(thread: int) -> None:
+    """Raise `TaskInterrupted` in `thread`, and take one in this thread too.
+
+    That lowers the flag that says one is pending, which all threads share before Python 3.13. It would stay
+    up while the task sleeps, and 3.11 then spins in any traced thread. The task's thread raises the flag
+    again when it takes the GIL.
+    """
+    with suppress(TaskInterrupted):
+        for each in (thread, threading.get_ident()):
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(
+                ctypes.c_ulong(each), ctypes.py_object(TaskInterrupted)
+            )
+        while True:
+            time.sleep(0)
 
 
 def timeout_error(timeout: float | None) -> TaskTimeout:

@@ -11,7 +11,7 @@ from django.db import IntegrityError, transaction
 from django.utils import timezone
 from psycopg import errors
 
-from tenantfair.models import Partition, Policy, Run
+from tenantfair.models import Partition, PeriodicTask, Policy, Run
 from tests.support.rows import STATES, Session, insert_run, sessions
 
 INITIALISED = {"max_active": "4", "policy_version": "1", "initialized_at": "now()"}
@@ -125,6 +125,7 @@ def test_every_check_constraint_has_a_test_here(db: Session) -> None:
         "tenantfair_policy_shape",
         *PARTITION_RULES.keys() - {"tenantfair_partition_scope"},
         *SCHEDULE_RULES,
+        "tenantfair_periodictask_every_check",
     }
     for table, rules in (("run", RUN_RULES), ("policy", POLICY_RULES)):
         (source,) = db.execute(
@@ -337,3 +338,9 @@ def test_each_run_is_in_exactly_one_index_of_its_scope(db: Session) -> None:
     # The claim reads queued runs by queue and priority; everything else reads them by due time.
     extra |= {"queued": ["lane"], "scheduled": ["lane"]}
     assert found == {state: [name, *extra.get(state, [])] for state, name in expected.items()}
+
+
+@pytest.mark.django_db
+def test_a_negative_interval_is_refused() -> None:
+    with pytest.raises(IntegrityError, match="tenantfair_periodictask_every_check"), transaction.atomic():
+        PeriodicTask.objects.create(tenant="acme", name="a", task="a.b", every=-1)

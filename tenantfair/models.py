@@ -8,6 +8,7 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final
 
 from django.apps import apps
@@ -418,6 +419,9 @@ class PeriodicTask(models.Model):
     last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)
     last_error = models.TextField(_("last error"), blank=True, default="", editable=False)
 
+    # Set when the app is ready: a row is valid if it can be enqueued, and that code imports the models.
+    validate_row: ClassVar[Callable[[Mapping[str, Any], str], None]]
+
     class Meta:
         verbose_name = _("periodic task")
         verbose_name_plural = _("periodic tasks")
@@ -462,7 +466,5 @@ class PeriodicTask(models.Model):
 
     def clean(self) -> None:
         """Raise `ValidationError` unless a worker can fire this row."""
-        from tenantfair.periodic.validation import validate_row  # noqa: PLC0415 - it imports the models
-
         columns = {field.name: getattr(self, field.name) for field in self._meta.concrete_fields}
-        validate_row(columns, self._state.db or get_settings().database)
+        type(self).validate_row(columns, self._state.db or get_settings().database)

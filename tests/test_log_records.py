@@ -18,6 +18,7 @@ from tenantfair.compat import signals
 from tenantfair.execution import execute
 from tenantfair.models import Run
 from tenantfair.runs import finishing
+from tenantfair.task_options import TaskOptions
 from tenantfair.worker import executor
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.executor import Executor
@@ -49,6 +50,11 @@ def attempt_excused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.fail", args=[], retry_limit=0))
+
+
+def backoff_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TaskOptions, "retry_delay", refuse)
+    attempt_failed(monkeypatch)
 
 
 def run_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,6 +128,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     for occasion in (
         attempt_failed,
         attempt_excused,
+        backoff_failed,
         run_failed,
         run_abandoned,
         run_unaccounted,

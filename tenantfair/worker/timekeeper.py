@@ -80,7 +80,8 @@ class Timekeeper:
                     self._on_done()
                     self._stopped.wait()
                 while not self._stopped.is_set():
-                    waits = map(self._attempt, (self._fire_entries, self._fire_rows, self._prune))
+                    steps = (self._check_connection, self._fire_entries, self._fire_rows, self._prune)
+                    waits = map(self._attempt, steps)
                     self._stopped.wait(min(*waits, self._config.interval, _LONGEST_PAUSE))
         finally:
             # The host's receivers of deletions may have used other aliases.
@@ -100,6 +101,12 @@ class Timekeeper:
         wait = self._attempt(self._prune)
         while self._retention.is_pruning and not self._stopped.wait(wait):
             wait = self._attempt(self._prune)
+
+    def _check_connection(self) -> float:
+        """Find a deaf connection within the usual deadline, and not only within the long one of a tick."""
+        with self._connections.deadline("timekeeper"), connections[self._config.using].cursor() as cursor:
+            cursor.execute("SELECT")
+        return math.inf
 
     def _fire_entries(self) -> float:
         return self._entries.fire()

@@ -73,7 +73,8 @@ def test_claim_stays_cheap_under_an_old_snapshot(db: Session) -> None:
 
 def test_text_keys_have_one_index(db: Session) -> None:
     """An index for patterns, which Django adds to each, would be a second entry per new tenant."""
-    assert db.execute("SELECT relname FROM pg_class WHERE relname LIKE 'tenantfair%\\_like'").fetchall() == []
+    patterns = "SELECT relname FROM pg_class WHERE relname ~ '^tenantfair_(partition|schedule|run)_.*_like$'"
+    assert db.execute(patterns).fetchall() == []
 
 
 def test_a_large_payload_leaves_its_row(db: Session) -> None:

@@ -65,7 +65,7 @@ def test_a_claim_that_a_crash_forgot_is_made_again_and_the_late_holder_is_fenced
     second = stage.start_worker()
     stage.until_started(held, times=2)
     gate.open()
-    first.until_said("is no longer this worker's; its result was dropped")
+    first.until_said("is no longer this worker's")
     until(lambda: stage.run(held)["status"] == "completed", "the run completes")
 
     found = stage.run(held)

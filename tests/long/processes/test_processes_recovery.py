@@ -21,7 +21,7 @@ def test_a_locked_table_is_logged_and_stops_the_health_file(stage, tmp_path):
     until(health.exists, "the worker is healthy")
     with stage.connect() as holder, holder.transaction():
         # An idle claim reads no run.
-        holder.execute("LOCK TABLE tenantfair_run, tenantfair_nudge")
+        holder.execute("LOCK TABLE tenantfair_nudge, tenantfair_run")
         until(lambda: worker.said().count("lock timeout") >= 2, "the worker says why it waits")
         health.unlink()
         until(lambda: worker.said().count("lock timeout") >= 4, "the worker goes on trying")
@@ -93,7 +93,7 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         until(lambda: len(stage.query(own)) == 5, "all five threads have connected")
 
         deaf |= pairs
-        for name in ("listener", "heartbeat", "dispatcher"):
+        for name in ("listener", "heartbeat", "dispatcher", "timekeeper"):
             worker.until_said(f"The connection of the {name} has not answered")
         stage.enqueue("quick")
         worker.until_said("The connection of the completer has not answered")

@@ -1,4 +1,4 @@
-"""The front door: a `django.tasks` backend whose queue is the host's own PostgreSQL.
+"""The `django.tasks` backend, which stores runs in the project's own PostgreSQL.
 
     TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
 

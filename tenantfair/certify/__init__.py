@@ -63,7 +63,7 @@ def certify(
 
 
 def clean(using: str | None = None) -> Left | None:
-    """Remove a recording whose maker is gone, or end one that goes on; return what there was.
+    """Remove a left-over recording, or end one in progress, and return what was found.
 
     Raises `RecordingNotAllowed` and `RecordingLeft`.
     """

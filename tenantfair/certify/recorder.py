@@ -1,4 +1,4 @@
-"""Making a recording: an opening snapshot, the journal, a closing snapshot; then nothing is left of it."""
+"""Makes a recording: an opening snapshot, the journal and a closing snapshot. Then removes it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tenantfair.certify.record import Change, Record, Row, decode, microseconds
 from tenantfair.certify.triggers import PATIENCE_SECONDS, Stop, execute
 from tenantfair.sql import load, manifest
 
-# How long the triggers go on, if nobody takes them off: until this much after the recording's latest end.
+# How long after the recording's latest end the triggers keep writing, if they are not removed.
 _GRACE_SECONDS: Final = 10.0
 _LOOK_SECONDS: Final = 0.1
 
@@ -46,10 +46,10 @@ class Recording:
 
 
 def make(alias: str, limits: Limits, stop: Stop) -> Recording:
-    """Record the claims of the running workers, and remove what recorded them, whatever ends it.
+    """Record the claims of the running workers, and remove the triggers however the recording ends.
 
-    Raises `RecordingNotAllowed`; `RecordingFailed` when somebody records already, the domain is not in mode
-    tenant_fair, a table stays locked or anything was lost; `RecordingLeft` when parts could not be removed;
+    Raises `RecordingNotAllowed`; `RecordingFailed` if another recording is in progress, the domain is not in
+    mode tenant_fair, a table stays locked or a row was lost; `RecordingLeft` if parts could not be removed;
     and `RuntimeError` inside a transaction.
     """
     triggers.require_rights(alias)

@@ -1,7 +1,7 @@
-"""Putting a recording's triggers on busy tables and taking them off again, without anybody waiting for long.
+"""Installs and removes a recording's triggers on busy tables, without blocking writers for long.
 
-Both need a lock that keeps writers out. It is asked for in short tries, each in a transaction of its own that
-holds no other lock: whoever comes while one try waits, waits with it.
+Both need a lock that excludes writers, and new writers queue behind a waiting request. So the lock is
+requested in short attempts, each in its own transaction that holds no other lock.
 """
 
 from __future__ import annotations
@@ -75,9 +75,9 @@ def require_rights(alias: str) -> None:
 
 
 def begin(alias: str, until: datetime) -> None:
-    """Make the journal and the functions that write into it, and note the deadline.
+    """Create the journal and its functions, and store the deadline.
 
-    Raises `RecordingFailed` when somebody else has just done so.
+    Raises `RecordingFailed` if another session has just done so.
     """
     try:
         with _transaction(alias, certify_until=until.isoformat()):
@@ -133,7 +133,7 @@ def execute(alias: str, statement: str, parameters: Any = None) -> list[tuple[An
 
 @contextmanager
 def _transaction(alias: str, **settings: str) -> Iterator[None]:
-    """A transaction with settings of ours for the SQL files, and a short patience for locks."""
+    """Open a transaction with the settings that the SQL files read, and a short lock timeout."""
     with transaction.atomic(using=alias, durable=True):
         named = {f"tenantfair.{name}": value for name, value in settings.items()}
         for name, value in {"lock_timeout": f"{LOCK_TIMEOUT_MS}ms", **named}.items():
@@ -142,7 +142,7 @@ def _transaction(alias: str, **settings: str) -> Iterator[None]:
 
 
 def _tried(alias: str, name: str, stop: Stop, give_up: float, **settings: str) -> bool:
-    """Run a statement again and again until it gets its lock; False when time or patience is over."""
+    """Retry a statement until it gets its lock; return False on a timeout or a request to stop."""
     while True:
         try:
             with _transaction(alias, **settings):

@@ -1,8 +1,8 @@
-"""Runs from enqueue to their end: the public operations on them.
+"""The public operations on runs.
 
-Anybody: `enqueue`, `enqueue_many`, `get`, `cancel`, `interrupt`, `signal`, `retry`, `prune`. The holder of a
-lease: `heartbeat`, `checkpoint`, `finish`, `settle`; each of these is fenced by the lease's claim token.
-`using=None` is the database that the settings name; for an enqueue, the one of the task's backend.
+Any code may call `enqueue`, `enqueue_many`, `get`, `cancel`, `interrupt`, `signal`, `retry` and `prune`. The
+holder of a lease calls `heartbeat`, `checkpoint`, `finish` and `settle`, which check its claim token.
+`using=None` is the database that the settings name; for an enqueue, that of the task's backend.
 """
 
 from tenantfair.runs.enqueuing import enqueue, enqueue_many

@@ -1,4 +1,4 @@
-"""Running one statement so that nobody else's transaction suffers from its failure."""
+"""Runs single statements so that a failure does not break the caller's transaction."""
 
 from __future__ import annotations
 

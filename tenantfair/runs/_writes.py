@@ -1,4 +1,4 @@
-"""How each outcome reads as one row of the statement behind `finish`."""
+"""Converts each outcome into one row of the statement behind `finish`."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Write(NamedTuple):
 
     @property
     def carries_payload(self) -> bool:
-        """Whether the row holds values of the host's, which the database may refuse."""
+        """Whether the row holds values from the task, which the database may refuse."""
         return not self.result is self.error is self.saved_state is None
 
 

@@ -1,4 +1,4 @@
-"""Recording what became of claimed runs: whole batches, each row on its own fence."""
+"""Stores the outcomes of claimed runs in batches. Each row is fenced by its own claim token."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tenantfair.sql import load
 
 logger = logging.getLogger("tenantfair.runs")
 
-# How long `finish` comes back to rows that somebody else has locked, and how often.
+# How long `finish` retries rows that another session has locked, and how often.
 _BUSY_SECONDS: Final = 2.0
 _BUSY_PAUSE: Final = 0.05
 
@@ -35,9 +35,9 @@ class Settlement:
     """What became of a batch. What is neither accepted nor busy has lost its fence or cannot be stored."""
 
     accepted: frozenset[UUID]
-    # The fence holds, but somebody else's lock is in the way: nothing was written, try again.
+    # The lease is valid, but another session holds a lock: nothing was written, try again.
     busy: frozenset[UUID]
-    # Those of the busy that met a lock only when they were written: their tenant's count, as a rule.
+    # The busy outcomes that met a lock while being written, usually on their tenant's count.
     blocked: frozenset[UUID] = frozenset()
 
 
@@ -66,12 +66,12 @@ def finish(outcomes: Sequence[Outcome], *, using: str | None = None) -> set[UUID
 def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settlement:
     """Record `outcomes` in one statement, each fenced on its own, without waiting for locked rows.
 
-    Where a host's transaction holds a tenant's count, the wait for it ends after 250 ms, and that tenant's
-    outcomes are busy; inside a transaction of the caller's, whose commit counts, there is no such bound.
+    If another transaction holds a tenant's count, the wait ends after 250 ms and that tenant's outcomes are
+    busy. Inside the caller's transaction the counts move at the caller's commit, without that limit.
 
-    Safe to repeat: what was recorded before has no fence left. The first of two outcomes for one run counts.
-    What is said about the database, and not about a run, is raised: `django.db.Error`, with nothing recorded.
-    Where some outcomes are recorded by then, those that it hit are busy instead.
+    It is safe to repeat, because a stored outcome has ended its lease. Of two outcomes for one run the first
+    counts. An error of the database as a whole raises `django.db.Error` if nothing is stored yet; otherwise
+    the outcomes that it hit are reported as busy.
     """
     if not outcomes:
         return _together([])
@@ -85,7 +85,7 @@ def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settleme
 
 
 def _settle(alias: str, batch: Sequence[Write], leases: Mapping[UUID, Lease]) -> Settlement:
-    """Store `batch`; in parts when some of it is in the way of the rest."""
+    """Store `batch`, and split it if some of its rows block or fail the rest."""
     try:
         return _store(alias, *_statement(batch, bounded=not _statements.in_transaction(alias)))
     except (DatabaseError, UnicodeError) as error:
@@ -105,7 +105,7 @@ def _settle(alias: str, batch: Sequence[Write], leases: Mapping[UUID, Lease]) ->
 
 
 def _settle_parts(alias: str, parts: Sequence[Sequence[Write]], leases: Mapping[UUID, Lease]) -> Settlement:
-    """Store each part by itself; what has been stored is told, whatever becomes of the others."""
+    """Store each part separately, and report what was stored even if another part fails."""
     settled: list[Settlement] = []
     failure: Error | None = None
     for part in parts:
@@ -123,7 +123,7 @@ def _settle_parts(alias: str, parts: Sequence[Sequence[Write]], leases: Mapping[
 def _last_resort(
     alias: str, single: Write, lease: Lease, refusal: DatabaseError | UnicodeError
 ) -> Settlement:
-    """Store constants instead of what was refused; if even those are, log and go on."""
+    """Store constants instead of the refused values; if that is refused too, log it and continue."""
     if single.carries_payload:
         params = {
             "run_id": single.run_id,

@@ -1,4 +1,4 @@
-"""What a lease's holder may do while the task runs. A lost fence is a result, never an effect."""
+"""The operations of a lease's holder while its task runs. After the lease is lost they write nothing."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def saved_checkpoint(lease: Lease, *, using: str | None = None) -> int:
 
 
 def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
-    """Save `state` and return the new checkpoint number; claim and place are kept, attempts start anew.
+    """Save `state`, reset the count of starts, and return the new checkpoint number. The slot is kept.
 
     The lease's own `checkpoint_seq` must be the stored one: afterwards go on with
     `lease._replace(checkpoint_seq=...)`. Raises `StaleClaim` or `InvalidPayload`.

@@ -1,7 +1,7 @@
-"""What people and other code may do to a run they do not hold: cancel, interrupt, signal, retry.
+"""The operations on a run that need no lease: cancel, interrupt, signal and retry.
 
-Each locks the row, waiting 250 ms at most, decides by the state found, writes and returns the run as it
-then stands, in one short transaction or inside the caller's. None of them needs or shows a claim token.
+Each locks the row, waiting 250 ms at most, and returns the run as it is after the change. It works in a short
+transaction of its own, or inside the caller's.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tenantfair.sql import load
 Changes = dict[str, Any] | None
 Decision = Callable[[Run, State], Changes]
 
-# No claim and no place among the admitted: what every change from outside leaves behind.
+# Every change of state from outside revokes the claim and frees the slot.
 _FREED: dict[str, Any] = {
     "claim_token": None,
     "claimed_at": None,
@@ -44,7 +44,7 @@ _FREED: dict[str, Any] = {
 
 
 def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
-    """End an unfinished run cancelled, whoever holds it; the holder loses its fence.
+    """Cancel an unfinished run. If a worker holds it, the worker loses its lease.
 
     A cancelled run stays as it is; a completed or failed one is `RunNotActive`.
     """
@@ -60,10 +60,10 @@ def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
 
 
 def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:
-    """Stop what a run is doing (working, sleeping, waiting) and queue it, due now; a claim is revoked.
+    """Queue a claimed, scheduled or waiting run, due now. A claim is revoked.
 
-    A run that is due and unclaimed already stays as it is, with its place; a poisoned or finished one is
-    `RunNotActive`.
+    A run that is already due and unclaimed is unchanged, and keeps any slot. Raises `RunNotActive` for a
+    poisoned or finished run.
     """
 
     def decide(run: Run, state: State) -> Changes:

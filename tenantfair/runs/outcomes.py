@@ -1,7 +1,7 @@
-"""What can become of a claimed run: one small class per outcome.
+"""The outcomes of an attempt, one class each.
 
-`lease` is the fence of each; an outcome whose fence is lost changes nothing. `state=UNSET` leaves the saved
-state as it is. `consumed` of the signals that the lease brought are dropped; the others stay pending.
+An outcome whose `lease` is lost changes nothing. `state=UNSET` leaves the saved state as it is. The first
+`consumed` signals of the lease are dropped, and the others stay pending.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Retry:
 
 @dataclass(frozen=True, slots=True)
 class Yielded:
-    """The task gave way: due again at once, with its place among the admitted kept."""
+    """The task yielded: the run is due again at once and keeps its slot."""
 
     lease: Lease
     state: Any = field(default=UNSET, repr=False)
@@ -113,7 +113,7 @@ class Waiting:
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """The worker hands the run back at once, its place kept; the start is given back unless it was made."""
+    """The worker returns the run, which keeps its slot. The start is counted only if `started`."""
 
     lease: Lease
     started: bool

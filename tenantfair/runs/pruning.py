@@ -49,7 +49,7 @@ def prune(
 
     Each batch is a transaction of its own, unless the caller has one open. What the host's models say about
     deletion holds: their CASCADE and SET_NULL are carried out, and a run that PROTECT, RESTRICT or a bare
-    foreign key holds back is skipped and counted. Runs that somebody has locked are skipped, uncounted.
+    foreign key holds back is skipped and counted. Locked runs are skipped and not counted.
     A dry run tries the same statements in transactions that it rolls back, since only the database knows
     every foreign key; signals of deletion are not sent then. Partitions stay.
     """
@@ -113,7 +113,7 @@ class _Pruning:
                 free = Run.objects.using(self.alias).filter(self.old, pk__in=keys)
                 locked = list(free.select_for_update(skip_locked=True).values_list("pk", flat=True))
                 self._remove(locked)
-                # Deferred foreign keys speak here, where it is known which rows they are about.
+                # Check deferred foreign keys now, while it is known which rows they concern.
                 with connections[self.alias].cursor() as cursor:
                     cursor.execute(load("check_host_constraints"))
                 if self.dry_run:
@@ -159,7 +159,7 @@ def _utc_now(alias: str) -> datetime:
 
 
 class _Trial(Collector):
-    """A deletion for a transaction that is rolled back, which the host must not hear of."""
+    """A deletion for a dry run, which is rolled back and so must send no signals."""
 
     def delete_unheard(self) -> None:
         """Delete and update what was collected, in the order of `delete()`, and send no signals."""

@@ -1,4 +1,4 @@
-"""What people may see of a run, and the one word for how it stands."""
+"""The read-only view of a run, and the derivation of its state."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The worker: claims runs, runs them in threads, keeps their leases and stores their outcomes.
 
-    main thread   signals and supervision, this module; what a start waits for, a thread waits for
+    main thread   signals and supervision, in this module
     dispatcher    when to claim and how much; one claim in flight
     executor      one thread per running task
     heartbeat     renews leases, with a watchdog process for when this one is held up
@@ -232,7 +232,7 @@ class Worker:
         def boot() -> None:
             try:
                 booted.set_result(self._prepare_patiently())
-            except BaseException as error:  # handed on to whoever waits
+            except BaseException as error:  # raised again in the waiting thread
                 booted.set_exception(error)
             finally:
                 self._requests.poke()
@@ -385,7 +385,7 @@ class Worker:
             return
         try:
             self._on_event(event, **facts)
-        except Exception:  # an observer can spoil nothing
+        except Exception:  # an observer must not affect the worker
             self._log(logging.ERROR, "observer_failed", "An observer of the worker failed", exc_info=True)
 
     def _log(

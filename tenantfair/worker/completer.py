@@ -1,13 +1,11 @@
-"""Stores outcomes: a thread of its own, on a connection of its own, each outcome fenced on its own.
+"""Stores outcomes in batches, in its own thread and on its own connection.
 
-An outcome is stored at once when no other task runs. Else the thread waits for others to go into the same
-statement, as long as they come in quick succession: 0.5 ms after the last one, 2 ms after the first, or when
-the last running task has ended, it stores what there is. A failed statement is repeated with the same tokens
-until the database has answered: a claim that is still ours is then accepted, any other refused.
+An outcome is stored at once if no other task is running. Otherwise the thread waits for more: at most 0.5 ms
+after the latest, 2 ms after the first, or until the last running task has ended. A failed statement is
+repeated with the same tokens until the database answers.
 
-An open transaction delays only the outcomes whose rows it locks. Those are tried again among the others.
-Where a tenant's count is held, one outcome of that tenant is tried alone, in turn with all others, until it
-passes; what comes of that tenant meanwhile waits with it.
+An open transaction delays only the outcomes whose rows it locks. If it holds a tenant's count, one outcome of
+that tenant is retried alone, alternating with the other tenants' batches, and the rest wait for it.
 """
 
 from __future__ import annotations
@@ -100,7 +98,7 @@ class Completer:
         self._waiting = False
         self._stopping = False
         self._failures = 0
-        # Whose turn it is when both are due: a blocked outcome, or all others.
+        # Alternates between a blocked outcome and the other outcomes when both are due.
         self._blocked_next = False
 
     def put(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
@@ -233,7 +231,7 @@ class Completer:
         self._spread(batch, settlement.blocked)
 
     def _spread(self, batch: Sequence[_Pending], blocked: Collection[UUID]) -> None:
-        """Let a tenant's blocked outcomes wait as long as the one that was tried, or no longer at all."""
+        """Give a tenant's blocked outcomes the retry time of the one that was tried, or release them."""
         for pending in batch:
             was_blocked, pending.blocked = pending.blocked, pending.held.lease.run_id in blocked
             if was_blocked or pending.blocked:
@@ -280,7 +278,7 @@ class Completer:
             return connection.is_usable()
 
     def _keep(self, batch: Sequence[_Pending]) -> None:
-        """Have what is still to be settled of `batch` tried again after a while, its threads free."""
+        """Schedule the unsettled outcomes of `batch` for a retry, and free their threads."""
         renewed = set(self._leases.to_renew())
         with self._changed:
             queued = set(self._queue)

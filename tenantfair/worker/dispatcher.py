@@ -1,14 +1,12 @@
-"""When to claim and how much: a thread of its own, one claim in flight.
+"""Decides when to claim and how many runs, in its own thread. One claim is in flight at a time.
 
-A poll asks first whether anything could be granted. If so it claims for all free threads, and after a call
-that left threads free it claims again at once, until nothing is left or locks block a whole lap. A
-filled call is a sign that there is more: for a quarter of a second after it, threads that become free are
-claimed for without asking, and those whose outcome is just being stored are waited for, at most 2 ms, so that
-one call serves them together.
+A poll first runs the idle check, then claims for all free threads. It repeats until the threads are busy,
+nothing is left, or locks block a whole lap. For 250 ms after a filled call it skips the idle check, and waits
+up to 2 ms for threads whose outcomes are being stored, so that one call serves them all.
 
-Then it waits for a random part of the poll interval, or until the next scheduled run or token is due. A
-request, which a freed thread or a notification makes, ends the wait early; any number of them during a poll
-are one more poll. After a failure it backs off, and never for longer than the poll interval either.
+Then it sleeps for a random part of the poll interval, or until the next scheduled run or token is due. A
+freed thread or a notification ends the sleep, and any number of them during a poll cause one more poll. After
+a failure it backs off, for the poll interval at most.
 """
 
 from __future__ import annotations
@@ -145,7 +143,7 @@ class Dispatcher:
             while not self._stopping:
                 now = time.monotonic()
                 if self._failures == 0:
-                    # Nothing is wanted of the database, and the last answer was one.
+                    # No query is pending and the last one succeeded, so the dispatcher is healthy.
                     self.beat = now
                 due = self._earliest if self._requested else self._latest
                 if now >= due:
@@ -274,7 +272,7 @@ class Dispatcher:
         self._earliest = self._latest = time.monotonic() + pause
 
     def _refused(self, refusal: ClaimUnavailable) -> None:
-        # A refusal is an answer.
+        # A refusal shows that the database is reachable.
         self.beat = now = time.monotonic()
         self._refused_since = self._refused_since or now
         if refusal.reason == "unsupported_isolation":
@@ -323,7 +321,7 @@ class Dispatcher:
             self._log(logging.WARNING, "verify_failed", "The schema cannot be verified now: %s", error)
 
     def _give_up(self, error: TenantFairError) -> None:
-        # Running tasks may go on for long, or be cut off: it is said now, with its remedy.
+        # Log it now with its remedy, because running tasks may take long or be cut off.
         self._log(logging.CRITICAL, "domain_unfit", "No more is claimed: %s", error)
         self.fatal = error
         self.stop()

@@ -70,7 +70,7 @@ class Executor:
         self._unstarted: deque[HeldLease] = deque()
         # What an idle thread waits for: True to look for leases, False to end.
         self._calls: queue.SimpleQueue[bool] = queue.SimpleQueue()
-        # A call is on its way to a thread, which clears this before it looks.
+        # Whether a thread has been woken and has not yet looked for a lease.
         self._called = False
         # The present thread of each slot.
         self._threads: list[threading.Thread] = []
@@ -155,7 +155,7 @@ class Executor:
         return True
 
     def _call(self) -> None:
-        """Have an idle thread look for leases; each that is added is followed by a call."""
+        """Wake an idle thread to look for leases. Call it after adding one."""
         if not self._called:
             self._called = True
             self._calls.put(True)

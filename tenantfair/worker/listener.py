@@ -38,7 +38,7 @@ logger = logging.getLogger("tenantfair.worker")
 
 _TRIAL_STEP_SECONDS: Final = 0.25
 _TRIAL_SECONDS: Final = 5.0
-# How long it is left at polling after each trial in turn that nothing came of; then for good.
+# How long to only poll after each failed trial. After the last, the listener gives up.
 _DEAF_SECONDS: Final = (60.0, 600.0, 3600.0)
 _LONGEST_BACKOFF: Final = 30.0
 
@@ -64,7 +64,7 @@ class Listener:
         self._on_wakeup = on_wakeup
         self._worker_id = worker_id
         self._stopping = threading.Event()
-        # Whoever waits for a notification waits for the end of this, too.
+        # Watched together with the connection, so that `stop()` ends the wait.
         self._alarm: socket.socket | None = None
         self._failures = 0
         self._deaf_trials = 0
@@ -90,7 +90,7 @@ class Listener:
             try:
                 if not self._listen(ears) and not self._try_later():
                     return
-            # The top of the thread's loop: whatever it is may have passed next time.
+            # The top of the thread's loop: any error may be transient, so it is retried.
             except Exception as error:
                 self._lost(error)
                 self._stopping.wait(backoff(self._failures, longest=self._longest_pause))
@@ -139,7 +139,7 @@ class Listener:
         return True
 
     def _hear(self, session: psycopg.Connection[Any]) -> None:
-        """Take what has arrived, without waiting: any number of notifications are one wake-up."""
+        """Read the pending notifications without blocking. Any number of them is one wake-up."""
         if "" in [notification.payload for notification in session.notifies(timeout=0)]:
             metrics.increment("tenantfair_worker_events_total", event="wakeup")
             self._on_wakeup()

@@ -1,4 +1,4 @@
-"""What a scraper sees of a worker: its counters over HTTP."""
+"""Serves a worker's counters over HTTP."""
 
 from __future__ import annotations
 
@@ -76,4 +76,4 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Say nothing: a scrape every few seconds is no news."""
+        """Do not log requests, since scrapes come every few seconds."""

@@ -54,7 +54,7 @@ class Runtime:
     ) -> None:
         self.config = config
         self._on_ended = on_ended
-        # Whether a service thread has died: then this worker can keep none of its promises any more.
+        # Whether a service thread has died, so that the worker must exit.
         self.failed = False
         # Since when the process is meant to end, whatever its tasks do.
         self.retiring_since: float | None = None
@@ -124,7 +124,7 @@ class Runtime:
         )
         self._listener: Listener | None = None
         if config.listen:
-            # It leads to the settings' domain, in which another one's wake-ups are not heard.
+            # LISTEN_DATABASE belongs to the settings' domain, so a worker on another alias ignores it.
             other = config.settings.listen_database if config.using == config.settings.database else None
             self._listener = Listener(
                 connections_of=connections_of,

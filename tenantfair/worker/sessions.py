@@ -1,11 +1,11 @@
 """The worker's own connections: dedicated, READ COMMITTED, named after the worker.
 
-Each of the worker's service threads has one, installed under the host's alias for that thread alone. Tasks
-use the host's connections as they are. What a session needs is asked for at its start, by parameters of the
-connection: nothing of ours is ever SET, since behind a pooler that would reach somebody else's transaction.
+Each service thread has one, installed under the project's alias for that thread alone. Tasks use the
+project's connections unchanged. Session settings are passed as connection parameters and never by SET, which
+behind a pooler would affect other clients.
 
-Where these parameters are taken and no pooler is in between, statements are prepared: they are planned once
-in a session, and only as index lookups, so that a plan made while a table was small stays right.
+If the server accepts those parameters and no pooler is in between, statements are prepared. They are planned
+once per session, as index lookups only, so a plan made for a small table still fits a large one.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class WorkerConnections:
         with self.own() as connection, self.deadline("start"), connection.cursor() as cursor:
             cursor.execute(load("session_facts"))
             pid, search_path, role = cursor.fetchone()
-            # A pooler tells its clients a number of its own.
+            # A pooler reports a backend pid of its own.
             self._prepares = pid == connection.connection.info.backend_pid
         self.session_settings = {"search_path": search_path} | ({"role": role} if role else {})
 

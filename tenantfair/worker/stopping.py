@@ -1,7 +1,7 @@
-"""Signals that stop a worker, taken without doing anything in the handler.
+"""Counts the signals that stop a worker, without doing any work in the handler.
 
-A handler runs between any two instructions of the main thread, inside a lock or a COMMIT as likely as not. So
-it only counts; a byte that the interpreter itself writes into a pipe wakes whoever waits.
+A handler can run between any two instructions of the main thread, even inside a lock or a COMMIT. So it only
+counts, and the interpreter's wake-up pipe wakes the waiting thread.
 
 A child that a task forks is no worker: SIGTERM ends it and SIGINT interrupts it, as in any other process.
 """
@@ -69,7 +69,7 @@ class StopRequests:
 
     def poke(self) -> None:
         """Wake the waiter without a request."""
-        with suppress(OSError):  # full, so the waiter wakes anyway, or closed, so nobody waits
+        with suppress(OSError):  # the pipe is full, so the waiter wakes anyway, or closed
             os.write(self._writer, b"\0")
 
     def wait(self, seconds: float) -> None:
@@ -88,7 +88,7 @@ class StopRequests:
 
 
 def _obey_in_child() -> None:
-    """In a forked child, take a worker's handlers off, and its pipe, which is still the parent's as well."""
+    """In a forked child, remove the worker's handlers and the pipe that it shares with the parent."""
     for number, handler in _CHILD_HANDLERS.items():
         if isinstance(getattr(signal.getsignal(number), "__self__", None), StopRequests):
             signal.signal(number, handler)

@@ -150,7 +150,7 @@ class Watchdog:
             assert self._process.stdin is not None  # noqa: S101 - a pipe was asked for
             self._process.stdin.write(_line(configuration))
             self._process.stdin.flush()
-            # From now on it may be slow to read, which must hold up nobody here.
+            # Later writes must not block, even if the watchdog is slow to read.
             os.set_blocking(self._process.stdin.fileno(), False)
         except OSError:
             log_safely(

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from django.db import transaction
 
+from tenantfair.db import sqlstates
 from tenantfair.payloads import safe_error_text
 from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, InvalidEntry, read
@@ -23,6 +24,7 @@ _BATCH: Final = 25
 # How soon to look again at due rows that another session has locked.
 _SOON: Final = 0.25
 _RETRY: Final = timedelta(seconds=30)
+_RETRY_LOCKED: Final = timedelta(seconds=1)
 _ERROR_BYTES: Final = 1024
 
 
@@ -73,7 +75,8 @@ class RowTicker:
         except Exception as error:  # one row must not stop the others
             # The tick stays open: during a roll-out, another worker may know the task.
             text = safe_error_text(summary(error), _ERROR_BYTES)
-            fetch(self._using, "periodic_defer_row", id=row["id"], check_at=now + _RETRY, error=text)
+            delay = _RETRY_LOCKED if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE else _RETRY
+            fetch(self._using, "periodic_defer_row", id=row["id"], check_at=now + delay, error=text)
             return partial(self._reports.failed, f"#{row['id']}", error)
 
     def _fire_row(self, row: dict[str, Any], now: datetime) -> Callable[[], None] | None:

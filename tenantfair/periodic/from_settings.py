@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -15,6 +15,7 @@ from django.db import transaction
 
 from tenantfair import runs
 from tenantfair.conf import get_settings
+from tenantfair.db import sqlstates
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, read_named
@@ -29,14 +30,17 @@ Start = Callable[[Callable[[], Tenants]], Future[Tenants]]
 # How soon to look again at a tick whose tenants are being listed, or that another worker has locked.
 _SOON: Final = 0.1
 _LONGEST_BACKOFF: Final = 60
+# How long a `tenants` callable may run before it is reported.
+_STALL_SECONDS: Final = 60.0
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _FanOut:
     """A due tick, and the call that lists its tenants."""
 
     tick: datetime
     tenants: Future[Tenants]
+    report_at: float = field(default_factory=lambda: time.monotonic() + _STALL_SECONDS)
 
 
 class SettingsTicker:
@@ -79,6 +83,8 @@ class SettingsTicker:
                 wait = min(wait, self._fire_entry(name, read_named(name, raw), stored.get(name), now))
             except Exception as error:  # one entry must not stop the others
                 self._fan_outs.pop(name, None)
+                if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
+                    failures = 0  # the entry is sound, and must fire soon after the lock is gone
                 backoff = min(2**failures, _LONGEST_BACKOFF)
                 self._failures[name] = failures + 1, time.monotonic() + backoff
                 self._reports.failed(repr(name), error)
@@ -106,6 +112,9 @@ class SettingsTicker:
                 fan_out = _FanOut(tick, self._start(lambda: self._list(name, callable_)))
                 self._fan_outs[name] = fan_out
             if not fan_out.tenants.done():
+                if time.monotonic() >= fan_out.report_at:
+                    fan_out.report_at = math.inf
+                    self._reports.stalled(repr(name), _STALL_SECONDS)
                 return _SOON
             tenants = fan_out.tenants.result()
         if not self._record(name, entry, tick, tenants):

@@ -6,6 +6,7 @@ import logging
 from datetime import datetime
 
 from tenantfair import metrics
+from tenantfair.bounded_errors import bounded
 from tenantfair.logs import log_safely
 from tenantfair.periodic.entries import InvalidEntry
 
@@ -30,9 +31,15 @@ class Reports:
     def failed(self, name: str, error: BaseException) -> None:
         """Report a periodic task that could not be fired."""
         metrics.increment("tenantfair_periodic_ticks_total", result="failed")
-        cause = None if isinstance(error, InvalidEntry) else error
+        cause = None if isinstance(error, InvalidEntry) else bounded(error)
         message = "cannot be fired and will be tried again: %s"
         self._log(logging.ERROR, "periodic_failed", message, name, summary(error), cause=cause)
+
+    def stalled(self, name: str, seconds: float) -> None:
+        """Report a `tenants` callable that has not returned for `seconds`."""
+        metrics.increment("tenantfair_periodic_ticks_total", result="failed")
+        message = "has waited %g s for its tenants callable, and fires no tick until that returns"
+        self._log(logging.ERROR, "periodic_stalled", message, name, seconds)
 
     def bad_tenants(self, name: str, count: int, first: Exception) -> None:
         """Report the invalid ids that a `tenants` callable has returned."""

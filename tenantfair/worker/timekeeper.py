@@ -12,11 +12,13 @@ from typing import Final, TypeVar
 
 from django.db import connections
 
+from tenantfair.bounded_errors import bounded
 from tenantfair.db.deadlines import Deadline
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.sql import load
+from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.backoff import is_logged
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.retention import Retention
@@ -65,6 +67,7 @@ class Timekeeper:
         self._rows = RowTicker(config.using, worker_id=config.worker_id)
         self._retention = Retention(config.using)
         self._may_fire_rows: bool | None = None
+        self._is_read_only = False
         self._failures: Counter[str] = Counter()
         self._stopped = threading.Event()
         # Whether a worker that ends when idle has to wait for this thread.
@@ -80,7 +83,9 @@ class Timekeeper:
                     self._on_done()
                     self._stopped.wait()
                 while not self._stopped.is_set():
-                    steps = (self._check_connection, self._fire_entries, self._fire_rows, self._prune)
+                    self._attempt(self._check_connection)
+                    # Entries that failed on a read-only session would back off beyond the end of the outage.
+                    steps = () if self._is_read_only else (self._fire_entries, self._fire_rows, self._prune)
                     waits = map(self._attempt, steps)
                     self._stopped.wait(min(*waits, self._config.interval, _LONGEST_PAUSE))
         finally:
@@ -103,9 +108,13 @@ class Timekeeper:
             wait = self._attempt(self._prune)
 
     def _check_connection(self) -> float:
-        """Find a deaf connection within the usual deadline, and not only within the long one of a tick."""
+        """Fail on a read-only connection, and on a deaf one sooner than the long deadline of a tick would."""
+        self._is_read_only = False
         with self._connections.deadline("timekeeper"), connections[self._config.using].cursor() as cursor:
-            cursor.execute("SELECT")
+            cursor.execute(load("read_only"))
+            self._is_read_only, _ = cursor.fetchone()
+        if self._is_read_only:
+            raise read_only_error()
         return math.inf
 
     def _fire_entries(self) -> float:
@@ -138,7 +147,7 @@ class Timekeeper:
             self._failures[step.__name__] += 1
             if is_logged(self._failures[step.__name__]):
                 message = "%s failed and will be tried again: %s"
-                self._log(logging.WARNING, "timekeeper_failed", message, job, error)
+                self._log(logging.WARNING, "timekeeper_failed", message, job, bounded(error))
             return math.inf
         del self._failures[step.__name__]
         return wait

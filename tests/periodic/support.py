@@ -44,6 +44,10 @@ def raises():
     raise LookupError("no tenants today")
 
 
+def raises_a_novel():
+    raise LookupError("x" * 10**7)
+
+
 def exits():
     raise SystemExit(3)
 

@@ -1,5 +1,6 @@
 """Entries of PERIODIC give one run for each tick and tenant, and a bad one stops no other."""
 
+from concurrent.futures import Future
 from datetime import timedelta
 
 import pytest
@@ -8,7 +9,7 @@ from django.test.utils import CaptureQueriesContext
 
 from tenantfair import checks, runs
 from tenantfair.models import PeriodicTick, Run
-from tenantfair.periodic import fire_due
+from tenantfair.periodic import SettingsTicker, fire_due, from_settings
 from tenantfair.testing import drain
 from tests.periodic.support import HERE, at, configure, daily, fired, row
 
@@ -85,6 +86,27 @@ def test_a_bad_callable_is_logged_and_stops_no_other_entry(settings, caplog, nam
         "'b'",
         "'c'",
     ]
+
+
+def test_the_error_of_a_callable_is_logged_at_a_bounded_length(settings, caplog):
+    configure(settings, a=daily(tenants=f"{HERE}.raises_a_novel"))
+    fire("2020-01-01 06:00")
+    assert "LookupError: xxx" in caplog.text
+    assert len(caplog.text) < 50_000
+
+
+def test_a_callable_that_does_not_return_is_reported_once_and_still_fires(settings, caplog, monkeypatch):
+    monkeypatch.setattr(from_settings, "_STALL_SECONDS", 0)
+    configure(settings, a=daily(tenants=f"{HERE}.three"))
+    listing = Future()
+    ticker = SettingsTicker("default", start=lambda _: listing)
+    for _ in range(3):
+        ticker.fire(at("2020-01-01 06:00"))
+    assert [each.event for each in caplog.records] == ["periodic_stalled"]
+
+    listing.set_result(["acme"])
+    ticker.fire(at("2020-01-01 06:05"))
+    assert fired() == [("acme", at("2020-01-01 06:00"))]
 
 
 def test_bad_and_repeated_tenant_ids_are_left_out(settings, caplog):

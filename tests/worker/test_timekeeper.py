@@ -1,18 +1,22 @@
 """A worker fires periodic tasks and prunes beside its claims."""
 
+import itertools
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from django.db import connection
+from django.db.models.signals import post_delete
 from django.utils import timezone
 
 from tenantfair import runs
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import PeriodicTick, Run
-from tenantfair.periodic import fire_due
+from tenantfair.periodic import RowTicker, SettingsTicker, fire_due, from_settings
 from tenantfair.worker import Worker, timekeeper
 from tests.periodic.support import HERE, at, configure, daily, report, row
+from tests.support.rows import connect
 from tests.support.worker_parts import GATES, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -72,6 +76,67 @@ def test_ticks_go_on_after_the_connection_is_lost():
         until(cut, "the timekeeper's session is ended")
         before = Run.objects.count()
         until(lambda: Run.objects.count() > before, "the next tick fires")
+
+
+def test_a_session_from_a_read_only_time_is_replaced(settings, caplog):
+    configure(settings, a=daily(every=0.1))
+    database = connection.ops.quote_name(connection.settings_dict["NAME"])
+    connection.ensure_connection()
+    with running(Worker(interval=0.05, worker_id="cut", listen=False)), connect() as session:
+        until(lambda: completed("acme"), "a tick fires")
+        session.execute(f"ALTER DATABASE {database} SET default_transaction_read_only = on")
+        try:
+            session.execute(
+                "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name = 'cut'"
+            )
+            until(
+                lambda: any(
+                    "eriodic task" in text and "read-only" in text.lower() for text in caplog.messages
+                ),
+                "the timekeeper has a read-only session",
+            )
+        finally:
+            session.execute(f"ALTER DATABASE {database} RESET default_transaction_read_only")
+        before = Run.objects.count()
+        until(lambda: Run.objects.count() > before, "the next tick fires")
+
+
+def test_ticks_that_a_lock_held_up_fire_within_seconds_of_its_end(settings, monkeypatch, caplog):
+    seconds = itertools.count()
+    monkeypatch.setattr(from_settings, "time", SimpleNamespace(monotonic=lambda: next(seconds)))
+    configure(settings, a=daily())
+    row(tenant="row")
+    tickers = SettingsTicker("default"), RowTicker("default")
+
+    def fire(second):
+        for ticker in tickers:
+            ticker.fire(at("2090-01-01 06:00") + timedelta(seconds=second))
+
+    with connect() as session, session.transaction(), connection.cursor() as cursor:
+        session.execute("LOCK TABLE tenantfair_run")
+        cursor.execute("SET lock_timeout = 10")
+        for second in range(5):
+            fire(second)
+        cursor.execute("RESET lock_timeout")
+    fire(5)
+
+    assert "lock timeout" in caplog.text
+    assert sorted(Run.objects.values_list("tenant_id", flat=True)) == ["acme", "row"]
+
+
+def test_the_error_of_a_receiver_of_deletions_is_logged_at_a_bounded_length(settings, caplog):
+    def refuse(**_):
+        raise ValueError("x" * 10**7)
+
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": 0}}
+    finished("completed", 1)
+    post_delete.connect(refuse, sender=Run)
+    try:
+        assert run_until_idle() == 0
+    finally:
+        post_delete.disconnect(refuse, sender=Run)
+    assert "Pruning failed" in caplog.text
+    assert len(caplog.text) < 50_000
 
 
 def test_workers_side_by_side_prune_each_state_by_its_own_age(settings):

@@ -18,13 +18,17 @@ from django.forms import BooleanField
 from django.http import Http404, HttpRequest, HttpResponse, QueryDict
 from django.template.response import TemplateResponse
 from django.urls import NoReverseMatch, reverse
+from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.paginator import BoundedPaginator
 from tenantfair.admin.pause_notes import pause_notes
 from tenantfair.admin.theme import STYLE_SHEETS
 from tenantfair.conf import get_settings
+from tenantfair.display import quoted
 from tenantfair.exceptions import InvalidOption, StaleVersion
+from tenantfair.models import Partition
+from tenantfair.policy.similar import similar_tenants
 
 M = TypeVar("M", bound=Model)
 
@@ -198,6 +202,16 @@ class BoundedAdminMixin(ModelAdmin[M]):
             return reverse(f"admin:{name}", args=args, current_app=self.admin_site.name)
         except NoReverseMatch:
             return ""
+
+    def warn_with_near_matches(self, request: HttpRequest, text: str, tenant_id: str) -> None:
+        """Warn with `text`, and suggest the tenants like `tenant_id` whose partitions this person may see."""
+        if self.admin_site.is_registered(Partition):
+            partitions = self.admin_site.get_model_admin(Partition)
+            near = similar_tenants(tenant_id) if partitions.has_view_or_change_permission(request) else []
+            visible = set(partitions.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
+            if names := [quoted(key) for key in near if key in visible]:
+                text += " " + _("Did you mean %s?") % get_text_list([*names])
+        self.message_user(request, text, messages.WARNING)
 
     def log(
         self, request: HttpRequest, obj: M, message: str, *, object_id: str, label: str, added: bool = False

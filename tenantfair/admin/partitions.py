@@ -17,7 +17,6 @@ from django.forms import ModelForm
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
-from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
@@ -200,6 +199,9 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         """Write the changes through `tenantfair.policy`, never by saving the row."""
         tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
         version = form.cleaned_data["expected_version"]
+        parent = form.cleaned_data["parent"] if change and "parent" in form.changed_options else None
+        # Asked first: a parent with a member counts as known.
+        new_parent = None if parent is None or is_known(parent) else parent
         with transaction.atomic(using=get_settings().database):
             if change:
                 # First, because a change of the parent locks several partitions in the order of their keys.
@@ -214,6 +216,9 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         attach_inspections([obj])
         if change and form.changed_options:
             self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
+        if new_parent is not None:
+            text = _("The parent %s starts a new group.") % quoted(new_parent)
+            self.warn_with_near_matches(request, text, new_parent)
 
     def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
         """Warn that a cap below the admitted count stops no run."""
@@ -238,11 +243,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         if not scope_key or is_known(scope_key):
             return
         text = _("No run has named the tenant %s, so this override limits nothing yet.") % quoted(scope_key)
-        near = similar_tenants(scope_key)
-        visible = set(self.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
-        if names := [quoted(key) for key in near if key in visible]:
-            text += " " + _("Did you mean %s?") % get_text_list([*names])
-        self.message_user(request, text, messages.WARNING)
+        self.warn_with_near_matches(request, text, scope_key)
 
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False

@@ -16,14 +16,19 @@ from django.utils.translation import gettext_lazy as _
 
 from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.mixins import BoundedAdminMixin
+from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.periodic_forms import PeriodicTaskForm
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
+from tenantfair.display import printable, quoted
 from tenantfair.models import PeriodicTask
 from tenantfair.periodic.entries import InvalidEntry, read_schedule
+from tenantfair.policy.similar import is_known
 
 _PAYLOAD: Final = ("args", "kwargs")
 _EDITED: Final = ("tenant", "name", "task", *_PAYLOAD, "cron", "every", "timezone", "missed", "enabled")
+# The methods that show a field with its invisible characters escaped.
+_ESCAPED: Final = {"tenant": "scope", "name": "label"}
 
 
 class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
@@ -33,7 +38,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     """
 
     form = PeriodicTaskForm
-    list_display = ("name", "tenant", "task", "schedule", "enabled", "next_tick", "last_tick", "last_error")
+    list_display = ("label", "scope", "task", "schedule", "enabled", "next_tick", "last_tick", "last_error")
     list_filter = ("enabled",)
     list_parameters: ClassVar = frozenset({"enabled__exact"})
     ordering = ("tenant", "name")
@@ -41,16 +46,23 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     search_fields = ("tenant",)
     search_help_text = _("A whole tenant id, or a part of a name or task.")
 
+    def get_queryset(self, request: HttpRequest) -> QuerySet[PeriodicTask]:
+        return super().get_queryset(request).defer(*_PAYLOAD)
+
     def has_delete_permission(self, request: HttpRequest, obj: PeriodicTask | None = None) -> bool:
         return bool(request.user.has_perm(f"tenantfair.{get_permission_codename('delete', self.opts)}"))
 
     def get_fields(self, request: HttpRequest, obj: PeriodicTask | None = None) -> Any:
         if obj is None:
             return _EDITED
-        sees_payload = self.has_change_permission(request, obj) or request.user.has_perm(
-            "tenantfair.view_payload"
-        )
-        return (*(name for name in _EDITED if sees_payload or name not in _PAYLOAD), *self.readonly_fields)
+        if self.has_change_permission(request, obj):
+            return (*_EDITED, *self.readonly_fields)
+        hidden = () if request.user.has_perm("tenantfair.view_payload") else _PAYLOAD
+        shown = (_ESCAPED.get(name, name) for name in _EDITED if name not in hidden)
+        return (*shown, *self.readonly_fields)
+
+    def get_readonly_fields(self, request: HttpRequest, obj: PeriodicTask | None = None) -> Any:
+        return (*super().get_readonly_fields(request, obj), *_ESCAPED.values())
 
     def get_form(self, request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
         form: Any = super().get_form(request, *args, **kwargs)
@@ -68,6 +80,17 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     def save_model(self, request: HttpRequest, obj: PeriodicTask, form: Any, change: bool) -> None:
         obj.save(using=get_settings().database)
+        if "tenant" in form.changed_data and obj.tenant and not is_known(obj.tenant):
+            text = gettext("No run has named the tenant %s so far.") % quoted(obj.tenant)
+            self.warn_with_near_matches(request, text, obj.tenant)
+
+    @admin.display(description=_("name"))
+    def label(self, obj: PeriodicTask) -> str:
+        return printable(obj.name)
+
+    @admin.display(description=_("tenant"))
+    def scope(self, obj: PeriodicTask) -> str:
+        return scope_label(obj.tenant)
 
     @admin.display(description=_("schedule"))
     def schedule(self, obj: PeriodicTask) -> str:

@@ -71,6 +71,17 @@ def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
     assert policy.list_scopes(10) == []
 
 
+@pytest.mark.parametrize(
+    ("parent", "warnings"),
+    [("org", []), ("Org", ['The parent "Org" starts a new group. Did you mean "org"?'])],
+)
+def test_a_parent_without_members_or_runs_is_saved_with_a_warning(staff, parent, warnings):
+    policy.configure("member", parent="org")
+    said = messages_of(staff.post(ACME, form(parent=parent), follow=True))
+    assert [text for text in said if "new group" in text] == warnings
+    assert policy.inspect("acme").parent == parent
+
+
 def test_a_request_with_only_the_cap_leaves_options_and_pauses_alone(staff):
     policy.pause("acme")
     policy.pause_queue("mail")

@@ -5,10 +5,12 @@ import sys
 import pytest
 from django.urls import reverse
 
+from tenantfair import policy
 from tenantfair.models import PeriodicTask
 from tenantfair.periodic import fire_due
 from tests.periodic.support import HERE, REPORT, at, row
-from tests.support.admin_pages import page_of, person
+from tests.support.admin_pages import ask, messages_of, page_of, person
+from tests.support.factories import run_in
 
 pytestmark = pytest.mark.django_db
 
@@ -67,6 +69,37 @@ def test_a_mistake_is_one_error_at_its_field(field, typed):
     errors = errors_of(person(*ALL).post(url("add"), TYPED | {field: typed}))
     assert {name: len(messages) for name, messages in errors.items()} == {field: 1}
     assert not PeriodicTask.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("typed", "permissions", "warnings"),
+    [
+        ("acme", [], []),
+        ("ACME", ["view_partition"], ['No run has named the tenant "ACME" so far. Did you mean "acme"?']),
+        ("ac\u200bme", [], ['No run has named the tenant "ac\\u200bme" so far.']),
+    ],
+)
+def test_a_tenant_that_no_run_has_named_is_saved_with_a_warning(typed, permissions, warnings):
+    run_in("queued")
+    policy.inspect_many(["acme"])  # Counts the run inside the test's transaction.
+    response = person(*ALL, *permissions).post(url("add"), TYPED | {"tenant": typed}, follow=True)
+    assert messages_of(response)[:-1] == warnings
+    assert PeriodicTask.objects.get().tenant == typed
+
+
+def test_invisible_characters_in_a_tenant_are_shown_escaped():
+    task, client = row(tenant="ac\u202eme"), person("view_periodictask")
+    for address in (url("changelist"), url("change", task.pk)):
+        text = page_of(client.get(address)).text
+        assert '"ac\\u202eme"' in text
+        assert "\u202e" not in text
+
+
+def test_the_list_reads_no_arguments():
+    row(args=[7])
+    response, statements = ask(person(*ALL), url("changelist"))
+    assert "daily" in page_of(response).text
+    assert [each for each in statements if '"args"' in each or '"kwargs"' in each] == []
 
 
 def test_a_name_is_unique_for_a_tenant():

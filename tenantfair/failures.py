@@ -39,6 +39,13 @@ def report_failure(
             sentry.capture_exception(error, tags=tags)
 
 
+def flush_reports(seconds: float) -> None:
+    """Wait up to `seconds` for Sentry's thread to send its events, before an exit that runs no exit hooks."""
+    if (sentry := sys.modules.get("sentry_sdk")) is not None:
+        with suppress(Exception):
+            sentry.flush(timeout=seconds)
+
+
 @contextmanager
 def already_reported(logger: logging.Logger, error: BaseException) -> Iterator[None]:
     """Keep the framework's own record of a failure from the handlers that got the one from `logger`.

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NoReturn
 
+from tenantfair.failures import flush_reports
 from tenantfair.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
@@ -62,6 +63,7 @@ def exit_now(code: int, say: Callable[[], None] = lambda: None) -> NoReturn:
         logging.shutdown()
         sys.stdout.flush()
         sys.stderr.flush()
+        flush_reports(_GRACE_SECONDS)
     finally:
         os._exit(code)
 

@@ -6,13 +6,17 @@ The watchdog process imports this only then, after it has set Django up.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Final
 from uuid import UUID
 
 from tenantfair import runs
 from tenantfair.claim.base import Lease
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
+from tenantfair.failures import flush_reports
 from tenantfair.models import Run
+
+_FLUSH_SECONDS: Final = 2.0
 
 
 def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, worker_id: str) -> None:
@@ -28,6 +32,7 @@ def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, 
         for lease in map(_lease, found)
     ]
     runs.finish(outcomes, using=using)
+    flush_reports(_FLUSH_SECONDS)
 
 
 def _lease(run: Run) -> Lease:

@@ -23,6 +23,7 @@ from tenantfair import metrics
 from tenantfair.execution.connections import cancel_queries, disconnect
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
+from tenantfair.failures import flush_reports
 from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
@@ -36,6 +37,7 @@ _LOOK_SECONDS: Final = 0.2
 _INTERRUPT_SHARE: Final = 1 / 3
 # Time for a retiring process to end, so that a retry does not run beside the attempt that is stuck.
 _SHORTEST_RETRY: Final = timedelta(seconds=1)
+_FLUSH_SECONDS: Final = 2.0
 
 
 @dataclass(slots=True)
@@ -135,6 +137,8 @@ class Limiter:
                 # An open transaction may lock the run's row, and must not commit after this outcome.
                 if (thread := held.monitor.control.thread) is not None:
                     disconnect(thread)
+            # The process may end as soon as the last outcome is stored.
+            flush_reports(_FLUSH_SECONDS)
             for held, outcome in zip(taken, outcomes, strict=True):
                 self._store(held, outcome, time.monotonic() - held.taken_at)
         finally:

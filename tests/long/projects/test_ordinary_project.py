@@ -35,6 +35,25 @@ FILES = {
 
         sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Printing)
     """,
+    "queued_sentry_settings.py": """
+        import sentry_sdk, sys
+        from sentry_sdk.transport import Transport
+        from settings import *
+
+        class SendsAtFlush(Transport):
+            queued = []
+
+            def capture_envelope(self, envelope):
+                if (event := envelope.get_event()) and "exception" in event:
+                    self.queued.append(event["exception"]["values"][-1]["type"])
+
+            def flush(self, timeout, callback=None):
+                while self.queued:
+                    print("sent", self.queued.pop(), file=sys.stderr, flush=True)
+
+        sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=SendsAtFlush)
+        TENANTFAIR |= {"DEFAULT_TIMEOUT": 0.1, "STOP_GRACE": 0.1}
+    """,
     "redis_settings.py": """
         import os
         from settings import *
@@ -50,7 +69,7 @@ FILES = {
             name = "shop"
     """,
     "shop/tasks.py": """
-        import asyncio, multiprocessing, threading
+        import asyncio, ctypes, multiprocessing, threading
         from concurrent.futures import ProcessPoolExecutor
         from django.core.cache import cache
         from tenantfair.backend import for_tenant
@@ -76,6 +95,10 @@ FILES = {
                 return {1}
             error = {"plain": KeyError("key"), "huge": ValueError("x" * 10**8), "hanging": Hanging()}[how]
             raise error
+
+        @task
+        def hang(library):
+            getattr(ctypes, library)(None).sleep(60)
 
         @task
         def use_cache():
@@ -159,6 +182,16 @@ def test_each_failed_run_is_one_error_on_the_console_and_one_event_in_sentry(pro
     kinds = ["Hanging", "InvalidPayload", "KeyError", "RunPoisoned", "TypeError", "ValueError"]
     assert sorted(kind for kind, _ in events) == kinds
     assert max(size for _, size in events) < 200_000
+
+
+@pytest.mark.parametrize("library", ["CDLL", "PyDLL"], ids=["stuck", "holding the GIL"])
+def test_sentry_sends_the_failure_of_a_task_that_ends_with_its_process(project, library):
+    enqueue = f"from scenes import *; runs.enqueue(tasks.hang, args=[{library!r}], tenant_id=1)"
+    project.manage("shell", "-c", enqueue)
+
+    done = project.manage(*WORKER, settings="queued_sentry_settings")
+
+    assert done.stderr.count("sent TaskTimeout") == 1
 
 
 def test_at_verbosity_zero_with_debug_only_the_failure_is_shown_and_once(project):

@@ -112,11 +112,16 @@ class TaskConnections:
         connection.close()
 
 
-def cancel_queries(thread: int) -> None:
-    """Cancel the PostgreSQL queries that the task in `thread` waits for; for any other thread."""
-    for session in _sessions(thread):
+def busy_sessions(thread: int) -> list[psycopg.Connection[Any]]:
+    """Return the PostgreSQL sessions in which the task in `thread` waits for a query."""
+    return list(filter(_is_busy, _sessions(thread)))
+
+
+def cancel_queries(sessions: list[psycopg.Connection[Any]]) -> None:
+    """Cancel the queries of `sessions`, from any thread."""
+    for session in sessions:
         with suppress(psycopg.Error):  # it has closed, or the server is away
-            if session.pgconn.transaction_status == TransactionStatus.ACTIVE:
+            if _is_busy(session):
                 session.cancel_safe(timeout=_CANCEL_SECONDS)
 
 
@@ -129,6 +134,10 @@ def disconnect(thread: int) -> None:
 def _sessions(thread: int) -> list[psycopg.Connection[Any]]:
     sessions = [connection.connection for connection in list(_opened.get(thread, ()))]
     return [session for session in sessions if isinstance(session, psycopg.Connection)]
+
+
+def _is_busy(session: psycopg.Connection[Any]) -> bool:
+    return session.pgconn.transaction_status == TransactionStatus.ACTIVE
 
 
 def _on_connect(connection: Any, **_: Any) -> None:

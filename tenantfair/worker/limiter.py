@@ -20,8 +20,8 @@ from typing import Final
 from django.db import connections
 
 from tenantfair import metrics
-from tenantfair.execution.connections import cancel_queries, disconnect
-from tenantfair.execution.control import timeout_error
+from tenantfair.execution.connections import busy_sessions, cancel_queries, disconnect
+from tenantfair.execution.control import CallControl, timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.failures import flush_reports
 from tenantfair.logs import log_safely
@@ -93,9 +93,7 @@ class Limiter:
             waited = now - stopping.asked_at
             if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
                 stopping.is_interrupted = True
-                held.monitor.control.interrupt()
-                if (thread := held.monitor.control.thread) is not None:
-                    _in_thread(cancel_queries, thread)
+                _interrupt(held.monitor.control)
             elif not stopping.is_stuck and waited >= grace:
                 stopping.is_stuck = True
                 self._stuck(held)
@@ -131,12 +129,14 @@ class Limiter:
         for held in taken:
             held.monitor.control.is_abandoned = True
         try:
-            # All are decided before one is stored: a run that is given back can start elsewhere at once.
-            outcomes = [self._outcome(held) for held in taken]
+            errors = [_timeout_of(held) for held in taken]
             for held in taken:
-                # An open transaction may lock the run's row, and must not commit after this outcome.
+                # An open transaction must not commit after this outcome. It may also lock the run's row, or
+                # a row that a receiver of the failure writes.
                 if (thread := held.monitor.control.thread) is not None:
                     disconnect(thread)
+            # All are decided before one is stored: a run that is given back can start elsewhere at once.
+            outcomes = list(map(self._outcome, taken, errors))
             # The process may end as soon as the last outcome is stored.
             flush_reports(_FLUSH_SECONDS)
             for held, outcome in zip(taken, outcomes, strict=True):
@@ -144,11 +144,9 @@ class Limiter:
         finally:
             connections.close_all()
 
-    def _outcome(self, held: HeldLease) -> Outcome:
-        control = held.monitor.control
-        if held.monitor.lost.is_set() or not control.is_overdue:
+    def _outcome(self, held: HeldLease, error: Exception | None) -> Outcome:
+        if error is None:
             return Released(held.lease, started=False)
-        error = timeout_error(control.timeout).with_traceback(control.stack())
         outcome = fail_attempt(held.lease, error, using=self._config.using, worker_id=self._config.worker_id)
         if isinstance(outcome, Retry):
             delay = retry_backoff(held.lease.failures) if outcome.delay is None else outcome.delay
@@ -163,6 +161,22 @@ class Limiter:
 def _must_stop(held: HeldLease, now: float) -> bool:
     control = held.monitor.control
     return held.monitor.lost.is_set() or (control.thread is not None and now >= control.deadline)
+
+
+def _timeout_of(held: HeldLease) -> Exception | None:
+    """Return the error of a task that is past its limit, with its present stack; None for any other."""
+    control = held.monitor.control
+    if held.monitor.lost.is_set() or not control.is_overdue:
+        return None
+    return timeout_error(control.timeout).with_traceback(control.stack())
+
+
+def _interrupt(control: CallControl) -> None:
+    # Listed first: the interrupted task may begin a query at once, to clean up.
+    waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
+    control.interrupt()
+    if waiting:
+        _in_thread(cancel_queries, waiting)
 
 
 def _in_thread(function: Callable[..., None], *arguments: object) -> None:

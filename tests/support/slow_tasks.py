@@ -58,6 +58,27 @@ def query(seen):
         GATES[seen].set()
 
 
+@limited
+@task
+def cleans_up_with_a_query(seen):
+    with connection.cursor() as cursor:
+        try:
+            end = time.monotonic() + LONGEST_WAIT_SECONDS
+            while time.monotonic() < end:
+                time.sleep(0.001)
+        finally:
+            cursor.execute("SELECT pg_sleep(0.5)")
+            GATES[seen].set()
+
+
+@limited
+@task
+def blocked_with_a_lock(gate):
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute("SELECT pg_advisory_xact_lock(1)")
+        GATES.wait(gate)
+
+
 @task
 def blocked(gate):
     GATES[f"{gate} reached"].set()

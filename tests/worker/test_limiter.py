@@ -3,10 +3,13 @@
 from uuid import uuid4
 
 import pytest
+from django.db import connection
 
 from tenantfair import runs
+from tenantfair.compat import signals
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution.connections import cancel_queries
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import EXIT_DRAINED, Worker
@@ -80,6 +83,45 @@ def test_a_stuck_task_cannot_block_its_own_failure_by_locking_its_run(configure)
         GATES[gate].set()
 
     assert (errors(stuck), Run.objects.get(run_id=stuck).state) == ([TIMEOUT], None)
+
+
+def test_a_stuck_task_cannot_block_its_own_failure_by_a_lock_that_a_receiver_needs(configure):
+    configure(STOP_GRACE=0.1)
+    gate = str(uuid4())
+    stuck = runs.enqueue(slow_tasks.blocked_with_a_lock, args=[gate], tenant_id="a")
+
+    def take_the_lock(**_):
+        with connection.cursor() as cursor:
+            cursor.execute("SET lock_timeout = '10s'; SELECT pg_advisory_xact_lock(1)")
+        GATES[f"{gate} received"].set()
+
+    signals.task_finished.connect(take_the_lock)
+    try:
+        with running(Worker(listen=False, interval=0.05)):
+            until(lambda: runs.get(stuck).state == "failed", "the run fails")
+            GATES[gate].set()
+    finally:
+        signals.task_finished.disconnect(take_the_lock)
+
+    assert GATES[f"{gate} received"].is_set()
+
+
+def test_a_query_that_an_interrupted_task_makes_to_clean_up_is_not_cancelled(configure, monkeypatch):
+    def cancel_late(target):
+        with connection.cursor() as cursor:
+            find = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+            until(lambda: cursor.execute(find).fetchall(), "the task cleans up")
+        connection.close()
+        cancel_queries(target)
+
+    monkeypatch.setattr("tenantfair.worker.limiter.cancel_queries", cancel_late)
+    configure(STOP_GRACE=3)
+    seen = str(uuid4())
+    run_id = runs.enqueue(slow_tasks.cleans_up_with_a_query, args=[seen], tenant_id="a")
+
+    assert run_until_idle() == EXIT_DRAINED
+
+    assert (errors(run_id), GATES[seen].is_set()) == ([TIMEOUT], True)
 
 
 def test_the_default_applies_to_tasks_without_a_limit_of_their_own_also_in_drain(configure):

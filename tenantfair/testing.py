@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
@@ -61,7 +61,8 @@ def drain(
     started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
     real clock. With `now`, and only then, each periodic task fires its latest tick up to that moment.
 
-    `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued.
+    `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
+    many starts as it would until `now`.
 
     Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
     django-tenants the test's schema is restored after each task.
@@ -161,11 +162,30 @@ def _backed_off(outcome: Outcome) -> Outcome:
 
 
 def _batches(alias: str, queues: list[str] | None, until: datetime | None) -> Iterator[Sequence[Lease]]:
-    """Claim until a call grants nothing and reports that nothing is left, or locks block a whole lap."""
+    """Claim at present, and then at each time up to `until` at which a run or a rate's token is due."""
+    if until is None:
+        yield from _batches_at(alias, queues, None)
+        return
+    moment = _clock(alias)
+    while True:
+        next_in = yield from _batches_at(alias, queues, moment)
+        if moment >= until:
+            return
+        moment = max(moment, _clock(alias))
+        if next_in is not None and 0 < next_in < (until - moment).total_seconds():
+            moment += timedelta(seconds=next_in)
+        else:
+            moment = until
+
+
+def _batches_at(
+    alias: str, queues: list[str] | None, moment: datetime | None
+) -> Generator[Sequence[Lease], None, float | None]:
+    """Claim until nothing is left or locks block a whole lap; return the seconds until more is due."""
     since: tuple[int, int] | None = None
     while True:
         # Never before the real clock, by which the runs that tasks enqueue are due.
-        now = until if until is not None and until > _clock(alias) else None
+        now = moment if moment is not None and moment > _clock(alias) else None
         batch = claim.claim_due(_BATCH, using=alias, now=now, allow_in_transaction=True, queues=queues)
         for run in batch.poisoned:
             report_poisoned(logger, run, "drain")
@@ -175,7 +195,7 @@ def _batches(alias: str, queues: list[str] | None, until: datetime | None) -> It
             continue
         laps, cursor = since = since or batch.call.before
         if batch.call.exhausted or (batch.call.was_blocked and batch.call.after >= (laps + 1, cursor)):
-            return
+            return batch.call.next_in
 
 
 def _run(lease: Lease, alias: str) -> Outcome:

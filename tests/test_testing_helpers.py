@@ -8,7 +8,7 @@ import pytest
 from django.test import TestCase
 from django.utils import timezone
 
-from tenantfair import runs
+from tenantfair import policy, runs
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, task
 from tenantfair.exceptions import InvalidRun
@@ -56,6 +56,20 @@ class PassingTime(TestCase):
 
         Run.objects.update(task_path="gone.task")
         assert 1 < len(drain(now=7 * HOUR)) < 12
+
+    def test_a_rate_allows_the_starts_of_the_time_that_passes(self):
+        policy.synchronize()
+        policy.configure("acme", rate="1/h", burst=1)
+        runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(8))
+
+        assert [len(drain(now=hours * HOUR)) for hours in (3.5, 3.5, 5.5, 24)] == [4, 0, 2, 2]
+
+    def test_a_rate_does_not_hide_retries(self):
+        policy.synchronize()
+        policy.configure("acme", rate="10/m", burst=1)
+        run_id = runs.enqueue(fails, tenant_id="acme")
+
+        assert (len(drain(now=2 * HOUR)), runs.get(run_id).state) == (4, "failed")
 
     def test_a_time_in_the_past_still_runs_what_is_due(self):
         runs.enqueue(parent, tenant_id="acme")

@@ -53,13 +53,14 @@ def cancel_abort() -> None:
     faulthandler.cancel_dump_traceback_later()
 
 
-def exit_now(code: int, say: Callable[[], None] = lambda: None) -> NoReturn:
-    """End the process and its `multiprocessing` children without exit hooks. `say` writes a last message."""
+def exit_now(code: int, last: Callable[[], None] | None = None) -> NoReturn:
+    """End the process and its `multiprocessing` children without exit hooks, after calling `last`."""
     try:
         # A task's thread may hold the lock of a log handler or of a stream for good.
         call_later(_GRACE_SECONDS, lambda: os._exit(code))
         kill_children()
-        say()
+        if last is not None:
+            last()
         logging.shutdown()
         sys.stdout.flush()
         sys.stderr.flush()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import threading
 from contextlib import suppress
 from dataclasses import dataclass
@@ -58,6 +59,11 @@ class SupervisorLink:
         """Send the state of `worker`, unless the supervisor is gone."""
         with self._sending, suppress(OSError):
             self._connection.send(Report(metrics.snapshot(), worker.is_healthy, worker.wants_successor))
+
+    def kill_group_if_orphaned(self) -> None:
+        """Kill this process and what its tasks have started, unless the supervisor is there to do that."""
+        if os.getppid() != self.supervisor_pid:
+            os.killpg(os.getpid(), signal.SIGKILL)
 
     def _serve(self, worker: Worker) -> None:
         try:

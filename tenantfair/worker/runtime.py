@@ -256,13 +256,17 @@ class Runtime:
     @property
     def healthy(self) -> bool:
         """Whether the worker's threads run, and the database answers them and takes writes."""
-        oldest = min(self.dispatcher.beat, self.heartbeat.beat + self._beat_seconds)
+        oldest, optional = self.heartbeat.beat + self._beat_seconds, {"listener"}
+        if self.dispatcher.stopping and not self.leases.draining.is_set():
+            optional.add("dispatcher")  # at `max_tasks` or `max_rss`: the last tasks may take long
+        else:
+            oldest = min(oldest, self.dispatcher.beat)
         return (
             self.availability.is_available
             and not self.dispatcher.failing
             and not self._connections.is_stalled
             and time.monotonic() - oldest < _STALE_SECONDS
-            and all(thread.is_alive() for name, thread in self._threads.items() if name != "listener")
+            and all(thread.is_alive() for name, thread in self._threads.items() if name not in optional)
         )
 
     def _poll(self) -> None:

@@ -188,7 +188,8 @@ class _Watch:
 
     def _signal(self, number: int) -> None:
         if os.getppid() == self._worker:
-            os.kill(self._worker, number)
+            # A supervisor's child leads a process group, with whatever its tasks have started.
+            (os.kill if self._ending["supervisor"] is None else os.killpg)(self._worker, number)
 
     def _query(self, sql: str) -> list[Any] | None:
         """Run a statement on all leases and return its rows; None if it has failed."""

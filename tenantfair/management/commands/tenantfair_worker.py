@@ -316,7 +316,7 @@ class Command(BaseCommand):
                     self._replacer.replace_after_hooks(self._exit_deadline(), worker.tasks_left)
                 self._replacer.replace(worker.tasks_left)
             if worker.has_cut_off:
-                exiting.exit_now(EXIT_DRAINED)
+                exiting.exit_now(EXIT_DRAINED, self._link.kill_group_if_orphaned if self._link else None)
         if code == EXIT_DRAINED:
             return
         # Tasks still run in threads that nothing can end; an ordinary exit would wait or crash under them.

@@ -56,11 +56,11 @@ def unlimited(context, how):
 
 
 @task(takes_context=True)
-def with_subprocess(context, path):
+def with_subprocess(context, path, how=None):
     with ledger.execution(context), subprocess.Popen(["sleep", str(_HANG_SECONDS)]) as child:
         with open(path, "w") as file:
             print(child.pid, file=file)
-        child.wait()
+        HANGS.get(how, child.wait)()
 
 
 _KEPT = []

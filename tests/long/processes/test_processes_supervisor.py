@@ -68,16 +68,18 @@ def test_a_second_signal_is_passed_on_too(stage):
 
 
 @pytest.mark.parametrize("how", ["sleep", "gil_asleep"])
-def test_a_killed_supervisor_leaves_no_process_and_no_claim(make_stage, how):
+def test_a_killed_supervisor_leaves_no_process_and_no_claim(make_stage, tmp_path, how):
     stage = make_stage(STOP_GRACE=1, LEASE_SECONDS=600, DRAIN_TIMEOUT=3600)
     worker = stage.start_worker("--processes=1")
-    (run_id,) = stage.enqueue("limited_tasks.unlimited", how)
+    path = tmp_path / "pid"
+    (run_id,) = stage.enqueue("limited_tasks.with_subprocess", str(path), how)
     (start,) = stage.until_started(run_id)
-    family = [start["pid"], *children_of(start["pid"])]
+    started = int(until(lambda: path.exists() and path.read_text(), "the task starts a process"))
+    family = [start["pid"], *children_of(start["pid"]), started]
 
     worker.signal(signal.SIGKILL)
 
-    until(lambda: not any(map(is_running, family)), "the child and its watchdog end")
+    until(lambda: not any(map(is_running, family)), "the child, its watchdog and the task's process end")
     assert (stage.run(run_id)["claim_token"], stage.run(run_id)["claim_attempts"]) == (None, 0)
 
 
@@ -112,6 +114,21 @@ def test_a_long_task_in_a_recycled_child_does_not_hold_up_its_successor(stage):
     stage.until_started(stage.enqueue("hold", str(gate))[0])
 
     stage.until_started(stage.enqueue("quick")[0])
+
+    gate.open()
+    stage.until_all("completed")
+
+
+def test_a_child_that_waits_for_its_last_task_is_healthy(stage, tmp_path):
+    health, gate = tmp_path / "health", stage.gate()
+    ids = stage.enqueue("hold", str(gate), count=2)
+    stage.start_worker("--processes=1", "--max-tasks=1", f"--health-file={health}")
+    for run_id in ids:
+        stage.until_started(run_id)
+
+    for _ in range(2):
+        health.unlink(missing_ok=True)
+        until(health.exists, "the health file is touched")
 
     gate.open()
     stage.until_all("completed")

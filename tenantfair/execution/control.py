@@ -35,6 +35,7 @@ class CallControl:
         "is_abandoned",
         "is_asked",
         "on_deadline",
+        "reported_failure",
         "thread",
         "timeout",
     )
@@ -49,6 +50,8 @@ class CallControl:
         self.is_asked = False
         # The worker has recorded an outcome without waiting for the call to end.
         self.is_abandoned = False
+        # The error record of a failure for good, once the task's thread has begun to report it.
+        self.reported_failure: dict[str, str] | None = None
         self._lock = threading.Lock()
         self._is_coroutine = False
         self._cancel: Callable[[], object] | None = None

@@ -260,9 +260,10 @@ class _Execution:
             return None
 
     def _finish_failed(self, shown: BaseException, record: dict[str, str]) -> None:
-        lease = self.attempt.lease
-        if self.attempt.monitor.lost.is_set():
+        lease, monitor = self.attempt.lease, self.attempt.monitor
+        if monitor.lost.is_set() or monitor.control.is_abandoned:
             return  # this outcome will be dropped, so the run has not failed
+        monitor.control.reported_failure = record
         report_failure(
             logger,
             "Run %s of %s failed",

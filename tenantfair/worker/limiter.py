@@ -25,7 +25,7 @@ from tenantfair.execution.control import CallControl, timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.failures import flush_reports
 from tenantfair.logs import log_safely
-from tenantfair.runs import Outcome, Released, Retry
+from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import retry_backoff
 from tenantfair.worker.config import WorkerConfig
@@ -145,6 +145,8 @@ class Limiter:
             connections.close_all()
 
     def _outcome(self, held: HeldLease, error: Exception | None) -> Outcome:
+        if (record := held.monitor.control.reported_failure) is not None:
+            return Failed(held.lease, record)  # its thread is held up in a log handler or a receiver
         if error is None:
             return Released(held.lease, started=False)
         outcome = fail_attempt(held.lease, error, using=self._config.using, worker_id=self._config.worker_id)

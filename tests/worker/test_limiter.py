@@ -73,6 +73,28 @@ def test_a_stuck_thread_is_abandoned_and_its_late_end_changes_nothing(configure,
     assert events(caplog).count("run_failed") == (reason == "timeout")
 
 
+def test_a_failure_whose_receiver_outlasts_the_grace_is_reported_once(configure, caplog):
+    configure(STOP_GRACE=1)
+    gate, heard = str(uuid4()), []
+    late = runs.enqueue(slow_tasks.coroutine, args=[str(uuid4())], tenant_id="a")
+
+    def slow_receiver(task_result, **_):
+        heard.append(task_result.id)
+        if len(heard) == 1:
+            GATES.wait(gate)
+
+    signals.task_finished.connect(slow_receiver)
+    try:
+        with running(Worker(listen=False, interval=0.05)):
+            until(lambda: runs.get(late).state == "failed", "the run fails")
+            GATES[gate].set()
+    finally:
+        signals.task_finished.disconnect(slow_receiver)
+
+    assert (errors(late), heard) == ([TIMEOUT], [str(late)])
+    assert events(caplog).count("run_failed") == 1
+
+
 def test_a_stuck_task_cannot_block_its_own_failure_by_locking_its_run(configure):
     configure(STOP_GRACE=0.1)
     gate = str(uuid4())

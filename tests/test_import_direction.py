@@ -1,17 +1,19 @@
 """The import direction written down in pyproject.toml holds."""
 
+import subprocess
+import sys
 from pathlib import Path
 
-import pytest
-from importlinter.cli import lint_imports
-
 ROOT = Path(__file__).resolve().parents[1]
+LINT = (
+    "from importlinter.cli import lint_imports; raise SystemExit(lint_imports(no_cache=True, no_logo=True))"
+)
 
 
-def test_imports_point_downwards(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    monkeypatch.chdir(ROOT)
-    monkeypatch.syspath_prepend(str(ROOT))
+def test_imports_point_downwards() -> None:
+    # In another process, because the linter disables all loggers that exist.
+    linted = subprocess.run(
+        [sys.executable, "-c", LINT], cwd=ROOT, capture_output=True, text=True, check=False
+    )
 
-    failed = lint_imports(config_filename="pyproject.toml", no_cache=True, no_logo=True)
-
-    assert not failed, capsys.readouterr().out
+    assert linted.returncode == 0, linted.stdout + linted.stderr

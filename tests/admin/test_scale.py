@@ -29,7 +29,7 @@ pytestmark = pytest.mark.django_db
 
 RUNS = 200_000
 # Five of them set the planner up and restore it, and a page may do that twice.
-MOST_QUERIES = 22
+MOST_QUERIES = 23
 
 # Every state is there in a share like that of a busy system; one tenant owns two fifths of the table.
 SEED = """

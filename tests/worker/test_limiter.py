@@ -131,7 +131,9 @@ def test_a_stuck_task_cannot_block_its_own_failure_by_a_lock_that_a_receiver_nee
 def test_a_query_that_an_interrupted_task_makes_to_clean_up_is_not_cancelled(configure, monkeypatch):
     def cancel_late(target):
         with connection.cursor() as cursor:
-            find = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+            find = (
+                "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND datname = current_database()"
+            )
             until(lambda: cursor.execute(find).fetchall(), "the task cleans up")
         connection.close()
         cancel_queries(target)

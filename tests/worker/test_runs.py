@@ -295,6 +295,7 @@ def test_a_claim_in_flight_when_the_worker_stops_is_given_back_unstarted(
             other.execute("SELECT pg_advisory_unlock(4711)")
             assert code.result(timeout=30) == EXIT_DRAINED
     finally:
+        other.execute("SELECT pg_advisory_unlock_all()")
         with connection.cursor() as cursor:
             cursor.execute("DROP FUNCTION gate() CASCADE")
 

@@ -69,7 +69,8 @@ def test_ticks_go_on_after_the_connection_is_lost():
         def cut():
             cursor.execute(
                 "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
-                " WHERE application_name = 'cut' AND query LIKE '%tenantfair_periodictask WHERE enabled%'"
+                " WHERE datname = current_database() AND application_name = 'cut'"
+                " AND query LIKE '%tenantfair_periodictask WHERE enabled%'"
             )
             return cursor.fetchall()
 
@@ -87,7 +88,8 @@ def test_a_session_from_a_read_only_time_is_replaced(settings, caplog):
         session.execute(f"ALTER DATABASE {database} SET default_transaction_read_only = on")
         try:
             session.execute(
-                "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name = 'cut'"
+                "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity"
+                " WHERE datname = current_database() AND application_name = 'cut'"
             )
             until(
                 lambda: any(

@@ -104,3 +104,12 @@ def test_a_worker_that_reloads_exits_78_for_settings_that_cannot_work(
 
     assert code == 78
     assert "TENANTFAIR" in said
+
+
+@pytest.mark.parametrize(("limit", "reload"), [("--ma", "--r"), ("--max", "--re"), ("--max-", "--rel")])
+def test_released_abbreviations_of_the_workers_flags_still_work(limit: str, reload: str) -> None:
+    options = (
+        tenantfair_worker.Command().create_parser("manage.py", "worker").parse_args([limit, "3", reload])
+    )
+
+    assert (options.max_tasks, options.reload) == (3, True)

@@ -6,7 +6,7 @@ import logging
 import os
 import sys
 import time
-from argparse import ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
+from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from pathlib import Path
 from typing import Any, Final
 
@@ -173,6 +173,12 @@ class Command(BaseCommand):
             action=BooleanOptionalAction,
             default=None,
             help="start again when code changes (default: as DEBUG, unless --batch or --max-tasks)",
+        )
+        # Abbreviations that 0.1.0 accepted and newer flags share. Added here, they stay out of the help.
+        flags = parser._option_string_actions
+        flags |= dict.fromkeys(("--ma", "--max", "--max-"), flags["--max-tasks"])
+        flags |= dict.fromkeys(
+            ("--r", "--re"), ArgumentParser().add_argument("--reload", action="store_true")
         )
 
     def handle(self, *args: Any, **options: Any) -> None:

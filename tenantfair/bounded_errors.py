@@ -68,7 +68,7 @@ class _Inspection:
             self.messages[id(error)] = _shortened(text)
             notes = getattr(error, "__notes__", [])
             text = "\n".join([_shortened(text), *(_shortened(str(note)) for note in notes[:_MAX_NOTES])])
-        except BaseException:
+        except BaseException:  # the exception's own code may raise anything, and the deadline raises too
             return False
         self.messages[id(error)] = _shortened(text)
         return len(text) <= _MESSAGE_CHARACTERS and len(notes) <= _MAX_NOTES

@@ -35,5 +35,5 @@ class SharedCaches:
         for backend in self._backends.values():
             try:
                 backend.close()
-            except Exception:
+            except Exception:  # a backend may raise anything; the others must still be closed
                 log_safely(logger, logging.WARNING, "A cache of a task could not be closed", exc_info=True)

@@ -26,7 +26,7 @@ def measure(bench, client, runs=5000, processes=1):
         time.sleep(0.3)  # the last results are stored meanwhile
         for _ in range(singles):
             client.enqueue_one()
-            time.sleep(0.1)
+            time.sleep(0.1)  # the workload's pace: each run finds an idle worker
         waits = [start - sent for start, sent in _read(log, runs + singles, workers[0])[runs:]]
     return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
 

@@ -372,7 +372,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 7593e8dbfdf9ef9d6fd50b9a6f767b80
+--     body md5 44f2c59a77f6f01a339e4f6785299e5e
 
 -- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
 --         p_policy tenantfair_policy,
@@ -784,7 +784,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 2b7eb19856cc075d7bd21af465eaa97e
+--     body md5 f5dcf1a8b47593f3c72f70de29f2485f
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

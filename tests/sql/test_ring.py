@@ -173,7 +173,7 @@ def test_no_count_moves_by_settings_that_anybody_can_write(
     enqueue(db, "a", 2)
     outsider.execute("BEGIN")
     forge(outsider, scope, delta)
-    with pytest.raises(errors.IntegrityConstraintViolation, match="is not for hands"):
+    with pytest.raises(errors.IntegrityConstraintViolation, match="only be set by the triggers"):
         outsider.execute("SELECT tenantfair_fold()")
     outsider.execute("ROLLBACK")
     assert counts(db) == {"a": 2}
@@ -184,7 +184,7 @@ def test_a_role_that_may_only_insert_moves_no_count_by_such_settings(db: Session
     outsider.execute("BEGIN")
     enqueue(outsider, "a")
     forge(outsider, "a", 5)
-    with pytest.raises(errors.IntegrityConstraintViolation, match="is not for hands"):
+    with pytest.raises(errors.IntegrityConstraintViolation, match="only be set by the triggers"):
         outsider.execute("COMMIT")
     assert counts(db) == {}
 

@@ -168,7 +168,7 @@ BEGIN
         IF v_lends THEN
             v_plan := tenantfair_plan_loans(v_demand - p_reserve, v_grants, v_refused, p_request);
         ELSE
-            -- As many positions as the demand; after a visit in vain, more are likely, so as many as may be granted.
+            -- Plan as many positions as the demand. After a visit without a grant, plan as many as the budget allows.
             v_count := least(CASE WHEN v_refused = '{}' THEN v_demand END, v_grants, p_policy.scan_budget - v_call.inspections);
             v_plan := tenantfair_plan_turns(v_cursor, v_demand, v_count, p_policy.share, p_request);
         END IF;

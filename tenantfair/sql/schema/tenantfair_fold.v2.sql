@@ -32,7 +32,7 @@ DECLARE
     v_marker text;
 BEGIN
     -- What updates have added up and not noted yet (tenantfair_run_updated). They start afresh after this fold, so
-    -- that the next one notes its row and opens another. Anybody can write a setting, so it counts only beside the
+    -- that the next one notes its row and opens another. Any role can write a setting, so it counts only beside the
     -- note that the adding up began with: to make that takes the right to update runs.
     IF current_setting(c_delta_since, true) <> '' THEN
         INSERT INTO tenantfair_pending (xid, opens, scope_key, delta)
@@ -43,7 +43,7 @@ BEGIN
             AND ':' || note.scope_key = current_setting(c_noted_scope, true)
         LIMIT 1;
         IF NOT FOUND THEN
-            RAISE EXCEPTION 'the setting % is not for hands', c_delta_since
+            RAISE EXCEPTION 'the setting % may only be set by the triggers', c_delta_since
                 USING ERRCODE = 'integrity_constraint_violation';
         END IF;
         v_marker := set_config(c_delta_since, '', true);
@@ -71,7 +71,7 @@ BEGIN
 
     -- Before any count is locked, so that nobody waits for a new partition while holding one; with a single
     -- scope there is none to hold. The subquery, unlike a join, is looked up by key whatever the plan assumes
-    -- about the size of the ring. Looked for first, because ON CONFLICT alone would wait for whoever updates it.
+    -- about the size of the ring. It comes first, because ON CONFLICT alone would wait for an open update of the row.
     IF pg_catalog.cardinality(v_scopes) > 1 THEN
         -- step: new_partitions
         INSERT INTO tenantfair_partition (scope_key)

@@ -49,9 +49,12 @@ FUNCTIONS: Final = {
 
 # By table and name; the value says when the trigger fires.
 TRIGGERS: Final = {
+    "tenantfair_partition.tenantfair_partition_audit": "",
+    "tenantfair_partition.tenantfair_partition_audit_insert": "",
     "tenantfair_partition.tenantfair_partition_changed": "",
     "tenantfair_partition.tenantfair_partition_schedule": "",
     "tenantfair_pending.tenantfair_pending_fold": "deferred",
+    "tenantfair_policy.tenantfair_policy_audit": "",
     "tenantfair_policy.tenantfair_policy_changed": "",
     "tenantfair_run.tenantfair_run_changed": "",
     "tenantfair_run.tenantfair_run_deleted": "",

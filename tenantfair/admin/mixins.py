@@ -21,6 +21,7 @@ from django.urls import NoReverseMatch, reverse
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 
+from tenantfair.admin.access import acting_user, database_of
 from tenantfair.admin.paginator import BoundedPaginator
 from tenantfair.admin.pause_notes import pause_notes
 from tenantfair.admin.theme import STYLE_SHEETS
@@ -76,7 +77,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
         _require_tables()
-        return super().get_queryset(request).using(get_settings().database)
+        return super().get_queryset(request).using(database_of(request))
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         _require_tables()
@@ -85,7 +86,12 @@ class BoundedAdminMixin(ModelAdmin[M]):
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
-        return super().changelist_view(request, {"pause_notes": pause_notes, **(extra_context or {})})
+        with acting_user(request):
+            return super().changelist_view(request, {"pause_notes": pause_notes, **(extra_context or {})})
+
+    def changeform_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+        with acting_user(request):
+            return super().changeform_view(request, *args, **kwargs)
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.db import connections, transaction
+from django.db import connections
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import schema
+from tenantfair import audit, schema
 from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy
@@ -39,7 +39,7 @@ def synchronize(using: str | None = None) -> SyncResult:
     stored = Policy.objects.using(alias).filter(id=1).first()
     if stored is not None and not _drift(stored, settings, cap):
         return SyncResult(changed=False, switched=False, adopted=0, policy=describe(stored))
-    with transaction.atomic(using=alias):
+    with audit.acting_as("settings"), audit.attributed(alias):
         restore_row(alias)
         locked = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
         drift = _drift(locked, settings, cap)

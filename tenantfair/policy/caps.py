@@ -9,7 +9,7 @@ from django.db import connections, models, transaction
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import wakeups
+from tenantfair import audit, wakeups
 from tenantfair.conf import Share, get_settings
 from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion
 from tenantfair.models import Partition, Policy
@@ -94,7 +94,7 @@ def put_default(cap: int, *, expected_version: int | None = None, using: str | N
     validate_cap(cap)
     validate_version(expected_version)
     alias = using or get_settings().database
-    with transaction.atomic(using=alias):
+    with audit.attributed(alias):
         restore_row(alias)
         found = write_policy(
             alias, expected_version, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
@@ -113,7 +113,7 @@ def put_scan_budget(
     validate_scan_budget(budget)
     validate_version(expected_version)
     alias = using or get_settings().database
-    with transaction.atomic(using=alias):
+    with audit.attributed(alias):
         _require_initialized(alias)
         return write_policy(alias, expected_version, scan_budget=budget)
 
@@ -130,7 +130,7 @@ def put_override(
     validate_cap(cap)
     validate_version(expected_version)
     alias = using or get_settings().database
-    with transaction.atomic(using=alias):
+    with audit.attributed(alias):
         _require_initialized(alias)
         if expected_version:
             version = _update_override(alias, scope_key, cap, expected_version)
@@ -151,7 +151,7 @@ def reset_override(
     scope_key = validate_scope(tenant_id)
     validate_version(expected_version)
     alias = using or get_settings().database
-    with transaction.atomic(using=alias):
+    with audit.attributed(alias):
         _require_initialized(alias)
         version = _update_override(alias, scope_key, None, expected_version)
         announce(Partition, using=alias, scope_key=scope_key, cap=None, version=version)

@@ -5,11 +5,10 @@ from __future__ import annotations
 from enum import Enum
 from typing import Any, Final
 
-from django.db import transaction
 from django.db.models import BigIntegerField, F, Func, Q, QuerySet, Value
 from django.db.models.functions import Now
 
-from tenantfair import wakeups
+from tenantfair import audit, wakeups
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidOption, StaleVersion
 from tenantfair.models import Partition
@@ -118,7 +117,7 @@ def _write(
     partitions = Partition.objects.using(alias)
     while True:
         try:
-            with transaction.atomic(using=alias):
+            with audit.attributed(alias):
                 require_scheduler(alias)
                 written = _attempt(partitions, scope_key, columns, parent, expected)
                 wakeups.request(alias)

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from django.db import transaction
-
-from tenantfair import wakeups
+from tenantfair import audit, wakeups
 from tenantfair.conf import get_settings
 from tenantfair.models import Policy
 from tenantfair.policy.caps import require_scheduler, write_policy
@@ -51,7 +49,7 @@ def _change(
 ) -> DefaultPolicy:
     validate_version(expected)
     alias = using or get_settings().database
-    with transaction.atomic(using=alias):
+    with audit.attributed(alias):
         require_scheduler(alias)
         row = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
         written = write_policy(alias, expected, **columns(row))

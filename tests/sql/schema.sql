@@ -11,6 +11,19 @@ CREATE INDEX tenantfair_alarm_claimed ON tenantfair_alarm USING btree (claimed_a
 CREATE INDEX tenantfair_alarm_due ON tenantfair_alarm USING btree (due_at) WHERE (due_at IS NOT NULL);
 CREATE INDEX tenantfair_alarm_ring ON tenantfair_alarm USING btree (ring_position) WITH (deduplicate_items=off) WITH (deduplicate_items=off);
 
+CREATE TABLE tenantfair_auditentry (
+    id uuid DEFAULT tenantfair_new_run_id() NOT NULL,
+    at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    actor text NOT NULL,
+    action text NOT NULL,
+    scope_key text COLLATE "C",
+    before jsonb NOT NULL,
+    after jsonb NOT NULL,
+    CONSTRAINT tenantfair_auditentry_pkey PRIMARY KEY (id)
+);
+CREATE INDEX tenantfair_audit_tenant ON tenantfair_auditentry USING btree (scope_key, at, id);
+CREATE INDEX tenantfair_audit_time ON tenantfair_auditentry USING btree (at, id);
+
 CREATE TABLE tenantfair_cursor (
     queues text[] NOT NULL,
     ring_position bigint NOT NULL,
@@ -54,6 +67,8 @@ CREATE TABLE tenantfair_partition (
 ) WITH (autovacuum_vacuum_scale_factor=0.02, fillfactor=50);
 CREATE INDEX tenantfair_partition_members ON tenantfair_partition USING btree (group_key, member_turn, scope_key) WHERE (group_key IS NOT NULL);
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);
+CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
+CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
 CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
 
@@ -129,6 +144,7 @@ CREATE TABLE tenantfair_policy (
     CONSTRAINT tenantfair_policy_shape CHECK (tenantfair_policy_shape(id, (admission_mode)::text, max_active, configured_max_active, lease_seconds, max_attempts, scan_budget, policy_version, scan_ring_position, scan_laps, scan_fruitless, initialized_at)),
     CONSTRAINT tenantfair_policy_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
+CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused, paused_queues ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'paused', 'paused_queues');
 CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
 
 CREATE TABLE tenantfair_run (
@@ -208,11 +224,34 @@ CREATE TRIGGER tenantfair_schedule_guard_insert BEFORE INSERT ON tenantfair_sche
 CREATE TRIGGER tenantfair_schedule_guard_update BEFORE UPDATE ON tenantfair_schedule FOR EACH ROW WHEN (((new.scope_key IS DISTINCT FROM old.scope_key) OR (new.ring_position IS DISTINCT FROM old.ring_position) OR ((new.unfinished_count IS DISTINCT FROM old.unfinished_count) AND (current_setting(('tenantfair.folding_'::text || (('tenantfair_run'::regclass)::oid)::text), true) IS DISTINCT FROM (pg_current_xact_id())::text)))) EXECUTE FUNCTION tenantfair_schedule_guard();
 CREATE TRIGGER tenantfair_schedule_truncate_guard AFTER TRUNCATE ON tenantfair_schedule FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 
+CREATE TABLE tenantfair_workerstatus (
+    worker_id text NOT NULL,
+    host text NOT NULL,
+    pid integer NOT NULL,
+    version text NOT NULL,
+    queues jsonb,
+    threads integer NOT NULL,
+    busy integer NOT NULL,
+    run_ids jsonb NOT NULL,
+    is_listening boolean,
+    is_draining boolean NOT NULL,
+    drain_requested_at timestamp with time zone,
+    started_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    seen_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (worker_id)
+);
+CREATE INDEX tenantfair_workerstatus_worker_id_43113d6b_like ON tenantfair_workerstatus USING btree (worker_id text_pattern_ops);
+
 CREATE SEQUENCE tenantfair_periodictask_id_seq AS bigint START 1 INCREMENT 1;
 
 CREATE SEQUENCE tenantfair_run_id_seq AS bigint START 1 INCREMENT 1;
 
 CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMENT 1;
+
+-- FUNCTION tenantfair_actor()
+--     RETURNS text
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 880e38052ef64a4e1fd42450227dd6f2
 
 -- FUNCTION tenantfair_admission(p_tenant tenantfair_partition,
 --         p_policy tenantfair_policy,
@@ -248,6 +287,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS TABLE(room integer, opens_at timestamp with time zone, reason text)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 06f0ab89812e51e1f13ec335f400e1c8
+
+-- FUNCTION tenantfair_audit()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 7fa77beea7517a0d25ddbd7b6c09c778
 
 -- FUNCTION tenantfair_charge_groups(p_picks tenantfair_pick[],
 --         p_served tid[],

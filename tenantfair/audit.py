@@ -1,0 +1,89 @@
+"""Records who changed a limit, acted on many runs or reaped leases.
+
+Triggers record the changes of the policy and of tenants' limits, so raw SQL is recorded too. They learn the
+actor from `attributed()`, and otherwise name the database role.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from django.db import connections, transaction
+from django.db.models import Func, TextField
+
+from tenantfair.exceptions import InvalidOption
+from tenantfair.models import AuditEntry
+from tenantfair.sql import load
+
+__all__ = ["acting_as"]
+
+_LONGEST_ACTOR: Final = 255
+_actor: Final[ContextVar[str]] = ContextVar("tenantfair_actor", default="")
+
+
+@contextmanager
+def acting_as(actor: str) -> Iterator[None]:
+    """Record the changes made inside the block as those of `actor`. Raises `InvalidOption` for a bad name."""
+    token = _actor.set(validate_actor(actor))
+    try:
+        yield
+    finally:
+        _actor.reset(token)
+
+
+def validate_actor(actor: object) -> str:
+    """Return `actor` if it is printable text of at most 255 characters; else raise `InvalidOption`."""
+    if (
+        not isinstance(actor, str)
+        or not actor.strip()
+        or not actor.isprintable()
+        or len(actor) > _LONGEST_ACTOR
+    ):
+        raise InvalidOption("actor", f"an actor is a printable name of 1..{_LONGEST_ACTOR} characters")
+    return actor
+
+
+def as_actor(name: str) -> str:
+    """Return a user's name in a form that `acting_as()` accepts."""
+    return "".join(char if char.isprintable() else "?" for char in name.strip())[:_LONGEST_ACTOR] or "?"
+
+
+@contextmanager
+def attributed(using: str) -> Iterator[None]:
+    """Open an atomic block whose changes the database records as those of the current actor."""
+    with transaction.atomic(using=using):
+        if actor := _actor.get():
+            _tell_database(using, actor)
+        yield
+        if actor:
+            # The caller's transaction may go on.
+            _tell_database(using, "")
+
+
+def _tell_database(using: str, actor: str) -> None:
+    with connections[using].cursor() as cursor:
+        cursor.execute(load("set_actor"), [actor])
+
+
+def record(
+    action: str,
+    *,
+    using: str,
+    scope_key: str | None = None,
+    before: Mapping[str, Any] | None = None,
+    after: Mapping[str, Any] | None = None,
+) -> AuditEntry:
+    """Write one entry for the current actor. `before` and `after` must hold no payload."""
+    with attributed(using):
+        entry = AuditEntry.objects.using(using).create(
+            actor=Func(function="tenantfair_actor", output_field=TextField()),
+            action=action,
+            scope_key=scope_key,
+            before=dict(before or {}),
+            after=dict(after or {}),
+        )
+        entry.refresh_from_db(fields=["actor"])
+    return entry

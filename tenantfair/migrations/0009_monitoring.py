@@ -1,0 +1,93 @@
+"""Adds the tables of workers, statistics and history. No row of an existing table is touched."""
+
+import django.db.models.functions.datetime
+from django.db import migrations, models
+
+import tenantfair.run_ids
+from tenantfair.sql import install, load, manifest
+
+FILES = manifest.INSTALLED_BY["0009_monitoring"]
+ADDED = [name for file in FILES for name in manifest.functions_of(file)]
+
+
+class Migration(migrations.Migration):
+    dependencies = [
+        ("tenantfair", "0008_periodic_tasks"),
+    ]
+
+    operations = [
+        migrations.CreateModel(
+            name="WorkerStatus",
+            fields=[
+                ("worker_id", models.TextField(primary_key=True, serialize=False, verbose_name="worker")),
+                ("host", models.TextField(verbose_name="host")),
+                ("pid", models.IntegerField(verbose_name="process id")),
+                ("version", models.TextField(verbose_name="version")),
+                ("queues", models.JSONField(null=True, verbose_name="queues")),
+                ("threads", models.IntegerField(verbose_name="threads")),
+                ("busy", models.IntegerField(default=0, verbose_name="busy threads")),
+                ("run_ids", models.JSONField(default=list, verbose_name="runs")),
+                ("is_listening", models.BooleanField(null=True, verbose_name="listening")),
+                ("is_draining", models.BooleanField(default=False, verbose_name="draining")),
+                ("drain_requested_at", models.DateTimeField(null=True, verbose_name="asked to drain at")),
+                (
+                    "started_at",
+                    models.DateTimeField(
+                        db_default=django.db.models.functions.datetime.Now(), verbose_name="started at"
+                    ),
+                ),
+                (
+                    "seen_at",
+                    models.DateTimeField(
+                        db_default=django.db.models.functions.datetime.Now(), verbose_name="last seen"
+                    ),
+                ),
+            ],
+            options={
+                "verbose_name": "worker",
+                "verbose_name_plural": "workers",
+                "permissions": [("drain_worker", "Can ask a worker to drain")],
+                "default_permissions": ("view",),
+            },
+        ),
+        migrations.CreateModel(
+            name="AuditEntry",
+            fields=[
+                (
+                    "id",
+                    models.UUIDField(
+                        db_default=models.Func(
+                            function="tenantfair_new_run_id", output_field=models.UUIDField()
+                        ),
+                        default=tenantfair.run_ids.new_run_id,
+                        primary_key=True,
+                        serialize=False,
+                    ),
+                ),
+                (
+                    "at",
+                    models.DateTimeField(
+                        db_default=django.db.models.functions.datetime.Now(), verbose_name="time"
+                    ),
+                ),
+                ("actor", models.TextField(verbose_name="actor")),
+                ("action", models.TextField(verbose_name="action")),
+                ("scope_key", models.TextField(db_collation="C", null=True, verbose_name="tenant")),
+                ("before", models.JSONField(default=dict, verbose_name="before")),
+                ("after", models.JSONField(default=dict, verbose_name="after")),
+            ],
+            options={
+                "verbose_name": "history entry",
+                "verbose_name_plural": "history",
+                "default_permissions": ("view",),
+                "indexes": [
+                    models.Index(fields=["at", "id"], name="tenantfair_audit_time"),
+                    models.Index(fields=["scope_key", "at", "id"], name="tenantfair_audit_tenant"),
+                ],
+            },
+        ),
+        migrations.RunSQL(
+            load("lock_domain") + "".join(map(install, (*FILES, "grant_monitoring"))),
+            load("lock_domain") + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",
+        ),
+    ]

@@ -1,0 +1,104 @@
+"""The schedules of periodic tasks, and their last ticks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar
+
+from django.db import models, router, transaction
+from django.db.models import Q
+from django.db.models.functions import Now
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.conf import get_settings
+
+
+class PeriodicTick(models.Model):
+    """The last tick of one entry of `TENANTFAIR["PERIODIC"]`. Only workers write it (decision 0038)."""
+
+    name = models.TextField(primary_key=True)
+    last_tick_at = models.DateTimeField(null=True)
+    # When each schedule of the entry was first seen. A new schedule has not missed any earlier tick.
+    schedules = models.JSONField(default=dict)
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return self.name
+
+
+class PeriodicTask(models.Model):
+    """A task that workers enqueue for one tenant at each tick of a schedule."""
+
+    class Missed(models.TextChoices):
+        ONCE = "once", _("Run once")
+        SKIP = "skip", _("Skip")
+
+    id = models.BigAutoField(primary_key=True)
+    tenant = models.TextField(_("tenant"), blank=True, db_collation="C")
+    name = models.CharField(_("name"), max_length=200)
+    task = models.TextField(_("task"))
+    cron = models.TextField(_("cron expression"), blank=True)
+    every = models.PositiveIntegerField(_("interval in seconds"), null=True, blank=True)
+    timezone = models.TextField(_("time zone"), blank=True)
+    missed = models.TextField(_("after an outage"), choices=Missed, default="once")
+    args = models.JSONField(_("arguments"), default=list, blank=True)
+    kwargs = models.JSONField(_("keyword arguments"), default=dict, blank=True)
+    enabled = models.BooleanField(_("enabled"), default=True)
+
+    # Written by workers. No tick before `open_from` fires any more, and no worker looks before `check_at`.
+    open_from = models.DateTimeField(db_default=Now(), editable=False)
+    check_at = models.DateTimeField(db_default=Now(), editable=False)
+    last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)
+    last_error = models.TextField(_("last error"), blank=True, default="", editable=False)
+
+    # Set when the app is ready: a row is valid if it can be enqueued, and that code imports the models.
+    validate_row: ClassVar[Callable[[Mapping[str, Any], str], None]]
+
+    class Meta:
+        verbose_name = _("periodic task")
+        verbose_name_plural = _("periodic tasks")
+        indexes: ClassVar = [
+            models.Index(name="tenantfair_periodic_due", fields=["check_at"], condition=Q(enabled=True)),
+        ]
+        constraints: ClassVar = [
+            models.UniqueConstraint(name="tenantfair_periodic_name", fields=["tenant", "name"]),
+        ]
+
+    def __str__(self) -> str:
+        return self.name
+
+    def save(self, **options: Any) -> None:
+        """Save the row without the fields that workers write, so that an old copy cannot repeat a tick.
+
+        A row whose schedule changes, or that is enabled again, starts anew from now.
+        """
+        fields = self._meta.concrete_fields
+        is_new = getattr(self, "pk", None) is None
+        if is_new and not self._state.adding:  # a copy starts with no ticks
+            for field in fields:
+                if not field.editable:
+                    setattr(self, field.attname, field.get_default())
+        using = options["using"] = options.get("using") or router.db_for_write(type(self), instance=self)
+        if self._state.adding or is_new or options.get("force_insert") or using != self._state.db:
+            super().save(**options)
+            return
+        if (names := options.get("update_fields")) is None:
+            names = [field.name for field in fields if field.editable and not field.primary_key]
+        names = options["update_fields"] = list(names)
+        timing = {
+            name: getattr(self, name) for name in ("cron", "every", "timezone", "enabled") if name in names
+        }
+        stored = PeriodicTask.objects.using(using).filter(pk=self.pk)
+        with transaction.atomic(using=using):
+            if timing:
+                stored.exclude(**timing).update(open_from=Now(), check_at=Now())
+            if names:
+                stored.exclude(last_error="").update(check_at=Now(), last_error="")
+            super().save(**options)
+
+    def clean(self) -> None:
+        """Raise `ValidationError` unless a worker can fire this row."""
+        columns = {field.name: getattr(self, field.name) for field in self._meta.concrete_fields}
+        type(self).validate_row(columns, self._state.db or get_settings().database)

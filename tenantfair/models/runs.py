@@ -1,0 +1,180 @@
+"""The run table."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from django.db import models
+from django.db.models import Func, Q, Value
+from django.db.models.functions import Coalesce, Now
+from django.db.models.lookups import Exact
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.models._base import check_function
+from tenantfair.run_ids import new_run_id
+
+
+class Run(models.Model):
+    """One durable piece of background work."""
+
+    class Status(models.TextChoices):
+        RUNNING = "running", _("running")
+        WAITING = "waiting", _("waiting")
+        COMPLETED = "completed", _("completed")
+        FAILED = "failed", _("failed")
+        CANCELLED = "cancelled", _("cancelled")
+
+    id = models.BigAutoField(primary_key=True)
+    run_id = models.UUIDField(
+        _("run id"),
+        unique=True,
+        default=new_run_id,
+        db_default=Func(function="tenantfair_new_run_id", output_field=models.UUIDField()),
+    )
+
+    # Fixed-width, non-null columns come first, because they are the cheapest to read (decision 0005).
+    claim_attempts = models.IntegerField(_("starts since the last outcome"), db_default=0)
+    claim_abandons = models.IntegerField(_("abandons"), db_default=0)
+    checkpoint_seq = models.BigIntegerField(_("checkpoints"), db_default=0)
+    failures = models.IntegerField(_("failed attempts"), db_default=0)
+    retry_limit = models.SmallIntegerField(_("retry limit"), db_default=3)
+    priority = models.SmallIntegerField(_("priority"), db_default=0)
+    enqueued_at = models.DateTimeField(_("enqueued at"), db_default=Now())
+    updated_at = models.DateTimeField(_("updated at"), db_default=Now())
+
+    wake_at = models.DateTimeField(_("due at"), null=True)
+    claimed_at = models.DateTimeField(_("claimed at"), null=True)
+    tenant_admitted_at = models.DateTimeField(_("admitted at"), null=True)
+    claim_token = models.UUIDField(null=True)
+    started_at = models.DateTimeField(_("first started at"), null=True)
+    last_attempted_at = models.DateTimeField(_("last started at"), null=True)
+    poisoned_at = models.DateTimeField(_("poisoned at"), null=True)
+    finished_at = models.DateTimeField(_("finished at"), null=True)
+
+    status = models.TextField(_("status"), choices=Status, db_default=Status.RUNNING)
+    # NULL and '' differ on purpose: NULL is the tenantless scope, '' is refused.
+    tenant_id = models.TextField(_("tenant"), null=True, db_collation="C")  # noqa: DJ001
+    scope_key = models.GeneratedField(
+        expression=Coalesce("tenant_id", Value("")),
+        output_field=models.TextField(_("scope"), db_collation="C"),
+        db_persist=True,
+    )
+    task_path = models.TextField(_("task"))
+    queue_name = models.TextField(_("queue"), db_default="default")
+    backend = models.TextField(_("backend alias"), db_default="default")
+    claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - no claim, no name
+    poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - no poison, no reason
+    unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
+
+    args = models.JSONField(_("arguments"), default=list, db_default=Value([], models.JSONField()))
+    kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))
+    state = models.JSONField(_("saved state"), null=True)
+    result = models.JSONField(_("result"), null=True)
+    pending_signals = models.JSONField(
+        _("pending signals"), default=list, db_default=Value([], models.JSONField())
+    )
+    errors = models.JSONField(_("errors"), default=list, db_default=Value([], models.JSONField()))
+    worker_ids = models.JSONField(_("workers"), default=list, db_default=Value([], models.JSONField()))
+
+    class Meta:
+        verbose_name = _("run")
+        verbose_name_plural = _("runs")
+        permissions: ClassVar = [
+            ("retry_run", _("Can retry a run")),
+            ("cancel_run", _("Can cancel a run")),
+            ("view_payload", _("Can see arguments, state and results of runs")),
+        ]
+        constraints: ClassVar = [
+            models.CheckConstraint(
+                name="tenantfair_run_shape",
+                condition=check_function(
+                    "tenantfair_run_shape",
+                    "tenant_id",
+                    "status",
+                    "wake_at",
+                    "claim_token",
+                    "claimed_at",
+                    "tenant_admitted_at",
+                    "poisoned_at",
+                    "poison_reason",
+                    "finished_at",
+                    "claim_attempts",
+                    "claim_abandons",
+                    "failures",
+                    "checkpoint_seq",
+                    "retry_limit",
+                ),
+            ),
+            models.UniqueConstraint(
+                name="tenantfair_run_unique_key",
+                fields=["unique_key", "scope_key", "task_path"],
+                condition=Q(finished_at__isnull=True, unique_key__isnull=False),
+            ),
+        ]
+        # A claim adds an entry to every index whose condition the claimed row meets, so all of these are
+        # partial (decision 0005).
+        indexes: ClassVar = [
+            models.Index(
+                name="tenantfair_run_queued",
+                fields=["scope_key", "wake_at", "id"],
+                include=["claim_attempts"],
+                condition=Q(wake_at__isnull=False, tenant_admitted_at__isnull=True),
+            ),
+            # The same rows in the order of the claim; sql/claim/tenantfair_queue_head explains the condition.
+            models.Index(
+                name="tenantfair_run_lane",
+                fields=["scope_key", "queue_name", "priority", "wake_at", "id"],
+                condition=Q(
+                    Exact(
+                        Func("tenant_admitted_at", function="num_nulls", output_field=models.IntegerField()),
+                        1,
+                    ),
+                    wake_at__isnull=False,
+                ),
+            ),
+            models.Index(
+                name="tenantfair_run_ready",
+                fields=["scope_key", "wake_at", "id"],
+                condition=Q(wake_at__isnull=False, tenant_admitted_at__isnull=False),
+            ),
+            models.Index(
+                name="tenantfair_run_claimed",
+                fields=["scope_key", "claimed_at", "id"],
+                include=["tenant_admitted_at"],
+                condition=Q(claim_token__isnull=False),
+            ),
+            # Names the status too, so that a claim's query for one scope cannot be planned over it.
+            models.Index(
+                name="tenantfair_run_due",
+                fields=["wake_at", "id"],
+                condition=Q(wake_at__isnull=False, status="running"),
+            ),
+            models.Index(
+                name="tenantfair_run_waiting", fields=["scope_key", "id"], condition=Q(status="waiting")
+            ),
+            models.Index(
+                name="tenantfair_run_poisoned",
+                fields=["scope_key", "id"],
+                condition=Q(poisoned_at__isnull=False),
+            ),
+            models.Index(
+                name="tenantfair_run_finished",
+                fields=["finished_at", "id"],
+                condition=Q(finished_at__isnull=False),
+            ),
+            models.Index(
+                name="tenantfair_run_history",
+                fields=["scope_key", "id"],
+                condition=Q(finished_at__isnull=False),
+            ),
+            models.Index(name="tenantfair_run_failed", fields=["id"], condition=Q(status="failed")),
+            models.Index(name="tenantfair_run_cancelled", fields=["id"], condition=Q(status="cancelled")),
+            models.Index(
+                name="tenantfair_run_unsuccessful",
+                fields=["scope_key", "status", "id"],
+                condition=Q(status__in=["failed", "cancelled"]),
+            ),
+        ]
+
+    def __str__(self) -> str:
+        return str(self.run_id)

@@ -1,0 +1,62 @@
+"""What workers report about themselves. No claim reads it."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import ClassVar, Final, Self
+
+from django.db import models
+from django.db.models import Q
+from django.db.models.functions import Now
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.models._base import DerivedState
+
+# How often a worker writes its row, and how long after that it still counts as alive.
+REPORT_INTERVAL: Final = timedelta(seconds=5)
+SILENCE_LIMIT: Final = timedelta(seconds=30)
+
+
+class WorkerStatusQuerySet(models.QuerySet["WorkerStatus"]):
+    """Selects workers by what they last reported."""
+
+    def live(self) -> Self:
+        """Return the workers that have reported lately, by the database's clock."""
+        return self.filter(seen_at__gt=Now() - SILENCE_LIMIT)
+
+    def claiming(self, queue: str | None = None) -> Self:
+        """Return the live workers that are not draining; with `queue`, those that serve it."""
+        workers = self.live().filter(is_draining=False)
+        return workers if queue is None else workers.filter(Q(queues=None) | Q(queues__contains=[queue]))
+
+
+class WorkerStatus(DerivedState):
+    """One worker process, as it last described itself. A worker that stops cleanly deletes its row."""
+
+    worker_id = models.TextField(_("worker"), primary_key=True)
+    host = models.TextField(_("host"))
+    pid = models.IntegerField(_("process id"))
+    version = models.TextField(_("version"))
+    # Null means all queues.
+    queues = models.JSONField(_("queues"), null=True)
+    threads = models.IntegerField(_("threads"))
+    busy = models.IntegerField(_("busy threads"), default=0)
+    # The ids of the runs that it executes, as text.
+    run_ids = models.JSONField(_("runs"), default=list)
+    # Null if the worker only polls.
+    is_listening = models.BooleanField(_("listening"), null=True)
+    is_draining = models.BooleanField(_("draining"), default=False)
+    drain_requested_at = models.DateTimeField(_("asked to drain at"), null=True)
+    started_at = models.DateTimeField(_("started at"), db_default=Now())
+    seen_at = models.DateTimeField(_("last seen"), db_default=Now())
+
+    objects = WorkerStatusQuerySet.as_manager()
+
+    class Meta:
+        verbose_name = _("worker")
+        verbose_name_plural = _("workers")
+        default_permissions = ("view",)
+        permissions: ClassVar = [("drain_worker", _("Can ask a worker to drain"))]
+
+    def __str__(self) -> str:
+        return self.worker_id

@@ -16,13 +16,16 @@ partitions and the policy change only through `tenantfair.runs` and `tenantfair.
 
 from django.contrib import admin
 
+from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
 from tenantfair.admin.partitions import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.runs import RunAdmin, RunAdminMixin
-from tenantfair.models import Partition, PeriodicTask, Policy, Run
+from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run
 
 __all__ = [
+    "AuditEntryAdmin",
+    "AuditEntryAdminMixin",
     "PartitionAdmin",
     "PartitionAdminMixin",
     "PeriodicTaskAdmin",
@@ -33,6 +36,7 @@ __all__ = [
     "RunAdminMixin",
 ]
 
+admin.site.register(AuditEntry, AuditEntryAdmin)
 admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)
 admin.site.register(Run, RunAdmin)

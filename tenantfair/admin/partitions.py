@@ -21,7 +21,9 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
+from tenantfair.admin.access import Access
 from tenantfair.admin.fields import typed_tenant
+from tenantfair.admin.history import tenant_history
 from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.object_ids import Named, quoted_id, scope_label, to_object_id, to_scope_key, to_tenant
 from tenantfair.admin.option_forms import OPTIONS
@@ -149,6 +151,8 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
             context["has_more_members"] = len(members) > MEMBERS_SHOWN
         elif obj.group_key is not None and self._sees_group(request, obj):
             context["group_parent"] = self._link(obj.group_key)
+        if context.get("object_id") is not None:
+            context["history"] = tenant_history(Access(self.admin_site, request), obj.scope_key)
         return super().render_change_form(request, context, *args, **kwargs)
 
     def _link(self, scope_key: str) -> dict[str, str]:

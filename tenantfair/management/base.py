@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import getpass
 import json
 from argparse import ArgumentParser
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 from django.core.exceptions import ImproperlyConfigured
@@ -13,7 +14,7 @@ from django.core.management.base import BaseCommand, CommandError
 from django.db import InterfaceError, InternalError, OperationalError, ProgrammingError, connections
 from psycopg.errors import InsufficientPrivilege
 
-from tenantfair import schema
+from tenantfair import audit, schema
 from tenantfair.conf import get_settings
 from tenantfair.display import is_visible, printable, width
 from tenantfair.exceptions import (
@@ -83,6 +84,24 @@ def add_common_arguments(parser: ArgumentParser) -> None:
         default="table",
         help="how to print (default: table)",
     )
+
+
+def add_actor_argument(parser: ArgumentParser) -> None:
+    """Add `--actor`, which `acting()` reads."""
+    parser.add_argument(
+        "--actor", metavar="NAME", help="who the history names for this change (default: the system's user)"
+    )
+
+
+def acting(options: Mapping[str, Any]) -> AbstractContextManager[None]:
+    """Record changes as those of `--actor`, or of the operating system's user; use it inside `exit_codes`."""
+    if options.get("actor") is not None:
+        return audit.acting_as(options["actor"])
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):  # a container may run under an id that has no name
+        user = "unknown"
+    return audit.acting_as(audit.as_actor(f"shell:{user}"))
 
 
 class DomainCommand(BaseCommand):

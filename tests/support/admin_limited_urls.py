@@ -7,8 +7,8 @@ from typing import Any
 from django.contrib import admin
 from django.urls import path
 
-from tenantfair.admin import PartitionAdminMixin, PeriodicTaskAdminMixin, RunAdminMixin
-from tenantfair.models import Partition, PeriodicTask, Run
+from tenantfair.admin import AuditEntryAdmin, PartitionAdminMixin, PeriodicTaskAdminMixin, RunAdminMixin
+from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 
 site = admin.AdminSite(name="limited")
 
@@ -36,5 +36,7 @@ class AcmePeriodicTaskAdmin(PeriodicTaskAdminMixin, HouseAdmin):
     def get_queryset(self, request: Any) -> Any:
         return super().get_queryset(request).filter(tenant="acme")
 
+
+site.register(AuditEntry, AuditEntryAdmin)
 
 urlpatterns = [path("admin/", site.urls)]

@@ -1,0 +1,149 @@
+"""The history: who changed a limit, acted on many runs or reaped leases."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, ClassVar, Final
+
+from django.contrib import admin
+from django.core.exceptions import FieldDoesNotExist
+from django.db.models import Model, QuerySet
+from django.http import HttpRequest
+from django.utils.html import format_html_join
+from django.utils.http import urlencode
+from django.utils.safestring import SafeString
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.admin.access import Access
+from tenantfair.admin.fields import typed_tenant
+from tenantfair.admin.markup import exact_time
+from tenantfair.admin.mixins import BoundedAdminMixin
+from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.display import printable
+from tenantfair.models import AuditEntry, Partition, Policy
+
+ON_TENANT_PAGE: Final = 10
+
+_ACTIONS: Final = {
+    "policy": _("changed the policy"),
+    "limits": _("changed the limits"),
+}
+# The models whose fields an action's `before` and `after` name.
+_MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition}
+
+
+class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
+    """A read-only list, newest first. Staff limited to some tenants see the entries of those tenants."""
+
+    list_display = ("time", "who", "what", "tenant", "details")
+    list_display_links = None
+    list_parameters: ClassVar = frozenset({"scope_key"})
+    list_per_page = 50
+    ordering = ("-at", "-id")
+    fields = readonly_fields = list_display
+    search_fields = ("scope_key",)
+    search_help_text = _("A whole tenant id.")
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return False
+
+    def has_change_permission(self, request: HttpRequest, obj: AuditEntry | None = None) -> bool:
+        return False
+
+    def lookup_allowed(self, lookup: str, value: Any, request: HttpRequest | None = None) -> bool:
+        return "\0" not in value and super().lookup_allowed(lookup, value, request)
+
+    def key_of(self, object_id: str) -> None:
+        """Return None: an entry has no page of its own."""
+
+    def get_queryset(self, request: HttpRequest) -> QuerySet[AuditEntry]:
+        entries, access = super().get_queryset(request), Access(self.admin_site, request)
+        return entries.filter(scope_key__in=access.tenants.values("pk")) if access.is_limited else entries
+
+    def get_changelist_instance(self, request: HttpRequest) -> Any:
+        changelist = super().get_changelist_instance(request)
+        changelist.result_list = _without_hidden_parents(
+            changelist.result_list, Access(self.admin_site, request)
+        )
+        return changelist
+
+    def get_search_results(
+        self, request: HttpRequest, queryset: QuerySet[AuditEntry], search_term: str
+    ) -> tuple[QuerySet[AuditEntry], bool]:
+        term = typed_tenant(search_term)
+        if "\0" in term:
+            return queryset.none(), False
+        return (queryset.filter(scope_key=term) if term else queryset), False
+
+    @admin.display(description=_("time"))
+    def time(self, entry: AuditEntry) -> str:
+        return exact_time(entry.at)
+
+    @admin.display(description=_("actor"))
+    def who(self, entry: AuditEntry) -> str:
+        return printable(entry.actor)
+
+    @admin.display(description=_("action"))
+    def what(self, entry: AuditEntry) -> str:
+        return str(_ACTIONS.get(entry.action, printable(entry.action)))
+
+    @admin.display(description=_("tenant"))
+    def tenant(self, entry: AuditEntry) -> str | None:
+        return None if entry.scope_key is None else scope_label(entry.scope_key)
+
+    @admin.display(description=_("before and after"))
+    def details(self, entry: AuditEntry) -> SafeString:
+        lines = ((_label(entry, name), _change(entry, name)) for name in {**entry.before, **entry.after})
+        return format_html_join(SafeString("<br>"), "{}: {}", lines)
+
+
+class AuditEntryAdmin(AuditEntryAdminMixin, ThemedModelAdmin):
+    """`AuditEntryAdminMixin` on the base class of the installed theme."""
+
+
+def tenant_history(access: Access, scope_key: str) -> dict[str, Any] | None:
+    """Return the newest entries of a tenant for its page, or None if this user may not see the history."""
+    page = access.site.get_model_admin(AuditEntry) if access.site.is_registered(AuditEntry) else None
+    if not isinstance(page, AuditEntryAdminMixin) or not page.has_view_permission(access.request):
+        return None
+    entries = page.get_queryset(access.request).filter(scope_key=scope_key).order_by(*page.ordering)
+    return {
+        "rows": [
+            (page.time(entry), page.who(entry), page.what(entry), page.details(entry))
+            for entry in _without_hidden_parents(entries[:ON_TENANT_PAGE], access)
+        ],
+        "url": f"{page.url('changelist')}?{urlencode({'scope_key': scope_key})}",
+    }
+
+
+def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> QuerySet[AuditEntry]:
+    """Load `entries`, and blank out the names of parents that this user may not see."""
+    if access.is_limited:
+        sides = [side for entry in entries for side in (entry.before, entry.after) if side.get("group_key")]
+        visible = access.tenants.filter(pk__in={side["group_key"] for side in sides})
+        names = set(visible.values_list("pk", flat=True))
+        for side in sides:
+            if side["group_key"] not in names:
+                side["group_key"] = gettext("(hidden)")
+    return entries
+
+
+def _label(entry: AuditEntry, name: str) -> str:
+    try:
+        return str(_MODELS[entry.action]._meta.get_field(name).verbose_name)  # type: ignore[union-attr]
+    except (KeyError, FieldDoesNotExist):
+        return printable(name.replace("_", " "))
+
+
+def _change(entry: AuditEntry, name: str) -> str:
+    return " → ".join(_value(side[name]) for side in (entry.before, entry.after) if name in side)
+
+
+def _value(value: object) -> str:
+    if value is None:
+        return gettext("not set")
+    if isinstance(value, bool):
+        return gettext("yes") if value else gettext("no")
+    return printable(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))

@@ -1,0 +1,75 @@
+"""The history names the admin's user, needs its permission, and keeps to the visible tenants."""
+
+import pytest
+from django.urls import reverse
+
+from tenantfair import audit, policy
+from tenantfair.models import AuditEntry
+from tests.support.admin_pages import page_of, partition_url, partitions_url, person
+from tests.support.factories import policy_in_force
+
+pytestmark = pytest.mark.django_db
+
+
+@pytest.fixture(autouse=True)
+def changes(db):
+    policy_in_force(max_active=4)
+    with audit.acting_as("<b>billing</b>"):
+        policy.put_override("acme", 7)
+        policy.configure("acme", parent="globex")
+    with audit.acting_as("sales"):
+        policy.put_override("globex", 31)
+        policy.put_default(17)
+
+
+def history_url(query=""):
+    return reverse("admin:tenantfair_auditentry_changelist") + query
+
+
+def test_an_action_in_the_admin_is_recorded_as_its_user():
+    person("override_cap", name="night shift").post(
+        partitions_url(), {"action": "pause_scopes", "_selected_action": ["acme"]}
+    )
+
+    entry = AuditEntry.objects.latest("at")
+    assert (entry.actor, entry.scope_key, entry.after) == ("night shift", "acme", {"paused": True})
+
+
+def test_a_tenants_page_and_list_show_its_own_changes_as_text():
+    client = person("view_partition", "view_auditentry")
+
+    for address in (partition_url("acme"), history_url("?scope_key=acme"), history_url("?q=acme")):
+        page = page_of(client.get(address))
+        assert "<b>billing</b>" in page.text
+        assert "not set → 7" in page.text
+        assert "sales" not in page.text
+        assert page.forbidden == []
+
+
+def test_the_history_needs_its_permission():
+    client = person("view_partition")
+
+    assert "billing" not in page_of(client.get(partition_url("acme"))).text
+    assert client.get(history_url()).status_code == 403
+
+
+def test_no_one_changes_the_history(admin_client):
+    entry = AuditEntry.objects.first()
+    answers = [
+        admin_client.post(reverse(f"admin:tenantfair_auditentry_{view}", args=args)).status_code
+        for view, args in (("add", []), ("change", [entry.pk]), ("delete", [entry.pk]))
+    ]
+
+    assert answers == [403, 404, 404]
+    assert admin_client.get(history_url("?scope_key=%00")).status_code == 400
+
+
+@pytest.mark.urls("tests.support.admin_limited_urls")
+def test_limited_staff_see_neither_other_tenants_nor_the_policy():
+    client = person("view_partition", "view_auditentry")
+
+    for address in (history_url(), partition_url("acme")):
+        text = page_of(client.get(address)).text
+        assert "not set → 7" in text
+        assert "globex" not in text
+        assert "sales" not in text

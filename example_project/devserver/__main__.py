@@ -14,6 +14,7 @@ from tenantfair.management.values import integer
 HOST = "127.0.0.1"
 USER = "admin"
 CAP = 4
+THREADS = 12
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -32,10 +33,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
         metavar="N",
         help="uploads of the noisy customer (%(default)s)",
     )
+    parser.add_argument(
+        "--flood",
+        type=integer(0),
+        default=12_000,
+        metavar="N",
+        help="queued runs of the tenant acme (%(default)s)",
+    )
     options = parser.parse_args(arguments)
     try:
         with stoppable(), server() as server_url:
-            _serve(server_url, _free(options.port), options.noisy)
+            _serve(server_url, _free(options.port), options.noisy, options.flood)
     except Stopped:
         print("\nStopped; the site, the worker and the database are gone.")
         return 0
@@ -44,7 +52,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
 
 
-def _serve(server_url: str, port: int, noisy: int) -> None:
+def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
     password = secrets.token_urlsafe(12)
     with scratch_database(server_url, "site") as url:
         environment = {
@@ -57,6 +65,7 @@ def _serve(server_url: str, port: int, noisy: int) -> None:
         }
         manage("migrate", "--verbosity=0", environment=environment)
         manage("load", f"--noisy={noisy}", environment=environment)
+        manage("samples", f"--flood={flood}", environment=environment)
         manage("limits", environment=environment)
         account = [f"--username={USER}", f"--email={USER}@example.com"]
         manage("createsuperuser", "--noinput", *account, environment=environment)
@@ -64,19 +73,20 @@ def _serve(server_url: str, port: int, noisy: int) -> None:
         debug = {**environment, "DEBUG": "1"}
         address = f"{HOST}:{port}"
         with (
-            child("tenantfair_worker", f"--concurrency={CAP}", environment=environment) as worker,
+            child("tenantfair_worker", f"--concurrency={THREADS}", environment=environment) as worker,
+            child("traffic", environment=environment) as traffic,
             child("runserver", "--noreload", address, environment=debug, quiet=False) as web,
         ):
             print(
                 f"\nCustomers  http://{address}/\n"
                 f"Admin      http://{address}/admin/   user {USER}, password {password}\n"
-                "Tenants    quiet-01 has a weight, noisy a rate, quiet-02 and quiet-03 a parent;"
-                " quiet-04 is paused\n"
+                "Tenants    acme floods the queue, noisy has a rate, quiet-01 a weight,"
+                " quiet-02 and quiet-03 a parent; quiet-04 is paused\n"
                 "Ctrl-C stops everything.\n",
                 flush=True,
             )
             while True:
-                pause(0.5, web, worker)
+                pause(0.5, web, worker, traffic)
 
 
 def _free(port: int) -> int:

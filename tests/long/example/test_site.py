@@ -24,9 +24,14 @@ def options_in(database: str) -> list[tuple]:
         ).fetchall()
 
 
+def count_in(database: str, condition: str) -> int:
+    with psycopg.connect(**connection.get_connection_params() | {"dbname": database}) as site:
+        return site.execute(f"SELECT count(*) FROM tenantfair_run WHERE {condition}").fetchone()[0]
+
+
 def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
     with subprocess.Popen(
-        [sys.executable, "-m", "example_project.devserver", "--port=0", "--noisy=5"],
+        [sys.executable, "-m", "example_project.devserver", "--port=0", "--noisy=5", "--flood=5"],
         cwd=ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -53,6 +58,8 @@ def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
                 ("quiet-03", 1, None, "reseller", False),
                 ("quiet-04", 1, None, None, True),
             ]
+            assert count_in(f"tenantfair_site_{site.pid}", "status = 'failed'") >= 170
+            assert count_in(f"tenantfair_site_{site.pid}", "poisoned_at IS NOT NULL") == 1
             with urlopen(address, timeout=30) as page:
                 assert b'href="/customers/noisy/"' in page.read()
             with urlopen(f"{address}admin/login/", timeout=30) as page:

@@ -1,5 +1,7 @@
 """Adds the tables of workers, statistics and history. No row of an existing table is touched."""
 
+import uuid
+
 import django.db.models.functions.datetime
 from django.db import migrations, models
 
@@ -19,7 +21,8 @@ class Migration(migrations.Migration):
         migrations.CreateModel(
             name="WorkerStatus",
             fields=[
-                ("worker_id", models.TextField(primary_key=True, serialize=False, verbose_name="worker")),
+                ("id", models.UUIDField(default=uuid.uuid4, primary_key=True, serialize=False)),
+                ("worker_id", models.TextField(verbose_name="worker")),
                 ("host", models.TextField(verbose_name="host")),
                 ("pid", models.IntegerField(verbose_name="process id")),
                 ("version", models.TextField(verbose_name="version")),
@@ -49,6 +52,51 @@ class Migration(migrations.Migration):
                 "permissions": [("drain_worker", "Can ask a worker to drain")],
                 "default_permissions": ("view",),
             },
+        ),
+        migrations.CreateModel(
+            name="ActivityBucket",
+            fields=[
+                (
+                    "pk",
+                    models.CompositePrimaryKey(
+                        "seconds", "start", blank=True, editable=False, primary_key=True, serialize=False
+                    ),
+                ),
+                ("seconds", models.IntegerField()),
+                ("start", models.DateTimeField()),
+                ("starts", models.BigIntegerField(default=0)),
+                ("completed", models.BigIntegerField(default=0)),
+                ("failed", models.BigIntegerField(default=0)),
+                ("retried", models.BigIntegerField(default=0)),
+                ("total_wait", models.FloatField(default=0)),
+                ("max_wait", models.FloatField(default=0)),
+            ],
+            options={"default_permissions": ()},
+        ),
+        migrations.CreateModel(
+            name="FailureBucket",
+            fields=[
+                (
+                    "pk",
+                    models.CompositePrimaryKey(
+                        "seconds",
+                        "start",
+                        "task_path",
+                        "error_class",
+                        blank=True,
+                        editable=False,
+                        primary_key=True,
+                        serialize=False,
+                    ),
+                ),
+                ("seconds", models.IntegerField()),
+                ("start", models.DateTimeField()),
+                ("task_path", models.TextField(db_collation="C")),
+                ("error_class", models.TextField(db_collation="C")),
+                ("count", models.BigIntegerField()),
+                ("last_at", models.DateTimeField()),
+            ],
+            options={"default_permissions": ()},
         ),
         migrations.CreateModel(
             name="AuditEntry",

@@ -8,6 +8,7 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 
 # First, because it refuses a project that has not installed the app.
 from tenantfair.models import _base  # noqa: F401
+from tenantfair.models.activity import ActivityBucket, FailureBucket
 from tenantfair.models.audit import AuditEntry
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
@@ -17,7 +18,9 @@ from tenantfair.models.workers import WorkerStatus
 __all__ = [
     "MAX_SCAN_BUDGET",
     "MIN_SCAN_BUDGET",
+    "ActivityBucket",
     "AuditEntry",
+    "FailureBucket",
     "Partition",
     "PeriodicTask",
     "PeriodicTick",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 from typing import ClassVar, Final, Self
+from uuid import uuid4
 
 from django.db import models
 from django.db.models import Q
@@ -33,7 +34,9 @@ class WorkerStatusQuerySet(models.QuerySet["WorkerStatus"]):
 class WorkerStatus(DerivedState):
     """One worker process, as it last described itself. A worker that stops cleanly deletes its row."""
 
-    worker_id = models.TextField(_("worker"), primary_key=True)
+    # New for each start, because workers may share a `worker_id` or take it over from an earlier process.
+    id = models.UUIDField(primary_key=True, default=uuid4)
+    worker_id = models.TextField(_("worker"))
     host = models.TextField(_("host"))
     pid = models.IntegerField(_("process id"))
     version = models.TextField(_("version"))

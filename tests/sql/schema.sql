@@ -1,5 +1,17 @@
 -- What a fresh install consists of. Written by `make snapshot`; do not edit.
 
+CREATE TABLE tenantfair_activitybucket (
+    seconds integer NOT NULL,
+    start timestamp with time zone NOT NULL,
+    starts bigint NOT NULL,
+    completed bigint NOT NULL,
+    failed bigint NOT NULL,
+    retried bigint NOT NULL,
+    total_wait double precision NOT NULL,
+    max_wait double precision NOT NULL,
+    CONSTRAINT tenantfair_activitybucket_pkey PRIMARY KEY (seconds, start)
+);
+
 CREATE TABLE tenantfair_alarm (
     ring_position bigint NOT NULL,
     scope_key text COLLATE "C" NOT NULL,
@@ -32,6 +44,16 @@ CREATE TABLE tenantfair_cursor (
     turn_used integer NOT NULL,
     CONSTRAINT tenantfair_cursor_pkey PRIMARY KEY (queues)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
+
+CREATE TABLE tenantfair_failurebucket (
+    seconds integer NOT NULL,
+    start timestamp with time zone NOT NULL,
+    task_path text COLLATE "C" NOT NULL,
+    error_class text COLLATE "C" NOT NULL,
+    count bigint NOT NULL,
+    last_at timestamp with time zone NOT NULL,
+    CONSTRAINT tenantfair_failurebucket_pkey PRIMARY KEY (seconds, start, task_path, error_class)
+);
 
 CREATE TABLE tenantfair_nudge (
     ring_position bigint NOT NULL,
@@ -225,6 +247,7 @@ CREATE TRIGGER tenantfair_schedule_guard_update BEFORE UPDATE ON tenantfair_sche
 CREATE TRIGGER tenantfair_schedule_truncate_guard AFTER TRUNCATE ON tenantfair_schedule FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 
 CREATE TABLE tenantfair_workerstatus (
+    id uuid NOT NULL,
     worker_id text NOT NULL,
     host text NOT NULL,
     pid integer NOT NULL,
@@ -238,9 +261,8 @@ CREATE TABLE tenantfair_workerstatus (
     drain_requested_at timestamp with time zone,
     started_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     seen_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
-    CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (worker_id)
+    CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (id)
 );
-CREATE INDEX tenantfair_workerstatus_worker_id_43113d6b_like ON tenantfair_workerstatus USING btree (worker_id text_pattern_ops);
 
 CREATE SEQUENCE tenantfair_periodictask_id_seq AS bigint START 1 INCREMENT 1;
 

@@ -1,0 +1,125 @@
+"""Starts, outcomes and waits over the last hour or day, from the roll-ups that the workers write."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from typing import Final, Literal, NamedTuple
+
+from django.db import connections
+
+from tenantfair.exceptions import InvalidOption
+from tenantfair.monitoring._reports import send
+from tenantfair.runs._arguments import database
+from tenantfair.sql import statement
+
+Period = Literal["hour", "day"]
+
+# The width of a period's buckets in seconds, and their number.
+BUCKETS: Final = {"hour": (60, 60), "day": (1800, 48)}
+# The pairs of task and error that a bucket names. Further ones are counted together.
+MAX_GROUPS: Final = 50
+_OTHER: Final = ("", "")
+# Two such names fit into an index entry, whatever their characters.
+_LONGEST_NAME: Final = 300
+
+
+class Point(NamedTuple):
+    """The activity in one bucket. Waits are seconds from due to start, and None without a start."""
+
+    start: datetime
+    starts: int
+    completed: int
+    # Runs that failed for good or were poisoned.
+    failed: int
+    # Attempts that failed and will be repeated.
+    retried: int
+    mean_wait: float | None
+    max_wait: float | None
+
+
+class FailureGroup(NamedTuple):
+    """The runs of one task that failed for good with one class of error."""
+
+    task_path: str
+    error_class: str
+    count: int  # type: ignore[assignment]
+    last_at: datetime
+
+    @property
+    def is_other(self) -> bool:
+        """Whether this counts the failures beyond the limit of groups. Both names are empty then."""
+        return not self.task_path
+
+
+def series(period: Period, *, using: str | None = None) -> list[Point]:
+    """Return the last hour by minute or the last day by half hour, oldest first and without gaps.
+
+    The last point is still filling. Raises `InvalidOption` for another period.
+    """
+    window = _window(period)
+    with connections[database(using)].cursor() as cursor:
+        cursor.execute(statement("activity_series"), window)
+        return [Point(*row) for row in cursor.fetchall()]
+
+
+def failure_groups(period: Period, *, limit: int = 20, using: str | None = None) -> list[FailureGroup]:
+    """Return up to `limit` groups of the failures that `series(period)` counts, the most frequent first."""
+    window = _window(period)
+    if isinstance(limit, bool) or not isinstance(limit, int) or not 0 < limit < 2**31:
+        raise InvalidOption("limit", f"limit is a positive integer, not {limit!r:.80}")
+    with connections[database(using)].cursor() as cursor:
+        cursor.execute(statement("activity_failures"), window | {"limit": limit})
+        return [FailureGroup(*row) for row in cursor.fetchall()]
+
+
+def _window(period: object) -> dict[str, int]:
+    if not isinstance(period, str) or period not in BUCKETS:
+        raise InvalidOption("period", f'period is "hour" or "day", not {period!r:.80}')
+    seconds, buckets = BUCKETS[period]
+    return {"seconds": seconds, "buckets": buckets}
+
+
+@dataclass(slots=True, kw_only=True)
+class Tally:
+    """Activity that is not stored yet. `failures` counts by task path and error class."""
+
+    starts: int = 0
+    completed: int = 0
+    retried: int = 0
+    total_wait: float = 0.0
+    max_wait: float = 0.0
+    failures: Counter[tuple[str, str]] = field(default_factory=Counter)
+
+    def add_failure(self, task_path: str, error_class: str) -> None:
+        """Count a run that failed for good."""
+        group = (task_path[:_LONGEST_NAME], error_class[:_LONGEST_NAME])
+        fits = task_path and (group in self.failures or len(self.failures) < MAX_GROUPS)
+        self.failures[group if fits else _OTHER] += 1
+
+
+def record(tally: Tally, *, age: timedelta = timedelta(0), using: str | None = None) -> None:
+    """Add `tally` to the buckets of the moment `age` ago, by the database's clock."""
+    params = {
+        "age": age,
+        "widths": [seconds for seconds, _ in BUCKETS.values()],
+        "starts": tally.starts,
+        "completed": tally.completed,
+        "failed": tally.failures.total(),
+        "retried": tally.retried,
+        "total_wait": tally.total_wait,
+        "max_wait": tally.max_wait,
+        "tasks": [task for task, _ in tally.failures],
+        "errors": [error for _, error in tally.failures],
+        "counts": list(tally.failures.values()),
+        "groups": MAX_GROUPS,
+    }
+    send("activity_add", params, using=database(using))
+
+
+def prune(*, using: str | None = None) -> None:
+    """Delete the buckets that are older than their period."""
+    for seconds, buckets in BUCKETS.values():
+        kept = timedelta(seconds=seconds * buckets)
+        send("activity_prune", {"seconds": seconds, "kept": kept}, using=database(using))

@@ -45,11 +45,11 @@ class PartitionColumns:
     @admin.display(description=gettext_lazy("select"))
     def action_checkbox(self, obj: Partition) -> SafeString:
         """Like Django's, but its value is the object id: a browser sends an empty one as `on`."""
-        label = _("Select this object for an action - %(scope)s") % {"scope": scope_label(obj.scope_key)}
+        label = _("Select this object for an action - %(tenant)s") % {"tenant": scope_label(obj.scope_key)}
         box = CheckboxInput({"class": "action-select", "aria-label": label}, lambda _value: False)
         return box.render(ACTION_CHECKBOX_NAME, to_object_id(obj.scope_key))
 
-    @admin.display(description=gettext_lazy("scope"))
+    @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Partition) -> SafeString:
         label = format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
         if not inspection_of(obj).paused:
@@ -75,7 +75,7 @@ class PartitionColumns:
     def admitted_claimed(self, obj: Partition) -> int:
         return inspection_of(obj).admitted_claimed
 
-    @admin.display(description=gettext_lazy("debt"))
+    @admin.display(description=gettext_lazy("over the cap by"))
     def debt(self, obj: Partition) -> str | SafeString:
         debt = inspection_of(obj).debt
         return format_html('<strong class="tenantfair-alert">{}</strong>', debt) if debt else "0"
@@ -92,7 +92,7 @@ class PartitionColumns:
     def ring_position(self, obj: Partition) -> int | None:
         return inspection_of(obj).ring_position
 
-    @admin.display(description=gettext_lazy("grants so far"))
+    @admin.display(description=gettext_lazy("slots granted so far"))
     def grants(self, obj: Partition) -> int:
         return obj.admission_epoch
 

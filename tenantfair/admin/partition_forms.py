@@ -119,8 +119,8 @@ class NewOverrideForm(_PartitionForm):
         required=False,
     )
     tenantless = forms.BooleanField(
-        label=gettext_lazy("The tenantless scope"),
-        help_text=gettext_lazy("Runs that belong to no tenant."),
+        label=gettext_lazy("No tenant"),
+        help_text=gettext_lazy("Set the cap of the runs that belong to no tenant."),
         required=False,
     )
     max_active = cap_field(gettext_lazy("Cap override"), "", required=True)
@@ -134,18 +134,18 @@ class NewOverrideForm(_PartitionForm):
         if self.errors:
             return cleaned
         if bool(cleaned["tenant"]) == cleaned["tenantless"]:
-            raise ValidationError(_("Name one tenant, or choose the tenantless scope."), code="scope")
+            raise ValidationError(_("Either name a tenant or tick “No tenant”."), code="scope")
         require_initialized()
         scope_key = cleaned["tenant"] or TENANTLESS_SCOPE
         stored = Partition.objects.using(get_settings().database).filter(scope_key=scope_key).first()
         if stored is not None and not self.visible.filter(pk=scope_key).exists():
             raise PermissionDenied
         if stored is not None and stored.max_active is not None:
-            text = _("%(scope)s already has an override of %(cap)d. Nothing was saved.")
+            text = _("%(tenant)s already has an override of %(cap)d. Nothing was saved.")
             raise ValidationError(
                 format_html(
                     '{} <a href="{}">{}</a>',
-                    text % {"scope": scope_label(scope_key), "cap": stored.max_active},
+                    text % {"tenant": scope_label(scope_key), "cap": stored.max_active},
                     type(self).change_url(scope_key),
                     _("Change that override."),
                 ),

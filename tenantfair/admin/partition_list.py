@@ -77,7 +77,7 @@ class LoadFilter(admin.SimpleListFilter):
         return [
             ("unfinished", _("with unfinished runs")),
             ("full", _("at or over the cap")),
-            ("debt", _("in debt")),
+            ("debt", _("over the cap")),
             ("paused", _("paused")),
         ]
 

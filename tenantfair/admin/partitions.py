@@ -1,58 +1,48 @@
-"""The admin for partitions: each scope's cap, counts, ring position and options."""
+"""The admin for tenants, whose model is `Partition`: their caps, counts and options."""
 
 from __future__ import annotations
 
-import json
 from typing import Any, Final
 
-from django.contrib import admin, messages
-from django.contrib.admin.models import LogEntry
-from django.contrib.admin.options import IS_POPUP_VAR
-from django.contrib.admin.templatetags.admin_urls import add_preserved_filters
+from django.contrib import admin
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
-from django.db import transaction
 from django.db.models import QuerySet
 from django.forms import ModelForm
-from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.template.response import TemplateResponse
+from django.http import HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy, ngettext
+from django.utils.translation import gettext_lazy
 
-from tenantfair import policy
 from tenantfair.admin.access import Access
 from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.history import tenant_history
-from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
-from tenantfair.admin.object_ids import Named, quoted_id, scope_label, to_object_id, to_scope_key, to_tenant
+from tenantfair.admin.mixins import CompareAndSetMixin
+from tenantfair.admin.object_ids import Named, quoted_id, scope_label, to_scope_key
 from tenantfair.admin.option_forms import OPTIONS
 from tenantfair.admin.overview import overview
 from tenantfair.admin.partition_columns import COLUMNS, PartitionColumns
-from tenantfair.admin.partition_forms import NewOverrideForm, OverrideForm, change_text, override_text
+from tenantfair.admin.partition_forms import NewOverrideForm, OverrideForm
 from tenantfair.admin.partition_list import (
     CapFilter,
     LoadFilter,
     PartitionChangeList,
     attach_inspections,
-    inspection_of,
 )
+from tenantfair.admin.partition_saving import PartitionSaving
 from tenantfair.admin.pauses import set_paused
 from tenantfair.admin.resets import confirm_reset, reset_scopes
 from tenantfair.admin.theme import ThemedModelAdmin
-from tenantfair.conf import get_settings
-from tenantfair.display import printable, quoted
 from tenantfair.models import Partition, Run
-from tenantfair.policy import Inspection
-from tenantfair.policy.similar import is_known, similar_tenants
+from tenantfair.policy.similar import similar_tenants
 
 MEMBERS_SHOWN: Final = 50
 
 
-class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], BoundedAdminMixin[Partition]):
-    """Shows scopes, and edits their overrides and options with the permission `override_cap`.
+class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], PartitionSaving):
+    """Shows tenants, and edits their overrides and options with the permission `override_cap`.
 
-    Nothing is deleted here, and a partition is added only by setting an override for its scope.
+    Nothing is deleted here, and a tenant is added only by setting an override for it.
     """
 
     list_display = COLUMNS
@@ -197,148 +187,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         # What names no scope is refused by get_object, before this name is used.
         return Named(self.key_of(unquote(object_id)) or "")
 
-    # Writes
-
-    def save_model(self, request: HttpRequest, obj: Partition, form: Any, change: bool) -> None:
-        """Write the changes through `tenantfair.policy`, never by saving the row."""
-        tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
-        version = form.cleaned_data["expected_version"]
-        parent = form.cleaned_data["parent"] if change and "parent" in form.changed_options else None
-        # Asked first: a parent with a member counts as known.
-        new_parent = None if parent is None or is_known(parent) else parent
-        with transaction.atomic(using=get_settings().database):
-            if change:
-                # First, because a change of the parent locks several partitions in the order of their keys.
-                version = form.save_options(version)
-            if "max_active" in form.changed_data and cap is None:
-                version = policy.reset_override(tenant, expected_version=version).version
-            elif "max_active" in form.changed_data:
-                version = policy.put_override(tenant, cap, expected_version=version).version
-            if not self.get_queryset(request).filter(pk=obj.scope_key).exists():
-                raise PermissionDenied
-        obj.max_active, obj.partition_version = cap, version
-        attach_inspections([obj])
-        if change and form.changed_options:
-            self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
-        if new_parent is not None:
-            text = _("The parent %s starts a new group.") % quoted(new_parent)
-            self.warn_with_near_matches(request, text, new_parent)
-
-    def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
-        """Warn that a cap below the admitted count stops no run."""
-        if found.debt and found.cap is not None:
-            keep = found.cap + found.debt
-            self.message_user(
-                request,
-                ngettext(
-                    "Scope %(scope)s: %(keep)d admitted run keeps running.",
-                    "Scope %(scope)s: %(keep)d admitted runs keep running.",
-                    keep,
-                )
-                % {"scope": scope_label(found.scope_key), "keep": keep}
-                + " "
-                + _("The cap is %(cap)d, the debt %(debt)d: nothing more is admitted until it is worked off.")
-                % {"cap": found.cap, "debt": found.debt},
-                messages.WARNING,
-            )
-
-    def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:
-        """Warn if no run has named the tenant, and suggest similar ones that this person may see."""
-        if not scope_key or is_known(scope_key):
-            return
-        text = _("No run has named the tenant %s, so this override limits nothing yet.") % quoted(scope_key)
-        self.warn_with_near_matches(request, text, scope_key)
-
-    def construct_change_message(
-        self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
-    ) -> Any:
-        """Return the line for the log: every changed value before and after, and the version."""
-        if add:
-            return change_text(None, form.instance)
-        options = ", ".join(
-            f"{name.capitalize()}: {form.initial[name]} -> {form.cleaned_data[name]}"
-            for name in form.changed_options
-        )
-        if "max_active" in form.changed_data:
-            return ", ".join(filter(None, [options, change_text(form.initial["max_active"], form.instance)]))
-        return f"{options} (version {form.instance.partition_version})" if options else "No change."
-
-    def log_addition(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
-        return self.log_scope(request, obj, message, added=True)
-
-    def log_change(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
-        return self.log_scope(request, obj, message)
-
-    def log_scope(
-        self, request: HttpRequest, obj: Partition, message: str, *, added: bool = False
-    ) -> LogEntry:
-        """Log under the scope's object id, by which the history page finds it."""
-        return self.log(
-            request,
-            obj,
-            message,
-            object_id=to_object_id(obj.scope_key),
-            label=scope_label(obj.scope_key),
-            added=added,
-        )
-
-    def response_add(
-        self, request: HttpRequest, obj: Partition, post_url_continue: str | None = None
-    ) -> HttpResponse:
-        self._say_saved(request, obj)
-        self.warn_of_unknown_tenant(request, obj.scope_key)
-        if IS_POPUP_VAR in request.POST:
-            return self._close_popup(request, obj)
-        if "_addanother" in request.POST:
-            return HttpResponseRedirect(request.get_full_path())
-        return self._redirect(request, self.url("change", quoted_id(obj.scope_key)))
-
-    def response_change(self, request: HttpRequest, obj: Partition) -> HttpResponse:
-        self._say_saved(request, obj)
-        if IS_POPUP_VAR in request.POST:
-            return self._close_popup(request, obj, action="change", new_value=obj.scope_key)
-        if "_continue" in request.POST:
-            return HttpResponseRedirect(request.get_full_path())
-        if "_addanother" in request.POST:
-            return self._redirect(request, self.url("add"))
-        return self.response_post_save_change(request, obj)
-
-    def _redirect(self, request: HttpRequest, url: str) -> HttpResponse:
-        context: dict[str, Any] = {
-            "preserved_filters": self.get_preserved_filters(request),
-            "opts": self.opts,
-        }
-        return HttpResponseRedirect(add_preserved_filters(context, url))
-
-    def _close_popup(self, request: HttpRequest, obj: Partition, **change: str) -> HttpResponse:
-        """Close the window and hand the scope to the form that opened it.
-
-        Django's own answer makes an admin URL of the key first, and the tenantless scope's key is empty.
-        """
-        folder = f"admin/{self.opts.app_label}"
-        return TemplateResponse(
-            request,
-            self.popup_response_template
-            or [
-                f"{folder}/{self.opts.model_name}/popup_response.html",
-                f"{folder}/popup_response.html",
-                "admin/popup_response.html",
-            ],
-            {
-                "popup_response_data": json.dumps(
-                    {"value": obj.scope_key, "obj": printable(str(obj)), **change}
-                )
-            },
-        )
-
-    def _say_saved(self, request: HttpRequest, obj: Partition) -> None:
-        self.message_user(
-            request,
-            _("Scope %(scope)s: the cap override is %(cap)s.")
-            % {"scope": scope_label(obj.scope_key), "cap": override_text(obj.max_active)},
-            messages.SUCCESS,
-        )
-        self.warn_of_debt(request, inspection_of(obj))
+    # Actions
 
     @admin.action(permissions=["override"], description=gettext_lazy("Reset the override to the default cap"))
     def reset_overrides(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
@@ -348,11 +197,11 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Bound
         reset_scopes(self, request, queryset)
         return None
 
-    @admin.action(permissions=["override"], description=gettext_lazy("Pause the chosen scopes"))
+    @admin.action(permissions=["override"], description=gettext_lazy("Pause the chosen tenants"))
     def pause_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
         set_paused(self, request, queryset, paused=True)
 
-    @admin.action(permissions=["override"], description=gettext_lazy("Resume the chosen scopes"))
+    @admin.action(permissions=["override"], description=gettext_lazy("Resume the chosen tenants"))
     def resume_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
         set_paused(self, request, queryset, paused=False)
 

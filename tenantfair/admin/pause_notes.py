@@ -20,7 +20,7 @@ def pause_notes(scope_key: str | None = None) -> list[str]:
         partitions = Partition.objects.using(get_settings().database)
         own = partitions.filter(pk=scope_key)
         if own.filter(paused=True).exists():
-            notes.append(_("This scope is paused: none of its runs starts."))
+            notes.append(_("This tenant is paused: none of its runs starts."))
         elif partitions.filter(pk__in=own.values("group_key"), paused=True).exists():
-            notes.append(_("The parent of this scope is paused: none of its runs starts."))
+            notes.append(_("The parent of this tenant is paused: none of its runs starts."))
     return notes

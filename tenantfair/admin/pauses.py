@@ -18,7 +18,7 @@ from tenantfair.models import Partition
 def set_paused(
     page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
 ) -> None:
-    """Pause or resume each chosen scope that is not in that state yet, and say how many that were."""
+    """Pause or resume each chosen tenant that is not in that state yet, and say how many that were."""
     try:
         require_options_hold()
     except ValidationError as error:
@@ -30,7 +30,7 @@ def set_paused(
         page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
     number = len(partitions)
     if paused:
-        text = ngettext("%d scope was paused.", "%d scopes were paused.", number)
+        text = ngettext("%d tenant was paused.", "%d tenants were paused.", number)
     else:
-        text = ngettext("%d scope was resumed.", "%d scopes were resumed.", number)
+        text = ngettext("%d tenant was resumed.", "%d tenants were resumed.", number)
     page.message_user(request, text % number, messages.SUCCESS if number else messages.INFO)

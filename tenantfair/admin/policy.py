@@ -51,7 +51,7 @@ class PolicyForm(_PolicyForm):
     max_active = cap_field(
         gettext_lazy("Default cap"),
         gettext_lazy(
-            "How many runs of one scope may be admitted at once, unless the scope has an override. When the"
+            "How many runs of one tenant may run at once, unless the tenant has an override. When the"
             " setting DEFAULT_MAX_ACTIVE_RUNS has changed, the next worker start writes it here; while it has"
             " not, the value here stays."
         ),
@@ -59,7 +59,7 @@ class PolicyForm(_PolicyForm):
     )
     scan_budget = WholeNumberField(
         label=gettext_lazy("Scan budget"),
-        help_text=gettext_lazy("How many ring positions one claim inspects at most."),
+        help_text=gettext_lazy("How many tenants a worker looks at, at most, to find its next runs."),
         min_value=MIN_SCAN_BUDGET,
         max_value=MAX_SCAN_BUDGET,
     )
@@ -144,7 +144,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                     "description": _("A worker start brings these into line with the settings."),
                 },
             ),
-            (_("As it stands"), {"fields": STATE}),
+            (_("Technical details"), {"fields": STATE, "classes": ("collapse",)}),
         ]
 
     def changelist_view(
@@ -191,10 +191,10 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                 self.message_user(request, text % quoted(name), messages.WARNING)
         if "max_active" in form.changed_data and (number := sum(full_scopes().values())):
             text = ngettext(
-                "%d scope is in debt: its admitted runs keep running, and nothing more is admitted until it"
-                " is worked off.",
-                "%d scopes are in debt: their admitted runs keep running, and nothing more is admitted"
-                " until it is worked off.",
+                "%d tenant is over its cap. Its running runs go on, and no other starts until it is below"
+                " the cap.",
+                "%d tenants are over their cap. Their running runs go on, and no others start until they"
+                " are below the cap.",
                 number,
             )
             self.message_user(request, text % number, messages.WARNING)

@@ -40,11 +40,11 @@ def confirm_reset(
         )
         % {"number": len(overridden)},
         explanation=_(
-            "The scope keeps its runs and its place on the ring. Where the default is below what is admitted"
-            " now, those runs keep running and nothing more is admitted until the debt is worked off."
+            "No run is stopped. If a tenant uses more slots than the default cap allows, none of its other"
+            " runs starts until it is below that cap."
         ),
         possible=len(overridden),
-        columns=[_("scope"), _("override"), _("admitted now")],
+        columns=[_("tenant"), _("override"), _("slots in use")],
         rows=[
             {
                 "object_id": to_object_id(partition.scope_key),
@@ -107,7 +107,7 @@ def _report(page: BoundedAdminMixin[Partition], request: HttpRequest, counted: C
         ),
         "inherits": (
             messages.INFO,
-            ngettext("%d scope has no override.", "%d scopes have no override.", counted["inherits"]),
+            ngettext("%d tenant has no override.", "%d tenants have no override.", counted["inherits"]),
         ),
         "stale": (
             messages.WARNING,

@@ -134,6 +134,14 @@ class Migration(migrations.Migration):
                 ],
             },
         ),
+        migrations.AlterModelOptions(
+            name="partition",
+            options={
+                "verbose_name": "tenant",
+                "verbose_name_plural": "tenants",
+                "permissions": [("override_cap", "Can override the cap of a tenant")],
+            },
+        ),
         migrations.RunSQL(
             load("lock_domain") + "".join(map(install, (*FILES, "grant_monitoring"))),
             load("lock_domain") + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",

@@ -108,9 +108,9 @@ class Partition(models.Model):
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 
     class Meta:
-        verbose_name = _("partition")
-        verbose_name_plural = _("partitions")
-        permissions: ClassVar = [("override_cap", _("Can override the cap of a partition"))]
+        verbose_name = _("tenant")
+        verbose_name_plural = _("tenants")
+        permissions: ClassVar = [("override_cap", _("Can override the cap of a tenant"))]
         indexes: ClassVar = [
             models.Index(
                 name="tenantfair_partition_override",

@@ -144,9 +144,9 @@ def test_the_actions_pause_and_resume_and_need_the_permission(staff):
     assert viewer.post(ACME, form(paused="on")).status_code == 403
     assert "weight 2" in page_of(viewer.get(ACME)).text
     assert not policy.inspect("acme").paused
-    assert messages_of(act(staff, "pause_scopes")) == ["1 scope was paused."]
-    assert messages_of(act(staff, "pause_scopes")) == ["0 scopes were paused."]
-    assert messages_of(act(staff, "resume_scopes")) == ["1 scope was resumed."]
+    assert messages_of(act(staff, "pause_scopes")) == ["1 tenant was paused."]
+    assert messages_of(act(staff, "pause_scopes")) == ["0 tenants were paused."]
+    assert messages_of(act(staff, "resume_scopes")) == ["1 tenant was resumed."]
     assert (policy.inspect("acme").paused, LogEntry.objects.count()) == (False, 2)
 
 
@@ -173,8 +173,8 @@ def test_every_page_says_what_is_paused(staff):
     for url in urls:
         text = page_of(staff.get(url)).text
         assert 'The domain is paused: no run starts. Paused queues: "mail".' in text
-        assert ("The parent of this scope is paused" in text) == (url in urls[:2])
-    assert "This scope is paused" in page_of(staff.get(partition_url("org"))).text
+        assert ("The parent of this tenant is paused" in text) == (url in urls[:2])
+    assert "This tenant is paused" in page_of(staff.get(partition_url("org"))).text
     paused = page_of(staff.get(partitions_url("?load=paused"))).text
     assert "org paused" in paused
     assert "acme" not in paused

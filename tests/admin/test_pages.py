@@ -119,7 +119,7 @@ def test_a_page_speaks_the_readers_language() -> None:
     client = person(*EVERYTHING)
     english = {text for text in catalog() if " " in text and "%" not in text}
 
-    assert "Overview" in page_of(client.get(partitions_url())).text
+    assert "Dashboard" in page_of(client.get(partitions_url())).text
     for url in (runs_url(), partitions_url(), POLICY_URL, OVERVIEW_URL, partition_url("acme")):
         with translation.override("de"):
             text = page_of(client.get(url)).text

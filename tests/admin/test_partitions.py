@@ -185,7 +185,7 @@ class TestAddresses:
         saved = post(editor, link, max_active=6, expected_version=1, _continue="1")
 
         assert {key: cap for key, (cap, _) in overrides().items() if cap == 6} == {scope_key: 6}
-        assert messages_of(saved) == [f"Scope {scope_label(scope_key)}: the cap override is 6."]
+        assert messages_of(saved) == [f"Tenant {scope_label(scope_key)}: the cap override is 6."]
         history = editor.get(as_browsers_do(link.replace("/change/", "/history/")))
         assert "Cap override: 5 -> 6 (version 2)" in page_of(history).text
         logged = as_browsers_do(LogEntry.objects.get().get_admin_url())
@@ -234,7 +234,7 @@ class TestOverride:
 
         response = post(editor, partition_url("acme"), max_active=4, expected_version=1)
 
-        assert messages_of(response) == ["Scope acme: the cap override is 4."]
+        assert messages_of(response) == ["Tenant acme: the cap override is 4."]
         assert overrides() == {"acme": (4, 2)}
         assert log() == [("acme", "acme", "Cap override: 5 -> 4 (version 2)")]
 
@@ -294,9 +294,9 @@ class TestOverride:
         response = post(editor, partition_url("acme"), max_active=1, expected_version=1)
 
         assert messages_of(response) == [
-            "Scope acme: the cap override is 1.",
-            "Scope acme: 3 admitted runs keep running. The cap is 1, the debt 2: nothing more is admitted"
-            " until it is worked off.",
+            "Tenant acme: the cap override is 1.",
+            "Tenant acme: 3 runs hold a slot and keep it. No other run starts until the tenant is below its"
+            " cap of 1.",
         ]
 
     @pytest.mark.parametrize("cap", ["0", "-1", "2147483648", "True", "1.5", "many", "9" * 400, "\x00"])
@@ -479,7 +479,7 @@ class TestReset:
 
         assert messages_of(answered) == [
             "2 overrides were reset.",
-            "1 scope has no override.",
+            "1 tenant has no override.",
             "1 override was changed meanwhile and left alone.",
         ]
         assert overrides() == {"a": (None, 2), "b": (8, 2), "c": (None, 2), "d": (None, 2)}

@@ -138,7 +138,7 @@ def test_lowering_below_the_admitted_says_how_many_scopes_are_in_debt(editor: Cl
 
     response = save(editor, max_active=1)
 
-    assert messages_of(response)[0].startswith("2 scopes are in debt: their admitted runs keep running")
+    assert messages_of(response)[0].startswith("2 tenants are over their cap. Their running runs go on")
 
 
 def test_before_the_first_boot_the_default_can_be_set_already(editor: Client) -> None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, TypeVar
 
 from django.db import connections, transaction
+from django.db.models import BooleanField, F, Func, Model, QuerySet, Value
+from django.db.models.sql.where import WhereNode
+
+M = TypeVar("M", bound=Model)
 
 _SWITCHES: Final = ("enable_seqscan", "enable_bitmapscan", "jit")
 _READ: Final = "SELECT " + ", ".join(f"current_setting('{name}')" for name in _SWITCHES)
@@ -23,3 +27,24 @@ def index_scans_only(alias: str) -> Iterator[None]:
         yield
         # The caller's transaction may go on. After an error the rollback restores the settings.
         cursor.execute(_SET, before)
+
+
+def pk_in(keys: Iterable[int]) -> Func:
+    """Return `pk__in=keys` as one array parameter, which Django compiles far faster than a long list."""
+    array = Func(Value(f"{{{','.join(map(str, keys))}}}"), template="ANY(%(expressions)s::bigint[])")
+    return Func(F("pk"), array, template="%(expressions)s", arg_joiner=" = ", output_field=BooleanField())
+
+
+def without_indexes(queryset: QuerySet[M]) -> QuerySet[M]:
+    """Return a filtered queryset with its conditions hidden from the planner, for rechecking known rows.
+
+    Only filters that are added later can use an index. With stale statistics, PostgreSQL might otherwise scan
+    a partial index for each batch, dead entries included. DISTINCT is dropped, so that rows can be locked.
+    """
+    hidden = queryset.all()
+    condition, hidden.query.where = hidden.query.where, WhereNode()
+    hidden.query.where.add(
+        Func(condition, template="COALESCE(%(expressions)s, false)", output_field=BooleanField()), "AND"
+    )
+    hidden.query.distinct = False
+    return hidden

@@ -1,10 +1,12 @@
 """The public operations on runs.
 
-Any code may call `enqueue`, `enqueue_many`, `get`, `cancel`, `interrupt`, `signal`, `retry` and `prune`. The
-holder of a lease calls `heartbeat`, `checkpoint`, `finish` and `settle`, which check its claim token.
+The holder of a lease calls `heartbeat`, `checkpoint`, `finish` and `settle`, which check its claim token.
+Any code may call the other functions.
 `using=None` is the database that the settings name; for an enqueue, that of the task's backend.
 """
 
+from tenantfair.runs.batches import BulkResult
+from tenantfair.runs.bulk import cancel_many, retry_many
 from tenantfair.runs.enqueuing import enqueue, enqueue_many
 from tenantfair.runs.finishing import Settlement, finish, settle
 from tenantfair.runs.holder import checkpoint, heartbeat
@@ -33,6 +35,7 @@ __all__ = [
     "TENANTLESS",
     "UNSET",
     "Abandoned",
+    "BulkResult",
     "Completed",
     "Failed",
     "NewRun",
@@ -47,6 +50,7 @@ __all__ = [
     "Waiting",
     "Yielded",
     "cancel",
+    "cancel_many",
     "checkpoint",
     "enqueue",
     "enqueue_many",
@@ -56,6 +60,7 @@ __all__ = [
     "interrupt",
     "prune",
     "retry",
+    "retry_many",
     "settle",
     "signal",
     "state_of",

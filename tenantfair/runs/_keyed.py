@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from django.db import OperationalError, connections, transaction
+from django.db import IntegrityError, OperationalError, connections, transaction
 
 from tenantfair import wakeups
 from tenantfair.db import sqlstates
@@ -59,6 +59,11 @@ def holders(alias: str, keys: Sequence[Key]) -> dict[Key, Enqueued]:
     with connections[alias].cursor() as cursor:
         cursor.execute(statement("find_keyed_runs"), _arrays(keys))
         return {Key(*key): Enqueued(run_id, at, is_new=False) for *key, run_id, at in cursor.fetchall()}
+
+
+def is_violation(error: IntegrityError) -> bool:
+    """Return whether `error` says that an unfinished run has the unique key."""
+    return getattr(getattr(error.__cause__, "diag", None), "constraint_name", None) == INDEX
 
 
 def _insert_without_deadlock(alias: str, rows: list[Columns]) -> dict[Key | UUID, Enqueued]:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Final, TypeVar
 
 from django.db import OperationalError, connections, transaction
 
 from tenantfair.db import prepared
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, SERIALIZATION_FAILURE, sqlstate
+from tenantfair.sql import load
 
 T = TypeVar("T")
 
@@ -59,3 +60,18 @@ def retried(alias: str, work: Callable[[], T]) -> T:
                 raise
         time.sleep(random.uniform(0, min(_LONGEST_PAUSE, 0.005 * 2**attempt)))  # noqa: S311 - jitter
     return work()
+
+
+@contextmanager
+def short_lock_waits(alias: str, *, alone: bool) -> Iterator[None]:
+    """Bound the waits for rows and unique keys; use it inside an atomic block.
+
+    The caller's own lock_timeout is in force again afterwards. Where the transaction is ours `alone`, its
+    commit is bounded, too: it may meet a transaction that holds the tenant's count.
+    """
+    with connections[alias].cursor() as cursor:
+        cursor.execute(load("bound_lock_wait"))
+        before, _ = cursor.fetchone()
+        yield
+        if not alone:
+            cursor.execute("SELECT set_config('lock_timeout', %s::text, true)", [before])

@@ -6,12 +6,11 @@ transaction of its own, or inside the caller's.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from uuid import UUID
 
-from django.db import IntegrityError, OperationalError, connections, transaction
+from django.db import IntegrityError, OperationalError, transaction
 from django.db.models import JSONField, Value
 from django.db.models.functions import Cast, Now
 
@@ -21,26 +20,14 @@ from tenantfair.db import sqlstates
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
 from tenantfair.runs import _arguments, _keyed, _statements
+from tenantfair.runs._transitions import CANCEL, QUEUED, RETRY
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, view
-from tenantfair.sql import load
 
 # What a decision answers: the columns to write, or None to leave the run as it is. Times stay in the
 # database: without USE_TZ one that comes here and goes back can be an hour off while clocks are put back.
-Changes = dict[str, Any] | None
+Changes = Mapping[str, Any] | None
 Decision = Callable[[Run, State], Changes]
-
-# Every change of state from outside revokes the claim and frees the slot.
-_FREED: dict[str, Any] = {
-    "claim_token": None,
-    "claimed_at": None,
-    "claimed_by": None,
-    "tenant_admitted_at": None,
-    "claim_attempts": 0,
-    "claim_abandons": 0,
-    "poisoned_at": None,
-    "poison_reason": None,
-}
 
 
 def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
@@ -52,9 +39,9 @@ def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
     def decide(run: Run, state: State) -> Changes:
         if state == "cancelled":
             return None
-        if state in {"completed", "failed"}:
+        if state not in CANCEL.states:
             raise RunNotActive(run.run_id, state)
-        return {**_FREED, "status": Run.Status.CANCELLED, "wake_at": None, "finished_at": Now()}
+        return CANCEL.columns
 
     return _change(run_id, using, decide)
 
@@ -70,7 +57,7 @@ def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:
         if state in {"queued", "ready"}:
             return None
         if state in {"claimed", "scheduled", "waiting"}:
-            return _queued()
+            return QUEUED
         raise RunNotActive(run.run_id, state)
 
     return _change(run_id, using, decide)
@@ -88,7 +75,7 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
         if run.finished_at is not None:
             raise RunNotActive(run.run_id, state)
         kept: dict[str, Any] = {"pending_signals": _pending([*run.pending_signals, payload])}
-        return {**kept, **_queued()} if state == "waiting" else kept
+        return {**kept, **QUEUED} if state == "waiting" else kept
 
     return _change(run_id, using, decide)
 
@@ -103,9 +90,7 @@ def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
     def decide(run: Run, state: State) -> Changes:
         if state in {"completed", "cancelled"}:
             raise RunNotActive(run.run_id, state)
-        if state not in {"poisoned", "failed"}:
-            return None
-        return {**_queued(), "failures": 0, "finished_at": None}
+        return RETRY.columns if state in RETRY.states else None
 
     return _change(run_id, using, decide)
 
@@ -122,10 +107,6 @@ def _pending(signals: Sequence[Any]) -> Cast:
     return Cast(Value(f"[{','.join(encoded)}]"), JSONField())
 
 
-def _queued() -> dict[str, Any]:
-    return {**_FREED, "status": Run.Status.RUNNING, "wake_at": Now()}
-
-
 def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     wanted = _arguments.run_id(run_id)
     alias = _arguments.database(using)
@@ -136,7 +117,7 @@ def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
             raise RunBusy(wanted) from error
         raise
     except IntegrityError as error:
-        if getattr(getattr(error.__cause__, "diag", None), "constraint_name", None) == _keyed.INDEX:
+        if _keyed.is_violation(error):
             # Without the cause, whose message shows the key.
             raise UniqueKeyTaken(wanted, _key_holder(wanted, alias)) from None
         raise
@@ -150,7 +131,7 @@ def _key_holder(run_id: UUID, alias: str) -> UUID | None:
 
 def _change_once(run_id: UUID, alias: str, decide: Decision) -> RunView:
     alone = not _statements.in_transaction(alias)
-    with transaction.atomic(using=alias), _short_lock_waits(alias, alone=alone):
+    with transaction.atomic(using=alias), _statements.short_lock_waits(alias, alone=alone):
         run, state = _locked(run_id, alias)
         changes = decide(run, state)
         only = Run.objects.using(alias).filter(pk=run.pk)
@@ -162,21 +143,6 @@ def _change_once(run_id: UUID, alias: str, decide: Decision) -> RunView:
     if found is None:
         raise RunNotFound(run_id)
     return found
-
-
-@contextmanager
-def _short_lock_waits(alias: str, *, alone: bool) -> Iterator[None]:
-    """Bound the waits for the run's row and its unique key; use it inside an atomic block.
-
-    The caller's own lock_timeout is in force again afterwards. Where the transaction is ours `alone`, its
-    commit is bounded, too: it may meet a transaction that holds the tenant's count.
-    """
-    with connections[alias].cursor() as cursor:
-        cursor.execute(load("bound_lock_wait"))
-        before, _ = cursor.fetchone()
-        yield
-        if not alone:
-            cursor.execute("SELECT set_config('lock_timeout', %s::text, true)", [before])
 
 
 def _locked(run_id: UUID, alias: str) -> tuple[Run, State]:

@@ -1,0 +1,225 @@
+"""Applies a transition to the runs of a queryset, in committed batches.
+
+The ids are read once, at the start. So the work is linear and it ends, however many runs arrive or fail again
+meanwhile. Each batch then locks those of its runs that still match, and never waits for a run's lock.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from typing import Any, Final, NamedTuple
+
+from django.db import IntegrityError, OperationalError, transaction
+from django.db.models import QuerySet
+from django.db.models.functions import Now
+
+from tenantfair import wakeups
+from tenantfair.db import plans, sqlstates
+from tenantfair.exceptions import InvalidRun
+from tenantfair.models import Run
+from tenantfair.runs import _arguments, _keyed, _selection, _statements
+from tenantfair.runs._bulk_history import History
+from tenantfair.runs._transitions import CANCEL, RETRY, Transition
+
+__all__ = ["CANCEL", "RETRY", "BulkResult", "PartialResult", "Progress", "Transition", "change_all"]
+
+BATCH_SIZE: Final = 1_000
+# The pauses, in seconds, before each further try of the runs that were locked.
+PAUSES: Final = (0.02, 0.1, 0.4)
+_CONTENTION: Final = {
+    sqlstates.LOCK_NOT_AVAILABLE,
+    sqlstates.DEADLOCK_DETECTED,
+    sqlstates.SERIALIZATION_FAILURE,
+}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BulkResult:
+    """How many runs matched at the start, were changed, stayed locked, or had their unique key taken.
+
+    Any other matched run had stopped matching when its turn came. A dry run counts what it would change.
+    """
+
+    matched: int = 0
+    changed: int = 0
+    locked: int = 0
+    key_taken: int = 0
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PartialResult(BulkResult):
+    """The result of a call that stopped at its limit. Pass `last_id` as `after` to continue."""
+
+    last_id: int
+
+
+Progress = Callable[[BulkResult], object]
+
+
+def change_all(
+    transition: Transition,
+    runs: QuerySet[Run],
+    *,
+    scope_key: str | None = None,
+    filters: Mapping[str, Any] | None = None,
+    limit: int | None = None,
+    after: int = 0,
+    dry_run: bool = False,
+    progress: Progress | None = None,
+) -> BulkResult:
+    """Apply `transition` to those of `runs` whose state allows it, in the database of the queryset.
+
+    `scope_key` (if all runs are of one tenant) and `filters` describe the action in its audit entry, which
+    names the current actor. With `limit`, it takes that many runs at most, those with the lowest ids above
+    `after`, and returns a `PartialResult` if more are left.
+    """
+    if progress is not None and not callable(progress):
+        raise InvalidRun(f"progress is a callable, not {type(progress).__name__}")
+    # As for any write, routers must not send this to a replica.
+    alias = _arguments.database(runs.select_for_update().db)
+    runs = runs.using(alias).filter(_selection.in_states(transition.states))
+    found = runs.filter(pk__gt=after).order_by("pk").values_list("pk", flat=True)
+    ids = list(found if limit is None else found[: limit + 1])
+    chosen = ids[:limit]
+    action = _Action(transition, runs, len(chosen), progress)
+    if dry_run:
+        action.rehearse(chosen)
+    else:
+        history = History(f"{transition.name}_many", alias, scope_key, filters or {}, asdict(action.result))
+        action.perform(chosen, history)
+    if len(ids) > len(chosen):
+        return PartialResult(**asdict(action.result), last_id=chosen[-1])
+    return action.result
+
+
+class _Row(NamedTuple):
+    pk: int
+    scope_key: str
+    task_path: str
+    unique_key: str | None
+    status: str
+
+    @property
+    def needed_key(self) -> _keyed.Key | None:
+        """The unique key that must be free for this run to be retried. A poisoned run still has its own."""
+        if self.unique_key is None or self.status != Run.Status.FAILED:
+            return None
+        return _keyed.Key(self.unique_key, self.scope_key, self.task_path)
+
+
+class _Action:
+    """One bulk action in progress. Its counts are those of the batches that have committed."""
+
+    def __init__(
+        self, transition: Transition, runs: QuerySet[Run], matched: int, progress: Progress | None
+    ) -> None:
+        self.transition = transition
+        self.alias = runs.db
+        self.runs = plans.without_indexes(runs.order_by())
+        self.progress = progress
+        self.result = BulkResult(matched=matched)
+        self.tenants: Counter[str] = Counter()
+
+    def rehearse(self, ids: Sequence[int]) -> None:
+        """Count what `perform()` would do, without a lock or a write."""
+        key_taken = 0
+        if self.transition is RETRY:
+            taken: set[_keyed.Key] = set()
+            for start in range(0, len(ids), BATCH_SIZE):
+                rows = self._matching(ids[start : start + BATCH_SIZE])
+                key_taken += len(rows) - len(self._with_free_keys(rows, taken))
+        self.result = replace(self.result, changed=len(ids) - key_taken, key_taken=key_taken)
+        self._report()
+
+    def perform(self, ids: Sequence[int], history: History) -> None:
+        """Change the runs, and try those that were locked a few more times."""
+        self._report()
+        for pause in (*PAUSES, None):
+            locked: list[int] = []
+            for start in range(0, len(ids), BATCH_SIZE):
+                locked += self._try(ids[start : start + BATCH_SIZE], history)
+                self._report()
+            ids = sorted(locked)
+            if not ids or pause is None:
+                break
+            time.sleep(pause)
+        if ids:
+            self.result = replace(self.result, locked=len(ids))
+            history.write(asdict(self.result), Counter())
+            self._report()
+
+    def _report(self) -> None:
+        if self.progress is not None:
+            self.progress(self.result)
+
+    def _try(self, ids: Sequence[int], history: History) -> list[int]:
+        """Change one batch, and return the ids that must be tried again."""
+        try:
+            return self._commit(ids, history)
+        except IntegrityError as error:
+            if not _keyed.is_violation(error):
+                raise
+        except OperationalError as error:
+            is_ours = not _statements.in_transaction(self.alias)
+            state = sqlstates.sqlstate(error)
+            if state != sqlstates.LOCK_NOT_AVAILABLE and not (is_ours and state in _CONTENTION):
+                raise
+        # Another transaction holds a tenant's count or has just taken a unique key. Split the batch, so that
+        # this holds back neither other tenants nor runs without a key.
+        rows = self._matching(ids)
+        kinds = sorted({(row.scope_key, row.needed_key is None) for row in rows})
+        if len(kinds) <= 1:
+            return [row.pk for row in rows]
+        middle = kinds[len(kinds) // 2]
+        first = {row.pk for row in rows if (row.scope_key, row.needed_key is None) < middle}
+        second = [row.pk for row in rows if row.pk not in first]
+        return self._try(sorted(first), history) + self._try(second, history)
+
+    def _commit(self, ids: Sequence[int], history: History) -> list[int]:
+        alone = not _statements.in_transaction(self.alias)
+        with transaction.atomic(using=self.alias), _statements.short_lock_waits(self.alias, alone=alone):
+            rows = self._matching(ids, lock=True)
+            skipped = self._matching(sorted(set(ids).difference(row.pk for row in rows)))
+            free = self._with_free_keys(rows, set())
+            if free:
+                with plans.index_scans_only(self.alias):
+                    batch = Run.objects.using(self.alias).filter(plans.pk_in([row.pk for row in free]))
+                    batch.update(**self.transition.columns, updated_at=Now())
+                wakeups.request(self.alias)
+            result = replace(
+                self.result,
+                changed=self.result.changed + len(free),
+                key_taken=self.result.key_taken + len(rows) - len(free),
+            )
+            added = Counter(row.scope_key for row in free)
+            history.write(asdict(result), Counter({key: self.tenants[key] + added[key] for key in added}))
+        self.result = result
+        self.tenants.update(added)
+        return [row.pk for row in skipped]
+
+    def _matching(self, ids: Sequence[int], *, lock: bool = False) -> list[_Row]:
+        """Return those of the runs that still match, oldest first; with `lock`, those it could lock."""
+        if not ids:
+            return []
+        runs = self.runs.filter(plans.pk_in(ids))
+        if lock:
+            runs = runs.select_for_update(skip_locked=True, no_key=True, of=("self",))
+        with plans.index_scans_only(self.alias):
+            return sorted(map(_Row._make, set(runs.values_list(*_Row._fields))))
+
+    def _with_free_keys(self, rows: list[_Row], taken: set[_keyed.Key]) -> list[_Row]:
+        """Return the rows that need no key or can have theirs, and add those keys to `taken`."""
+        if self.transition is not RETRY:
+            return rows
+        taken.update(_keyed.holders(self.alias, list({key for row in rows if (key := row.needed_key)})))
+        free = []
+        for row in rows:
+            if key := row.needed_key:
+                if key in taken:
+                    continue
+                taken.add(key)
+            free.append(row)
+        return free

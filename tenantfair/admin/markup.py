@@ -21,9 +21,9 @@ LONGEST_TEXT: Final = 20_000
 STATE_LABELS: Final = {
     "queued": _("queued"),
     "ready": _("ready"),
-    "claimed": _("claimed"),
+    "claimed": _("running"),
     "scheduled": _("scheduled"),
-    "waiting": _("waiting"),
+    "waiting": _("awaiting a signal"),
     "poisoned": _("poisoned"),
     "completed": _("completed"),
     "failed": _("failed"),

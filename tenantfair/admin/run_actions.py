@@ -86,7 +86,7 @@ def _ask(
         question=_count(action.question, possible),
         explanation=action.explanation,
         possible=possible,
-        columns=[gettext("run"), gettext("state"), gettext("scope"), gettext("task")],
+        columns=[gettext("run"), gettext("state"), gettext("tenant"), gettext("task")],
         rows=[
             {
                 "object_id": run.pk,

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.contrib.admin.views.main import ChangeList
 from django.db.models import Func, QuerySet, TextField
 from django.db.models.functions import Cast, Left, Length
 from django.http import Http404, HttpRequest, HttpResponse
@@ -16,7 +15,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair.admin import run_list
+from tenantfair.admin import run_errors, run_filters, run_list, run_sidebar
 from tenantfair.admin.markup import (
     LONGEST_TEXT,
     code,
@@ -29,11 +28,9 @@ from tenantfair.admin.markup import (
 )
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label
-from tenantfair.admin.paginator import DEPTH
 from tenantfair.admin.run_actions import CANCEL, RETRY, act, derived
-from tenantfair.admin.theme import ThemedModelAdmin
-from tenantfair.conf import get_settings
-from tenantfair.db.plans import index_scans_only
+from tenantfair.admin.run_changelist import RunChangeList
+from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.display import printable
 from tenantfair.models import Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
@@ -59,39 +56,32 @@ def _to_the_second(field: str) -> Callable[[Any, Run], str]:
     return shown
 
 
-class RunChangeList(ChangeList):
-    """A page of runs, with a word about what the list leaves out."""
-
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        with index_scans_only(get_settings().database):
-            super().__init__(*args, **kwargs)
-            len(self.result_list)  # Fetches the rows now, and not in the template.
-
-    def get_results(self, request: HttpRequest) -> None:
-        super().get_results(request)
-        self.note = run_list.note(request)
-        self.depth = DEPTH if self.paginator.is_capped else None
-        self.older = ""
-        last_page = self.paginator.num_pages == self.page_num
-        if self.depth and last_page and run_list.ordering(request)[-1] == "-id":
-            # Rows that were counted may be gone by now.
-            for oldest in list(self.result_list)[-1:]:
-                self.older = self.get_query_string({run_list.OLDER: oldest.pk})
-
-
 class RunAdminMixin(BoundedAdminMixin[Run]):
     """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
 
-    list_display = ("short_id", "standing", "scope", "task", "enqueued", "due_or_finished", "failed_attempts")
+    list_display = (
+        "short_id",
+        "standing",
+        "scope",
+        "task",
+        "last_error",
+        "enqueued",
+        "due_or_finished",
+        "failed_attempts",
+    )
     list_display_links = ("short_id",)
-    list_filter = (run_list.StateFilter, run_list.ScopeFilter)
-    list_parameters = frozenset({run_list.STATE, run_list.SCOPE, run_list.OLDER})
+    list_filter = run_sidebar.FILTERS
+    list_parameters = run_filters.PARAMETERS | {run_sidebar.OLDER}
+    ordering = ("-id",)
     list_per_page = 50
     search_fields = ("run_id",)
     search_help_text = gettext_lazy("A run id, or its last eight digits.")
     actions = ("cancel_runs", "retry_runs")
     change_list_template = "tenantfair/admin/run_list.html"
     change_form_template = "tenantfair/admin/run_form.html"
+
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
 
     # Permissions
 
@@ -114,9 +104,6 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[Run]:
         return super().get_queryset(request).annotate(derived=STATE_EXPRESSION).defer(*UNLISTED)
-
-    def get_ordering(self, request: HttpRequest) -> tuple[str, ...]:
-        return run_list.ordering(request)
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[RunChangeList]:
         return RunChangeList
@@ -243,7 +230,7 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     @admin.display(description=gettext_lazy("run"))
     def short_id(self, obj: Run) -> SafeString:
-        end = obj.run_id.hex[-run_list.SHORT_ID_DIGITS :]
+        end = obj.run_id.hex[-run_filters.SHORT_ID_DIGITS :]
         return format_html('<code class="tenantfair-code" title="{}">…{}</code>', obj.run_id, end)
 
     @admin.display(description=gettext_lazy("run id"))
@@ -252,9 +239,21 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     @admin.display(description=gettext_lazy("state"))
     def standing(self, obj: Run) -> SafeString:
-        return state_badge(derived(obj))
+        badge = state_badge(derived(obj))
+        if obj.claimed_by is None:
+            return badge
+        where = format_html(
+            _("on {worker}, started {when}"),
+            worker=printable(obj.claimed_by),
+            when=moment(obj.last_attempted_at),
+        )
+        return format_html('{} <span class="tenantfair-detail">{}</span>', badge, where)
 
-    @admin.display(description=gettext_lazy("scope"))
+    @admin.display(description=gettext_lazy("last error"))
+    def last_error(self, obj: Run) -> str:
+        return run_errors.summary(obj) or EMPTY
+
+    @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Run) -> SafeString:
         return format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
 

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from django.db import models
-from django.db.models import Func, Q, Value
-from django.db.models.functions import Coalesce, Now
+from django.db.models import F, Func, Q, Value
+from django.db.models.functions import Coalesce, Left, Now
 from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.models._base import check_function
 from tenantfair.run_ids import new_run_id
+
+# The rows and keys of the indexes of failures. A query must spell them in the same way.
+HAS_FAILED: Final = Q(status="failed") | Q(poisoned_at__isnull=False)
+FAILED_AT: Final = Coalesce("finished_at", "poisoned_at")
+# A task path has no maximum length, but an index entry has.
+TASK_PREFIX_LENGTH: Final = 255
+TASK_PREFIX: Final = Left("task_path", TASK_PREFIX_LENGTH)
 
 
 class Run(models.Model):
@@ -173,6 +180,13 @@ class Run(models.Model):
                 name="tenantfair_run_unsuccessful",
                 fields=["scope_key", "status", "id"],
                 condition=Q(status__in=["failed", "cancelled"]),
+            ),
+            models.Index(FAILED_AT, F("id"), name="tenantfair_run_failures", condition=HAS_FAILED),
+            models.Index(
+                TASK_PREFIX, FAILED_AT, F("id"), name="tenantfair_run_task_failures", condition=HAS_FAILED
+            ),
+            models.Index(
+                F("scope_key"), FAILED_AT, F("id"), name="tenantfair_run_scope_failures", condition=HAS_FAILED
             ),
         ]
 

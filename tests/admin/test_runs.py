@@ -67,8 +67,9 @@ class TestList:
 
         rows = page_of(reader.get(runs_url())).text
 
-        assert all(f" {name} acme " in rows for name in STATES)
-        assert "running" not in rows
+        assert all(f" {name} acme " in rows for name in set(STATES) - {"claimed", "waiting"})
+        assert " awaiting a signal acme " in rows
+        assert rows.count(" running on ") == 1
 
     @pytest.mark.parametrize("scope", ["", "&scope=acme"])
     @pytest.mark.parametrize("name", STATES)
@@ -127,7 +128,7 @@ class TestList:
 
         assert listed(reader, f"?q={term}") == []
 
-    @pytest.mark.parametrize("query", ["?state=running", "?state=", "?scope=a%00b", "?scope=" + "x" * 300])
+    @pytest.mark.parametrize("query", ["?state=busy", "?state=", "?scope=a%00b", "?scope=" + "x" * 300])
     def test_a_filter_that_cannot_be_is_refused(self, reader: Client, query: str) -> None:
         assert reader.get(runs_url(query)).headers["Location"].endswith("?e=1")
 
@@ -163,10 +164,9 @@ class TestList:
         run_in("failed")
 
         shown = reader.get(runs_url("?scope_key=acme&scope=acme")).context["cl"]
-        _, scopes = shown.filter_specs
-        (choice,) = scopes.choices(shown)
+        (scopes,) = (spec for spec in shown.filter_specs if spec.parameter_name == "scope")
 
-        assert choice["all"]["query"] == "?scope_key=acme"
+        assert next(scopes.choices(shown))["query_string"] == "?scope_key=acme"
 
     def test_no_column_sorts_the_table(self, reader: Client) -> None:
         runs = [run_in("queued").pk for _ in range(3)]
@@ -230,8 +230,8 @@ class TestPage:
         assert SECRET not in reader.get(run_url(run.pk)).content.decode()
         assert "shop.Refused" in page_of(reader.get(run_url(run.pk))).text
         assert page_of(trusted.get(run_url(run.pk))).text.count(SECRET) == 6
-        for client in (reader, trusted):
-            assert SECRET not in client.get(runs_url()).content.decode()
+        assert SECRET not in reader.get(runs_url()).content.decode()
+        assert trusted.get(runs_url()).content.decode().count(SECRET) == 1
 
     def test_the_claim_token_is_for_nobody(self) -> None:
         run = run_in("claimed")

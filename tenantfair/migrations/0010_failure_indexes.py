@@ -1,0 +1,30 @@
+"""Builds the indexes of failed runs without blocking enqueues. It can be run again if it is interrupted."""
+
+from django.db import migrations, models
+from django.db.models.functions import Coalesce, Left
+
+from tenantfair.migrations._operations import ReplaceIndexConcurrently
+
+
+class Migration(migrations.Migration):
+    atomic = False
+
+    dependencies = [("tenantfair", "0009_monitoring")]
+
+    operations = [
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                *prefix,
+                Coalesce("finished_at", "poisoned_at"),
+                models.F("id"),
+                name=name,
+                condition=models.Q(status="failed") | models.Q(poisoned_at__isnull=False),
+            ),
+        )
+        for name, prefix in [
+            ("tenantfair_run_failures", []),
+            ("tenantfair_run_task_failures", [Left("task_path", 255)]),
+            ("tenantfair_run_scope_failures", [models.F("scope_key")]),
+        ]
+    ]

@@ -6,7 +6,7 @@ actor from `attributed()`, and otherwise name the database role.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
@@ -87,3 +87,15 @@ def record(
         )
         entry.refresh_from_db(fields=["actor"])
     return entry
+
+
+def record_each(
+    action: str, changes: Iterable[tuple[str, Mapping[str, Any], Mapping[str, Any]]], *, using: str
+) -> None:
+    """Write one entry for each (scope key, before, after), in one statement."""
+    actor = Func(function="tenantfair_actor", output_field=TextField())
+    with attributed(using):
+        AuditEntry.objects.using(using).bulk_create(
+            AuditEntry(actor=actor, action=action, scope_key=scope_key, before=before, after=after)
+            for scope_key, before, after in changes
+        )

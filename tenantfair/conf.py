@@ -26,6 +26,7 @@ _LONGEST_RETENTION = 36_525 * 86_400
 TenantMode = Literal["required", "none"]
 EngineName = Literal["tenant_fair", "legacy"]
 Share = Literal["starts", "slots"]
+LeaseRecovery = Literal["automatic", "manual"]
 ClaimCommits = Literal["synchronous", "asynchronous"]
 
 
@@ -41,6 +42,7 @@ class Settings:
     concurrency: int = 10
     poll_interval: float = 1.0
     lease_seconds: int = 60
+    lease_recovery: LeaseRecovery = "automatic"
     heartbeat_interval: float | None = None
     max_attempts: int = 5
     retry_limit: int = 3
@@ -227,6 +229,7 @@ def _validated(raw: object) -> Settings:
         "ENGINE", values.get("engine", default_engine), ("tenant_fair", "legacy")
     )
     _choice("CLAIM_COMMITS", values.get("claim_commits", "synchronous"), ("synchronous", "asynchronous"))
+    _choice("LEASE_RECOVERY", values.get("lease_recovery", "automatic"), ("automatic", "manual"))
     if mode == "required" and engine != "tenant_fair":
         raise ConfigurationError(
             f"{SETTING}['ENGINE'] = {engine!r} knows no tenants; TENANT_MODE 'required' needs 'tenant_fair'"

@@ -120,7 +120,7 @@ class Domain:
 
     def waiting(self, place: str, claim: Claim) -> tuple[set[str], int]:
         """Return the tenants of a place that a call could serve in its turn, and when time adds to them."""
-        lease = claim.now - claim.cutoff + 1
+        lease = claim.lease + 1
         if self.policy.share == "slots":
             live = self.live_claims(place, claim)
             if sum(n for _, n in live) >= self[place].options.weight:

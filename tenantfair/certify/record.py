@@ -134,6 +134,11 @@ class Claim(NamedTuple):
     before: Cursor
     after: Cursor
 
+    @property
+    def lease(self) -> int:
+        """How long a claim counts as live. With manual recovery there is no cutoff, and it is `NEVER`."""
+        return min(self.now - self.cutoff, NEVER)
+
     def serves(self, queue: str) -> bool:
         return self.queues is None or queue in self.queues
 

@@ -92,8 +92,8 @@ class Rotation:
 
     def _to_review(self, claim: Claim) -> set[str]:
         places, self.affected = self.affected, set()
-        if claim.now - claim.cutoff != self._lease:
-            self._lease = claim.now - claim.cutoff
+        if claim.lease != self._lease:
+            self._lease = claim.lease
             places |= self._domain.busy_places()
         while self._timers and self._timers[0][0] <= claim.now:
             places.add(heappop(self._timers)[1])

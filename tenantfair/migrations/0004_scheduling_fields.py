@@ -121,6 +121,25 @@ class Migration(migrations.Migration):
             ),
         ),
         migrations.AddField(
+            model_name="policy",
+            name="lease_recovery",
+            field=models.TextField(
+                choices=[("automatic", "automatic"), ("manual", "manual")],
+                db_default="automatic",
+                verbose_name="recovery of expired leases",
+            ),
+        ),
+        migrations.AddField(
+            model_name="policy",
+            name="reaper_enabled",
+            field=models.BooleanField(db_default=False, verbose_name="reaper enabled"),
+        ),
+        migrations.AddField(
+            model_name="policy",
+            name="reaper_dry_run_only",
+            field=models.BooleanField(db_default=True, verbose_name="reaper limited to dry runs"),
+        ),
+        migrations.AddField(
             model_name="run",
             name="priority",
             field=models.SmallIntegerField(db_default=0, verbose_name="priority"),

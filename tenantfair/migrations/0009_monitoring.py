@@ -142,6 +142,18 @@ class Migration(migrations.Migration):
                 "permissions": [("override_cap", "Can override the cap of a tenant")],
             },
         ),
+        migrations.CreateModel(
+            name="Lease",
+            fields=[],
+            options={
+                "verbose_name": "lease",
+                "verbose_name_plural": "leases",
+                "permissions": [("reap_lease", "Can reap expired leases")],
+                "proxy": True,
+                "default_permissions": ("view",),
+            },
+            bases=("tenantfair.run",),
+        ),
         migrations.RunSQL(
             load("lock_domain") + "".join(map(install, (*FILES, "grant_monitoring"))),
             load("lock_domain") + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",

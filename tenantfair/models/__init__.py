@@ -10,6 +10,7 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 from tenantfair.models import _base  # noqa: F401
 from tenantfair.models.activity import ActivityBucket, FailureBucket
 from tenantfair.models.audit import AuditEntry
+from tenantfair.models.leases import Lease
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
 from tenantfair.models.runs import Run
@@ -21,6 +22,7 @@ __all__ = [
     "ActivityBucket",
     "AuditEntry",
     "FailureBucket",
+    "Lease",
     "Partition",
     "PeriodicTask",
     "PeriodicTick",

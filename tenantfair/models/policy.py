@@ -26,6 +26,10 @@ class Policy(models.Model):
         STARTS = "starts", _("starts")
         SLOTS = "slots", _("slots")
 
+    class LeaseRecovery(models.TextChoices):
+        AUTOMATIC = "automatic", _("automatic")
+        MANUAL = "manual", _("manual")
+
     id = models.SmallIntegerField(primary_key=True, default=1, db_default=1)
     admission_mode = models.CharField(
         _("admission mode"), max_length=16, choices=Mode, db_default=Mode.LEGACY
@@ -51,6 +55,11 @@ class Policy(models.Model):
     paused_queues = models.JSONField(
         _("paused queues"), default=list, db_default=Value([], models.JSONField())
     )
+    lease_recovery = models.TextField(
+        _("recovery of expired leases"), choices=LeaseRecovery, db_default=LeaseRecovery.AUTOMATIC
+    )
+    reaper_enabled = models.BooleanField(_("reaper enabled"), db_default=False)
+    reaper_dry_run_only = models.BooleanField(_("reaper limited to dry runs"), db_default=True)
     initialized_at = models.DateTimeField(_("initialised at"), null=True)
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 

@@ -10,6 +10,7 @@ from tenantfair.policy.caps import get_default, put_default, put_override, put_s
 from tenantfair.policy.inspection import inspect, inspect_many, list_scopes
 from tenantfair.policy.options import configure, pause, resume
 from tenantfair.policy.pauses import pause_domain, pause_queue, resume_domain, resume_queue
+from tenantfair.policy.reaper import put_reaper
 from tenantfair.policy.records import DefaultPolicy, Inspection, Override, SyncResult, TenantOptions
 
 __all__ = [
@@ -28,6 +29,7 @@ __all__ = [
     "pause_queue",
     "put_default",
     "put_override",
+    "put_reaper",
     "put_scan_budget",
     "reset_override",
     "restore_policy_row",

@@ -22,10 +22,10 @@ def synchronize(using: str | None = None) -> SyncResult:
     """Write the settings to the policy. A worker calls this before its first claim.
 
     The configured cap replaces the default cap only if the setting has changed since it was last written.
-    Lease, attempts, share, default rate and burst, and queue caps always follow the settings. If nothing
-    differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a legacy domain is
-    switched for good and its healthy claims are adopted in the same transaction. Pauses, the tenants'
-    options, epochs and the cursor are never touched.
+    The lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
+    settings. If nothing differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a
+    legacy domain is switched for good and its healthy claims are adopted in the same transaction. Pauses, the
+    reaper's gates, the tenants' options, epochs and the cursor are never touched.
 
     Raises `ConfigurationError` without a default cap, `SchemaMismatch` before anything is written, and
     `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. If another session has locked a claimed
@@ -62,6 +62,7 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
         raise InactiveEngine(row.admission_mode)
     wanted: dict[str, Any] = {
         "lease_seconds": settings.lease_seconds,
+        "lease_recovery": settings.lease_recovery,
         "max_attempts": settings.max_attempts,
         "share": settings.share,
         "burst": settings.default_burst,

@@ -10,7 +10,7 @@ from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, wakeups
-from tenantfair.conf import Share, get_settings
+from tenantfair.conf import LeaseRecovery, Share, get_settings
 from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion
 from tenantfair.models import Partition, Policy
 from tenantfair.policy.records import (
@@ -66,6 +66,9 @@ def describe(row: Policy) -> DefaultPolicy:
         queue_caps=row.queue_caps,
         paused=row.paused,
         paused_queues=tuple(row.paused_queues),
+        lease_recovery=cast(LeaseRecovery, row.lease_recovery),
+        reaper_enabled=row.reaper_enabled,
+        reaper_dry_run_only=row.reaper_dry_run_only,
     )
 
 
@@ -79,7 +82,8 @@ def write_policy(alias: str, expected: int | None, **values: Any) -> DefaultPoli
     """Update the policy row if its version is the expected one, and return what it says now."""
     policy = Policy.objects.using(alias).filter(id=1)
     matching = policy if expected is None else policy.filter(policy_version=expected)
-    if not matching.update(policy_version=F("policy_version") + 1, updated_at=Now(), **values):
+    values = {"policy_version": F("policy_version") + 1, "updated_at": Now(), **values}
+    if not matching.update(**values):
         raise StaleVersion(expected or 0, policy.values_list("policy_version", flat=True).first())
     return describe(policy.get())
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Final, Literal
 
-from tenantfair.conf import MAX_CAP, Share, is_queue_name
+from tenantfair.conf import MAX_CAP, LeaseRecovery, Share, is_queue_name
 from tenantfair.exceptions import InvalidCap, InvalidOption, InvalidScanBudget, InvalidVersion
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET
 from tenantfair.rates import MAX_BURST
@@ -39,6 +39,9 @@ class DefaultPolicy:
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
     paused: bool = False
     paused_queues: tuple[str, ...] = ()
+    lease_recovery: LeaseRecovery = "automatic"
+    reaper_enabled: bool = False
+    reaper_dry_run_only: bool = True
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

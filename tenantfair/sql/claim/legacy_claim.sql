@@ -4,7 +4,7 @@
 -- not wait for the disk (decision 0010).
 
 WITH gate AS MATERIALIZED (
-    SELECT admission_mode, lease_seconds, max_attempts
+    SELECT admission_mode, lease_seconds, lease_recovery, max_attempts
     FROM tenantfair_policy
     WHERE id = 1
     FOR SHARE SKIP LOCKED
@@ -12,7 +12,7 @@ WITH gate AS MATERIALIZED (
 clock AS MATERIALIZED (
     SELECT
         at.now,
-        at.now - make_interval(secs => gate.lease_seconds) AS expired_before,
+        tenantfair_cutoff(gate.lease_recovery, at.now - make_interval(secs => gate.lease_seconds)) AS expired_before,
         gate.max_attempts,
         CASE
             WHEN %(unflushed)s::boolean THEN set_config('synchronous_commit', 'off', true)

@@ -152,6 +152,17 @@ AS $tenantfair_queue_room$
     END
 $tenantfair_queue_room$;
 
+-- The time before which a claim may be taken over, given the time before which it has expired. With manual recovery
+-- there is none: every lease then counts as live until it is reaped. A parked tenant's alarm keeps the time of its
+-- oldest such lease, so the alarm is due as soon as recovery is automatic again.
+CREATE OR REPLACE FUNCTION tenantfair_cutoff(p_recovery text, p_expired_before timestamptz)
+    RETURNS timestamptz
+    LANGUAGE sql
+    IMMUTABLE
+AS $tenantfair_cutoff$
+    SELECT CASE WHEN p_recovery = 'manual' THEN '-infinity' ELSE p_expired_before END
+$tenantfair_cutoff$;
+
 -- Admitted runs that can start again: given back and due, or claimed before the cutoff. They hold a slot and need
 -- no token, so only a pause stops them. Each class comes in index order, so that its oldest need no sort.
 CREATE OR REPLACE FUNCTION tenantfair_restartable(p_scope text, p_now timestamptz, p_expired_before timestamptz)

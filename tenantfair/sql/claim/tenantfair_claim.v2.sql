@@ -60,8 +60,11 @@ BEGIN
         v_call.denials :=
             '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}';
         RETURN QUERY SELECT * FROM tenantfair_walk(
-            ROW(p_now, p_expired_before, p_demand, p_max_attempts, p_preference, p_queues), p_reserve, p_trace,
-            v_locked.policy, v_locked.version, v_call
+            ROW(
+                p_now, tenantfair_cutoff((v_locked.policy).lease_recovery, p_expired_before), p_demand, p_max_attempts,
+                p_preference, p_queues
+            ),
+            p_reserve, p_trace, v_locked.policy, v_locked.version, v_call
         );
     ELSE
         v_call.row_kind := 'error';

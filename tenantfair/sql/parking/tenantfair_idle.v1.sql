@@ -20,7 +20,8 @@ DECLARE
     c_most   CONSTANT integer := 32;
     c_policy CONSTANT tenantfair_policy :=
         (SELECT policy FROM tenantfair_policy AS policy WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1);
-    c_cutoff CONSTANT timestamptz := p_now - make_interval(secs => c_policy.lease_seconds);
+    c_cutoff CONSTANT timestamptz :=
+        tenantfair_cutoff(c_policy.lease_recovery, p_now - make_interval(secs => c_policy.lease_seconds));
     v_named text[];
     v_scope text;
     v_next  timestamptz;
@@ -85,7 +86,8 @@ AS $tenantfair_find_lost$
 DECLARE
     c_policy CONSTANT tenantfair_policy :=
         (SELECT policy FROM tenantfair_policy AS policy WHERE policy.id = 1 AND policy.admission_mode = 'tenant_fair');
-    c_cutoff CONSTANT timestamptz := p_now - make_interval(secs => c_policy.lease_seconds);
+    c_cutoff CONSTANT timestamptz :=
+        tenantfair_cutoff(c_policy.lease_recovery, p_now - make_interval(secs => c_policy.lease_seconds));
 BEGIN
     WITH stretch AS MATERIALIZED (
         SELECT ring_position, scope_key FROM tenantfair_schedule

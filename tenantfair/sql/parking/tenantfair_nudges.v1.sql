@@ -92,12 +92,13 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_policy alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
     IF NEW.share NOT IN ('starts', 'slots')
+        OR NEW.lease_recovery NOT IN ('automatic', 'manual')
         OR NOT tenantfair_rate_is_well_formed(NEW.rate, NEW.rate_micros, NEW.burst)
         OR jsonb_typeof(NEW.paused_queues) <> 'array'
         OR jsonb_typeof(NEW.queue_caps) <> 'object'
         OR NEW.queue_caps @? 'strict $.* ? (@.type() != "number" || @ < 1 || @ > 2147483647)'::jsonpath
     THEN
-        RAISE EXCEPTION 'the share, the default rate, the paused queues or the queue caps are not valid'
+        RAISE EXCEPTION 'the share, the lease recovery, the default rate, the paused queues or the queue caps are not valid'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_policy_options', TABLE = 'tenantfair_policy';
     END IF;
     -- As text: an operator for varchar that another role creates in this schema would run as the owner.
@@ -117,7 +118,8 @@ END
 $tenantfair_policy_changed$;
 
 CREATE OR REPLACE TRIGGER tenantfair_policy_changed
-    AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps
+    AFTER INSERT OR UPDATE OF
+        admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery
     ON tenantfair_policy
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_policy_changed();

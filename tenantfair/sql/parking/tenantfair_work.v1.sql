@@ -152,7 +152,8 @@ CREATE OR REPLACE FUNCTION tenantfair_outlook(p_scope text, p_now timestamptz)
 AS $tenantfair_outlook$
 DECLARE
     c_policy CONSTANT tenantfair_policy := (SELECT policy FROM tenantfair_policy AS policy WHERE policy.id = 1);
-    c_cutoff CONSTANT timestamptz := p_now - make_interval(secs => c_policy.lease_seconds);
+    c_cutoff CONSTANT timestamptz :=
+        tenantfair_cutoff(c_policy.lease_recovery, p_now - make_interval(secs => c_policy.lease_seconds));
     c_parent CONSTANT tenantfair_partition := (
         SELECT parent FROM tenantfair_partition AS parent
         WHERE parent.scope_key = (SELECT nullif(group_key, p_scope) FROM tenantfair_partition WHERE scope_key = p_scope)

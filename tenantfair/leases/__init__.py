@@ -1,0 +1,10 @@
+"""Lists expired leases, and ends them when a person says so.
+
+`using` names a database alias, `TENANTFAIR["DATABASE"]` by default. `among` is a queryset of runs that limits
+a call, for example to some tenants.
+"""
+
+from tenantfair.leases.expired import StaleLease, count_stale, stale
+from tenantfair.leases.reaping import ReapedLease, ReapResult, reap
+
+__all__ = ["ReapResult", "ReapedLease", "StaleLease", "count_stale", "reap", "stale"]

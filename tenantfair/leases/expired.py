@@ -1,0 +1,125 @@
+"""Finds expired leases and decides what a reap does with each. Nothing here changes a row."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Final, Literal
+from uuid import UUID
+
+from django.db.models import F, QuerySet
+from django.db.models.functions import Now
+
+from tenantfair.conf import MAX_CAP
+from tenantfair.exceptions import InvalidOption
+from tenantfair.models import Run
+from tenantfair.models.leases import expired_before, lease_has_expired
+from tenantfair.policy import DefaultPolicy, get_default
+from tenantfair.runs._arguments import database
+
+DEFAULT_LIMIT: Final = 100
+# How many expired leases are compared to find the oldest. An index on their age would slow every claim.
+WINDOW: Final = 1000
+
+Action = Literal["retry", "dead_letter"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class StaleLease:
+    """One expired lease. `owner` is the worker that claimed the run.
+
+    `attempts` counts the starts since the run's last outcome or checkpoint, this one included. `would_action`
+    is `dead_letter` if that was the last of `max_attempts`, and `retry` otherwise.
+    """
+
+    run_id: UUID
+    tenant_id: str | None
+    task_path: str
+    queue_name: str
+    owner: str | None
+    attempts: int
+    max_attempts: int
+    expired_at: datetime
+    overdue: timedelta
+    would_action: Action
+
+
+def stale(
+    limit: int = DEFAULT_LIMIT, *, among: QuerySet[Run] | None = None, using: str | None = None
+) -> list[StaleLease]:
+    """Return up to `limit` expired leases, the oldest first. It takes no lock and needs no open gate.
+
+    It reads at most 1,000 expired leases, or `limit` if that is more, and returns the oldest of those.
+    Raises `InvalidOption` for a bad `limit` or `among`.
+    """
+    validate_selection(limit, among)
+    alias = database(using)
+    return list(find(limit, among, get_default(using=alias), using=alias).values())
+
+
+def count_stale(limit: int = WINDOW, *, among: QuerySet[Run] | None = None, using: str | None = None) -> int:
+    """Return how many leases have expired. The count stops at `limit`."""
+    validate_selection(limit, among)
+    return _expired(among, database(using)).values("id")[:limit].count()
+
+
+def validate_selection(limit: object, among: object) -> None:
+    """Raise `InvalidOption` unless `limit` is a positive integer and `among` None or a queryset of runs."""
+    if isinstance(limit, bool) or not isinstance(limit, int) or not 1 <= limit <= MAX_CAP:
+        raise InvalidOption("limit", f"a limit is an integer in 1..{MAX_CAP}, not {limit!r:.80}")
+    if among is not None and not (
+        isinstance(among, QuerySet) and issubclass(among.model, Run) and not among.query.is_sliced
+    ):
+        raise InvalidOption("among", "among is a queryset of runs that is not sliced")
+
+
+def find(
+    limit: int, among: QuerySet[Run] | None, policy: DefaultPolicy, *, using: str, lock: bool = False
+) -> dict[int, StaleLease]:
+    """Return the oldest expired leases by the primary key of their run.
+
+    With `lock`, their rows are locked, and those that another session has locked are skipped.
+    """
+    window = list(_expired(among, using).values_list("id", flat=True)[: max(limit, WINDOW)])
+    # The rule is checked again, on the locked version of each row: a heartbeat, an outcome or a claim that
+    # committed in the meantime has changed claimed_at. Naming the token too could let the planner read the
+    # whole index of claimed runs.
+    found = Run.objects.using(using).filter(id__in=window, claimed_at__lt=expired_before())
+    found = found.order_by("claimed_at", "id")
+    if lock:
+        found = found.select_for_update(no_key=True, skip_locked=True)
+    rows = found.annotate(age=Now() - F("claimed_at")).values_list(
+        "id",
+        "run_id",
+        "tenant_id",
+        "task_path",
+        "queue_name",
+        "claimed_by",
+        "claim_attempts",
+        "claimed_at",
+        "age",
+        named=True,
+    )
+    lease = timedelta(seconds=policy.lease_seconds)
+    return {
+        row.id: StaleLease(
+            run_id=row.run_id,
+            tenant_id=row.tenant_id,
+            task_path=row.task_path,
+            queue_name=row.queue_name,
+            owner=row.claimed_by,
+            attempts=row.claim_attempts,
+            max_attempts=policy.max_attempts,
+            expired_at=row.claimed_at + lease,
+            overdue=row.age - lease,
+            # The claim counts a start when it grants it, so the count includes the expired attempt.
+            would_action="dead_letter" if row.claim_attempts >= policy.max_attempts else "retry",
+        )
+        for row in rows[:limit]
+    }
+
+
+def _expired(among: QuerySet[Run] | None, using: str) -> QuerySet[Run]:
+    """Return the runs with an expired lease in the order of their index, so that a limit ends the scan."""
+    runs = Run.objects.all() if among is None else among
+    return runs.using(using).filter(lease_has_expired()).order_by("scope_key", "claimed_at", "id")

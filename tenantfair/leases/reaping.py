@@ -1,0 +1,171 @@
+"""Ends expired leases: each run is scheduled again after a back-off, or poisoned at its last attempt."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Any, Final, Literal
+from uuid import UUID
+
+from django.db import connections, transaction
+from django.db.models import QuerySet
+
+from tenantfair import audit, metrics, wakeups
+from tenantfair.claim import Poisoned
+from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, validate_selection
+from tenantfair.models import Policy, Run
+from tenantfair.policy import DefaultPolicy, get_default
+from tenantfair.runs._arguments import database
+from tenantfair.runs.log_facts import report_poisoned
+from tenantfair.sql import statement
+
+logger = logging.getLogger("tenantfair.leases")
+
+_BACKOFF_SECONDS: Final = 10
+_MOST_DOUBLINGS: Final = 10
+_RUNS_RECORDED: Final = 20
+
+Refusal = Literal["actor_required", "domain_paused", "reaper_disabled", "dry_run_only"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ReapedLease:
+    """What a reap did with one run. A poisoned run has neither a `backoff` nor a `due_at`."""
+
+    run_id: UUID
+    tenant_id: str | None
+    action: Action
+    attempts: int
+    backoff: timedelta | None
+    due_at: datetime | None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ReapResult:
+    """What a reap did, or the `reason` why it was refused and changed nothing."""
+
+    reason: Refusal | None = None
+    actions: tuple[ReapedLease, ...] = ()
+
+    @property
+    def refused(self) -> bool:
+        """Whether the reap was refused."""
+        return self.reason is not None
+
+    @property
+    def retried(self) -> int:
+        """How many runs were scheduled again."""
+        return sum(each.action == "retry" for each in self.actions)
+
+    @property
+    def dead_lettered(self) -> int:
+        """How many runs were poisoned."""
+        return len(self.actions) - self.retried
+
+
+def reap(
+    actor: str | None = None,
+    limit: int = DEFAULT_LIMIT,
+    *,
+    among: QuerySet[Run] | None = None,
+    using: str | None = None,
+) -> ReapResult:
+    """End up to `limit` expired leases as `stale()` predicts, and record `actor` in each tenant's history.
+
+    It is refused without an actor, while the domain is paused, and until `policy.put_reaper()` has opened
+    both gates. Runs that another session has locked are skipped. Claims wait until the transaction ends.
+    Raises `InvalidOption` for a bad `limit` or `among`, and for an actor that is not printable text.
+    """
+    validate_selection(limit, among)
+    if actor is None or (isinstance(actor, str) and not actor.strip()):
+        return ReapResult(reason="actor_required")
+    alias = database(using)
+    with audit.acting_as(actor):
+        # Checked without a lock first, so that a refusal never makes a claim wait.
+        if reason := refusal(get_default(using=alias)):
+            return ReapResult(reason=reason)
+        with transaction.atomic(using=alias):
+            # With the lock, no reap commits after a pause or the closing of a gate has returned.
+            with connections[alias].cursor() as cursor:
+                cursor.execute(statement("share_policy"))
+            policy = get_default(using=alias)
+            if reason := refusal(policy):
+                return ReapResult(reason=reason)
+            expired = find(limit, among, policy, using=alias, lock=True)
+            return ReapResult(actions=_end(expired, policy, alias) if expired else ())
+
+
+def refusal(policy: DefaultPolicy) -> Refusal | None:
+    """Return why `policy` allows no reap, or None if it does."""
+    if policy.paused:
+        return "domain_paused"
+    if not policy.reaper_enabled:
+        return "reaper_disabled"
+    return "dry_run_only" if policy.reaper_dry_run_only else None
+
+
+def backoff(lease: StaleLease) -> timedelta | None:
+    """Return the pause before the next start: 10 s, doubled for each earlier attempt up to ten times."""
+    if lease.would_action == "dead_letter":
+        return None
+    # A checkpoint resets the count to zero.
+    return timedelta(seconds=_BACKOFF_SECONDS << min(max(lease.attempts - 1, 0), _MOST_DOUBLINGS))
+
+
+def _end(expired: Mapping[int, StaleLease], policy: DefaultPolicy, alias: str) -> tuple[ReapedLease, ...]:
+    """Write the end of the locked leases and its record, and arrange what follows the commit."""
+    with connections[alias].cursor() as cursor:
+        backoffs = list(map(backoff, expired.values()))
+        cursor.execute(statement("reap_leases"), {"ids": list(expired), "backoffs": backoffs})
+        written = {row[0]: row[1:] for row in cursor.fetchall()}
+    actions, poisoned = [], []
+    for (key, lease), pause in zip(expired.items(), backoffs, strict=True):
+        due_at, poisoned_at, poison_reason = written[key]
+        run: dict[str, Any] = {"run_id": lease.run_id, "tenant_id": lease.tenant_id}
+        actions.append(
+            ReapedLease(
+                **run, action=lease.would_action, attempts=lease.attempts, backoff=pause, due_at=due_at
+            )
+        )
+        if poisoned_at is not None:
+            poisoned.append(
+                Poisoned(
+                    **run,
+                    task_path=lease.task_path,
+                    poisoned_at=poisoned_at,
+                    poison_reason=poison_reason,
+                    work_class="expired",
+                )
+            )
+    _record(actions, alias)
+    transaction.on_commit(partial(_report, poisoned, policy), using=alias)
+    # The freed slots may let other runs start.
+    wakeups.request(alias)
+    return tuple(actions)
+
+
+def _record(actions: Sequence[ReapedLease], alias: str) -> None:
+    by_tenant = defaultdict(list)
+    for each in actions:
+        by_tenant[each.tenant_id or ""].append(each)
+    changes = []
+    for scope_key, reaped in by_tenant.items():
+        own = ReapResult(actions=tuple(reaped))
+        after = {
+            "retried": own.retried,
+            "poisoned": own.dead_lettered,
+            "runs": [str(each.run_id) for each in reaped[:_RUNS_RECORDED]],
+        }
+        changes.append((scope_key, {"expired": len(reaped)}, after))
+    audit.record_each("reap", changes, using=alias)
+
+
+def _report(poisoned: Sequence[Poisoned], policy: DefaultPolicy) -> None:
+    for run in poisoned:
+        report_poisoned(logger, run, None)
+        if policy.mode == Policy.Mode.TENANT_FAIR:
+            metrics.increment("tenantfair_admission_releases_total", reason="poison")

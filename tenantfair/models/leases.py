@@ -1,0 +1,36 @@
+"""The rule for an expired lease, and the model behind the admin's page of leases."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import ClassVar
+
+from django.db.models import DateTimeField, Expression, ExpressionWrapper, Q, Subquery, Value
+from django.db.models.functions import Coalesce, Now
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.models.policy import Policy
+from tenantfair.models.runs import Run
+
+
+def expired_before() -> Expression:
+    """Return the time one lease ago, by the database's clock. A lease last renewed before it has expired."""
+    stored = Subquery(Policy.objects.filter(id=1).values("lease_seconds"))
+    seconds = Coalesce(stored, Policy._meta.get_field("lease_seconds").db_default)
+    return ExpressionWrapper(Now() - seconds * Value(timedelta(seconds=1)), DateTimeField())
+
+
+def lease_has_expired() -> Q:
+    """Return the filter for runs with an expired lease, whether or not claims may take them over."""
+    return Q(claim_token__isnull=False, claimed_at__lt=expired_before())
+
+
+class Lease(Run):
+    """Gives the page of expired leases its place in the admin and its own permissions. It has no table."""
+
+    class Meta:
+        proxy = True
+        verbose_name = _("lease")
+        verbose_name_plural = _("leases")
+        default_permissions = ("view",)
+        permissions: ClassVar = [("reap_lease", _("Can reap expired leases"))]

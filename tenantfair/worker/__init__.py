@@ -22,20 +22,18 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
-from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final
 
-from django.db import Error, InterfaceError, OperationalError, connections
+from django.db import connections
 
-from tenantfair import policy, schema
+from tenantfair import schema
 from tenantfair.claim.queues import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
-from tenantfair.db import sqlstates
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
-from tenantfair.worker import preflight, timekeeper
-from tenantfair.worker.backoff import backoff, is_logged
+from tenantfair.worker import preflight
+from tenantfair.worker.boot import Boot
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.memory import resident_bytes
 from tenantfair.worker.runtime import Runtime
@@ -53,10 +51,6 @@ EXIT_UNFIT: Final = 78
 
 _SUPERVISE_SECONDS: Final = 1.0
 _DRAIN_STEP_SECONDS: Final = 0.05
-_LONGEST_BACKOFF: Final = 10.0
-# A start that waits for a lock says so again and again. The deadline leaves room for that wait.
-_BOOT_OPTIONS: Final = "-c lock_timeout=5s"
-_BOOT_DEADLINE_FACTOR: Final = 4
 # What the threads of a drained worker get to end, even when the drain timeout is over.
 _SHORTEST_CLOSING: Final = 1.0
 # How long a retiring worker waits for the outcomes of the tasks that it cuts off to be stored.
@@ -136,8 +130,8 @@ class Worker:
         self._is_too_large = False
         self._on_event = on_event
         self._requests = StopRequests()
-        self._boot_abandoned = threading.Event()
         self._connections = WorkerConnections(self.config.using, self.config.worker_id)
+        self._boot = Boot(self.config, self._connections)
 
     @property
     def plan(self) -> WorkerConfig:
@@ -160,7 +154,7 @@ class Worker:
             preflight.check_queues(self.config)
             preflight.check_reserve(self.config)
             with self._requests:
-                return self._work() if self._boot() else EXIT_DRAINED
+                return self._work() if self._boot.run(self._requests) else EXIT_DRAINED
         finally:
             self._requests.close()
             self.finished.set()
@@ -209,79 +203,11 @@ class Worker:
                 " see what that has enqueued. Use tenantfair.testing.drain() there"
             )
 
-    def _prepare(self, *, is_start: bool = False) -> None:
-        """Verify and synchronise on a connection of its own, which waits for no lock without a bound."""
-        with (
-            self._connections.own(server_options=_BOOT_OPTIONS),
-            self._connections.deadline("schema check", factor=_BOOT_DEADLINE_FACTOR),
-        ):
-            schema.verify(self.config.using)
-            policy.synchronize(self.config.using)
-            if is_start:
-                preflight.check_rights(self.config)
-                timekeeper.check_rights(self.config)
-                preflight.check_server(self.config)
-
-    def _boot(self) -> bool:
-        """Prepare in a thread, so that signals are obeyed whatever that waits for; False when asked to stop.
-
-        The thread is then left where it is, which may be a connection attempt or a wait for a lock.
-        """
-        booted: Future[bool] = Future()
-
-        def boot() -> None:
-            try:
-                booted.set_result(self._prepare_patiently())
-            except BaseException as error:  # raised again in the waiting thread
-                booted.set_exception(error)
-            finally:
-                self._requests.poke()
-
-        threading.Thread(target=boot, name="tenantfair-boot", daemon=True).start()
-        while not booted.done() and self._requests.count == 0:
-            self._requests.wait(_SUPERVISE_SECONDS)
-        if booted.done():
-            return booted.result()
-        self._boot_abandoned.set()
-        self._log(
-            logging.INFO, "worker_stopped", "Worker %s stopped before it had started", self.config.worker_id
-        )
-        return False
-
-    def _prepare_patiently(self) -> bool:
-        """Verify and synchronise, waiting for the database; False when given up."""
-        failures = 0
-        while not self._boot_abandoned.is_set():
-            try:
-                self._connections.probe()
-                self._prepare(is_start=True)
-                return True
-            except Error as error:
-                if not isinstance(error, (OperationalError, InterfaceError)) and not sqlstates.is_unavailable(
-                    error
-                ):
-                    raise
-                failures += 1
-                if is_logged(failures):
-                    self._log_boot_failure(error)
-                longest = min(self.config.interval, _LONGEST_BACKOFF)
-                self._boot_abandoned.wait(backoff(failures, longest=longest))
-        return False
-
-    def _log_boot_failure(self, error: Error) -> None:
-        said, state = str(error).strip(), sqlstates.sqlstate(error)
-        if state == sqlstates.LOCK_NOT_AVAILABLE:
-            self._log(logging.WARNING, "boot_locked", "The start waits for another session's lock: %s", said)
-        elif state in (sqlstates.READ_ONLY, sqlstates.DISK_FULL):
-            self._log(logging.ERROR, "database_unwritable", "The database cannot take writes: %s", said)
-        else:
-            self._log(logging.WARNING, "database_away", "The database cannot be reached: %s", said)
-
     def _work(self) -> int:
         runtime = Runtime(
             self.config,
             self._connections,
-            prepare=self._prepare,
+            prepare=self._boot.prepare,
             on_ended=self._requests.poke,
             report=self._report,
         )

@@ -453,7 +453,7 @@ def test_a_worker_that_is_stopped_while_its_start_waits_ends_at_once_with_0(
 def test_a_start_that_waits_for_a_lock_says_so_and_goes_on_once_it_is_free(
     other: Session, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("tenantfair.worker._BOOT_OPTIONS", "-c lock_timeout=20ms")
+    monkeypatch.setattr("tenantfair.worker.boot._BOOT_OPTIONS", "-c lock_timeout=20ms")
     run = queue("thread_name")
     other.execute("BEGIN")
     other.execute("LOCK TABLE tenantfair_policy IN ACCESS EXCLUSIVE MODE")
@@ -477,12 +477,12 @@ def test_a_look_at_the_domain_waits_for_no_lock_without_a_bound(
     other: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A refused claim makes the dispatcher look again, and a drain waits for the dispatcher."""
-    monkeypatch.setattr("tenantfair.worker._BOOT_OPTIONS", "-c lock_timeout=20ms")
+    monkeypatch.setattr("tenantfair.worker.boot._BOOT_OPTIONS", "-c lock_timeout=20ms")
     other.execute("BEGIN")
     other.execute("LOCK TABLE tenantfair_policy IN ACCESS EXCLUSIVE MODE")
 
     with pytest.raises(OperationalError, match="lock timeout"):
-        Worker()._prepare()
+        Worker()._boot.prepare()
 
 
 def runtime_of(worker: Worker) -> Runtime:

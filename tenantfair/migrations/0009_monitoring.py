@@ -154,6 +154,20 @@ class Migration(migrations.Migration):
             },
             bases=("tenantfair.run",),
         ),
+        migrations.CreateModel(
+            name="Survey",
+            fields=[
+                ("id", models.SmallIntegerField(default=1, primary_key=True, serialize=False)),
+                (
+                    "next_step_at",
+                    models.DateTimeField(db_default=django.db.models.functions.datetime.Now()),
+                ),
+                ("current", models.JSONField(default=dict)),
+                ("finished", models.JSONField(default=dict)),
+                ("finished_at", models.DateTimeField(null=True)),
+            ],
+            options={"default_permissions": ()},
+        ),
         migrations.RunSQL(
             load("lock_domain") + "".join(map(install, (*FILES, "grant_monitoring"))),
             load("lock_domain") + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",

@@ -14,6 +14,7 @@ from tenantfair.models.leases import Lease
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
 from tenantfair.models.runs import Run
+from tenantfair.models.survey import Survey
 from tenantfair.models.workers import WorkerStatus
 
 __all__ = [
@@ -29,5 +30,6 @@ __all__ = [
     "Policy",
     "Run",
     "Schedule",
+    "Survey",
     "WorkerStatus",
 ]

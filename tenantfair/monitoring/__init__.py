@@ -1,5 +1,26 @@
-"""Figures about the domain for dashboards, alerts and probes."""
+"""The figures of a domain, for the dashboard, the Prometheus collector and health checks.
 
-from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, series
+Every function only reads, and reads a bounded number of rows however many runs and tenants there are.
+"""
 
-__all__ = ["FailureGroup", "Point", "failure_groups", "series"]
+from tenantfair.monitoring.figures import Figures, order_tenants, rank, read, totals, worst_waits
+from tenantfair.monitoring.findings import Problem, Thresholds, problems
+from tenantfair.monitoring.records import CAUSES, LIMIT_CAUSES, Count, TenantLoad, Totals, Wait
+
+__all__ = [
+    "CAUSES",
+    "LIMIT_CAUSES",
+    "Count",
+    "Figures",
+    "Problem",
+    "TenantLoad",
+    "Thresholds",
+    "Totals",
+    "Wait",
+    "order_tenants",
+    "problems",
+    "rank",
+    "read",
+    "totals",
+    "worst_waits",
+]

@@ -65,7 +65,7 @@ def test_what_was_put_right_is_named(alias: str) -> None:
     assert [str(change) for change in doctor.reinstall(alias)] == [
         "trigger tenantfair_run.tenantfair_run_deleted is missing: put right",
         "found 0 functions tenantfair_outlook, need exactly"
-        " tenantfair_outlook(text, timestamp with time zone): put right",
+        " tenantfair_outlook(text, timestamp with time zone, boolean): put right",
     ]
     assert doctor.reinstall(alias) == []
 

@@ -252,6 +252,15 @@ CREATE TRIGGER tenantfair_schedule_guard_insert BEFORE INSERT ON tenantfair_sche
 CREATE TRIGGER tenantfair_schedule_guard_update BEFORE UPDATE ON tenantfair_schedule FOR EACH ROW WHEN (((new.scope_key IS DISTINCT FROM old.scope_key) OR (new.ring_position IS DISTINCT FROM old.ring_position) OR ((new.unfinished_count IS DISTINCT FROM old.unfinished_count) AND (current_setting(('tenantfair.folding_'::text || (('tenantfair_run'::regclass)::oid)::text), true) IS DISTINCT FROM (pg_current_xact_id())::text)))) EXECUTE FUNCTION tenantfair_schedule_guard();
 CREATE TRIGGER tenantfair_schedule_truncate_guard AFTER TRUNCATE ON tenantfair_schedule FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 
+CREATE TABLE tenantfair_survey (
+    id smallint NOT NULL,
+    next_step_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    current jsonb NOT NULL,
+    finished jsonb NOT NULL,
+    finished_at timestamp with time zone,
+    CONSTRAINT tenantfair_survey_pkey PRIMARY KEY (id)
+);
+
 CREATE TABLE tenantfair_workerstatus (
     id uuid NOT NULL,
     worker_id text NOT NULL,
@@ -558,7 +567,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 55c1483b5cf7e984a5abd58931ace171
 
--- FUNCTION tenantfair_outlook(p_scope text, p_now timestamp with time zone)
+-- FUNCTION tenantfair_outlook(p_scope text, p_now timestamp with time zone, p_own_work boolean DEFAULT false)
 --     RETURNS TABLE(is_queued boolean,
 --         queue_name text,
 --         due_at timestamp with time zone,
@@ -573,7 +582,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 7a4495505e4b0549c2ef43a7cc989139
+--     body md5 105f05ee5e62797d6bcc242ccc3ee73e
 
 -- FUNCTION tenantfair_park(p_positions bigint[],
 --         p_policy tenantfair_policy,

@@ -136,8 +136,8 @@ AS $tenantfair_turn_of$
 $tenantfair_turn_of$;
 
 -- The work of one tenant as a claim would judge it at p_now, a pause of the domain included. For a parent it is
--- the work of the whole group. This is the entry for callers outside the claim.
-CREATE OR REPLACE FUNCTION tenantfair_outlook(p_scope text, p_now timestamptz)
+-- the work of the whole group, unless p_own_work is set. This is the entry for callers outside the claim.
+CREATE OR REPLACE FUNCTION tenantfair_outlook(p_scope text, p_now timestamptz, p_own_work boolean DEFAULT false)
     RETURNS TABLE (is_queued boolean, queue_name text, due_at timestamptz, ready_at timestamptz, reason text)
     LANGUAGE plpgsql
     STABLE
@@ -156,7 +156,9 @@ DECLARE
         tenantfair_cutoff(c_policy.lease_recovery, p_now - make_interval(secs => c_policy.lease_seconds));
     c_parent CONSTANT tenantfair_partition := (
         SELECT parent FROM tenantfair_partition AS parent
-        WHERE parent.scope_key = (SELECT nullif(group_key, p_scope) FROM tenantfair_partition WHERE scope_key = p_scope)
+        WHERE parent.scope_key = (
+            SELECT group_key FROM tenantfair_partition WHERE scope_key = p_scope AND (p_own_work OR group_key <> p_scope)
+        )
     );
 BEGIN
     RETURN QUERY
@@ -165,7 +167,7 @@ BEGIN
         CASE WHEN c_policy.paused THEN 'infinity' ELSE work.ready_at END,
         CASE WHEN c_policy.paused THEN 'paused' ELSE work.reason END
     FROM (
-        SELECT * FROM tenantfair_work(p_scope, c_policy, p_now, c_cutoff)
+        SELECT * FROM tenantfair_work(p_scope, c_policy, p_now, c_cutoff) WHERE c_parent.scope_key IS NULL
         UNION ALL
         SELECT * FROM tenantfair_group_work(c_parent, p_scope, c_policy, p_now, c_cutoff)
         WHERE c_parent.scope_key IS NOT NULL

@@ -2,7 +2,7 @@
 -- worker's or an operator's; one that may update runs can act on many of them.
 DO $grants$
 DECLARE
-    c_reports CONSTANT text := 'tenantfair_activitybucket, tenantfair_failurebucket, tenantfair_workerstatus';
+    c_reports CONSTANT text := 'tenantfair_activitybucket, tenantfair_failurebucket, tenantfair_survey, tenantfair_workerstatus';
     v_grant record;
 BEGIN
     FOR v_grant IN

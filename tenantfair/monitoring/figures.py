@@ -1,0 +1,237 @@
+"""Reads the figures of a domain at a cost that does not grow with its runs or tenants (decision 0041)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+from django.db import connections
+from django.db.models import F, Func, IntegerField, QuerySet, Value
+from django.db.models.functions import Now
+
+from tenantfair.db.plans import index_scans_only
+from tenantfair.exceptions import InvalidOption
+from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
+from tenantfair.monitoring.measuring import measure, rows_of
+from tenantfair.monitoring.records import (
+    CAUSES,
+    MEASURES,
+    STATES,
+    Cause,
+    Count,
+    Measure,
+    TenantLoad,
+    Totals,
+    Wait,
+)
+from tenantfair.monitoring.survey import LEADERS, SurveyPass
+from tenantfair.runs._arguments import database
+from tenantfair.runs.capacity import read_capacity
+
+# With up to this many tenants that have unfinished runs, all of them are measured.
+LIVE_TENANTS: Final = 250
+# A count of the whole domain reads at most this many rows.
+LIVE_ROWS: Final = 1000
+_TENANTS_PER_PROBE: Final = 25
+# The totals of an older survey are ignored.
+_SURVEY_LIFETIME: Final = timedelta(minutes=30)
+
+_SCORES: Final[dict[Measure, Callable[[TenantLoad], float]]] = {
+    "wait": lambda tenant: -1 if tenant.wait is None else tenant.wait.total_seconds(),
+    "backlog": lambda tenant: tenant.backlog.value or -1,
+    "running": lambda tenant: tenant.running or -1,
+}
+
+
+class _Surveyed(NamedTuple):
+    leaders: set[str]
+    counts: dict[str, int]
+    at: datetime | None
+
+
+@dataclass(frozen=True)
+class Figures:
+    """One reading of a domain, or of the tenants in `among`. Each part is read once, on first use."""
+
+    using: str
+    among: QuerySet[Partition] | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every tenant with unfinished runs is measured, so that waits and rankings are exact."""
+        return self._measured[1]
+
+    @property
+    def tenants(self) -> list[TenantLoad]:
+        """The measured tenants that have unfinished runs."""
+        return self._measured[0]
+
+    def worst_waits(self) -> dict[Cause, Wait]:
+        """Return the longest wait for each cause that holds a due run back."""
+        worst: dict[Cause, Wait] = {}
+        for wait in sorted(self.waits(), key=lambda wait: wait.since):
+            worst.setdefault(wait.cause, wait)
+        return {cause: worst[cause] for cause in CAUSES if cause in worst}
+
+    def waits(self) -> list[Wait]:
+        """Return the waits of all measured tenants."""
+        return [wait for tenant in self.tenants for wait in tenant.waits]
+
+    def rank(self, by: Measure, *, limit: int = 10, cause: Cause | None = None) -> list[TenantLoad]:
+        """Return the first tenants by a measure, the highest first, without those that have none of it.
+
+        With `cause`, only tenants that wait for that cause are returned, and only with those waits.
+        """
+        if by not in MEASURES:
+            raise InvalidOption("by", f"by is one of {', '.join(MEASURES)}, not {by!r}")
+        if cause is not None and cause not in CAUSES:
+            raise InvalidOption("cause", f"cause is None or one of {', '.join(CAUSES)}, not {cause!r}")
+        if type(limit) is not int or limit < 0:
+            raise InvalidOption("limit", f"limit is an integer of at least 0, not {limit!r}")
+        tenants = self.tenants
+        if cause is not None:
+            tenants = [
+                replace(tenant, waits=waits)
+                for tenant in tenants
+                if (waits := tuple(wait for wait in tenant.waits if wait.cause == cause))
+            ]
+        score = _SCORES[by]
+        ranked = sorted((each for each in tenants if score(each) >= 0), key=score, reverse=True)[:limit]
+        running = sum(tenant.running for tenant in self.tenants)
+        if ranked and self.among is None and not self.is_complete:
+            running = max(running, self.totals.running.value)
+        return [replace(tenant, share=tenant.running / (running or 1)) for tenant in ranked]
+
+    @cached_property
+    def totals(self) -> Totals:
+        """The counts of the whole domain. `InvalidOption` for a reading of some tenants."""
+        if self.among is not None:
+            raise InvalidOption("among", "totals are those of the whole domain; read them without `among`")
+        _count_own_writes(self.using)
+        with index_scans_only(self.using):
+            [row] = rows_of("count_domain", {"count_limit": LIVE_ROWS}, self.using)
+        live = WorkerStatus.objects.using(self.using).live()
+        workers = list(live.values_list("threads", "busy", "is_listening", named=True))
+        counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
+        is_surveyed = any(count.kind == "surveyed" for count in counts.values())
+        return Totals(
+            expired_leases=counts.pop("expired"),
+            **counts,
+            live_workers=len(workers),
+            threads=sum(worker.threads for worker in workers),
+            busy_threads=sum(worker.busy for worker in workers),
+            listeners_up=sum(worker.is_listening is True for worker in workers),
+            listeners_down=sum(worker.is_listening is False for worker in workers),
+            last_start=row["last_start"],
+            is_paused=row["is_paused"],
+            surveyed_at=self._surveyed.at if is_surveyed else None,
+        )
+
+    def _count(self, name: str, row: dict[str, Any]) -> Count:
+        """Return a total from the best source: a count to the end, the tenants' counters, or the survey."""
+        rows_read = row["running"] + row["expired"] if name in {"running", "expired"} else row[name]
+        least = row[name]
+        if rows_read < LIVE_ROWS:
+            return Count(least)
+        if name in STATES:
+            parts = [tenant.counts[name] for tenant in self.tenants]
+            if self.is_complete and all(part.is_exact for part in parts):
+                return Count(sum(map(int, parts)))
+            least = max(least, sum(map(int, parts)))
+        surveyed = self._surveyed.counts.get(name, -1)
+        return Count(surveyed, "surveyed") if surveyed >= least else Count(least, "at_least")
+
+    @cached_property
+    def _measured(self) -> tuple[list[TenantLoad], bool]:
+        _count_own_writes(self.using)
+        capacity = read_capacity(self.using)
+        with index_scans_only(self.using):
+            scope_keys, is_complete = self._candidates()
+            return measure(scope_keys, capacity, self.using), is_complete
+
+    def _candidates(self) -> tuple[set[str], bool]:
+        """Return the tenants to measure, and whether they include all that have unfinished runs."""
+        if self.among is None:
+            return self._candidates_of_domain()
+        keys = self.among.using(self.using).order_by("pk").values_list("pk", flat=True)
+        first = set(keys[: LIVE_TENANTS + 1])
+        if len(first) <= LIVE_TENANTS:
+            return first, True
+        found, is_complete = self._candidates_of_domain()
+        return set(keys.filter(pk__in=found)) | (set() if is_complete else first), is_complete
+
+    def _candidates_of_domain(self) -> tuple[set[str], bool]:
+        ring = Schedule.objects.using(self.using).filter(in_ring=True).order_by("ring_position")
+        first = set(ring.values_list("pk", flat=True)[: LIVE_TENANTS + 1])
+        if len(first) <= LIVE_TENANTS:
+            return first, True
+        sizes = {"tenants": _TENANTS_PER_PROBE, "runs": LIVE_ROWS, "leaders": LEADERS}
+        probed = {row["scope_key"] for row in rows_of("probe_tenants", sizes, self.using)}
+        return probed | self._surveyed.leaders, False
+
+    @cached_property
+    def _surveyed(self) -> _Surveyed:
+        survey = Survey.objects.using(self.using).annotate(age=Now() - F("finished_at")).first()
+        if survey is None:
+            return _Surveyed(set(), {}, None)
+        finished = SurveyPass(**survey.finished)
+        is_fresh = survey.age is not None and survey.age < _SURVEY_LIFETIME
+        leaders = finished.scope_keys() | SurveyPass(**survey.current).scope_keys()
+        return _Surveyed(leaders, finished.counts if is_fresh else {}, survey.finished_at)
+
+
+def _count_own_writes(alias: str) -> None:
+    """Update the tenants' counters for the runs of an open transaction, as `policy.inspect` does."""
+    if not connections[alias].get_autocommit():
+        with connections[alias].cursor() as cursor:
+            cursor.execute("SELECT tenantfair_fold() WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
+
+
+def read(*, among: QuerySet[Partition] | None = None, using: str | None = None) -> Figures:
+    """Return a reading that answers several questions for the cost of one."""
+    return Figures(database(using), among)
+
+
+def totals(*, using: str | None = None) -> Totals:
+    """Return the counts of runs, tenants and workers in the domain."""
+    return read(using=using).totals
+
+
+def worst_waits(*, using: str | None = None) -> dict[Cause, Wait]:
+    """Return the longest wait for each cause that holds a due run back. Runs that are not due never count."""
+    return read(using=using).worst_waits()
+
+
+def rank(
+    by: Measure,
+    *,
+    limit: int = 10,
+    cause: Cause | None = None,
+    among: QuerySet[Partition] | None = None,
+    using: str | None = None,
+) -> list[TenantLoad]:
+    """Return the tenants with the longest wait, the largest backlog or the most running runs.
+
+    With `among`, only those tenants are ranked, and `share` is a part of their running runs.
+    """
+    return read(among=among, using=using).rank(by, limit=limit, cause=cause)
+
+
+def order_tenants(
+    tenants: QuerySet[Partition], by: Measure, *, descending: bool = True, using: str | None = None
+) -> QuerySet[Partition]:
+    """Return `tenants` ordered by a measure, with the annotation `load_rank` (1 is the highest, or null).
+
+    To keep the sort bounded, only the ranked tenants and the first `LIVE_ROWS` by key remain.
+    """
+    figures = read(among=tenants, using=using)
+    ranked = [tenant.scope_key for tenant in figures.rank(by, limit=len(figures.tenants))]
+    with index_scans_only(figures.using):
+        first = list(tenants.using(figures.using).order_by("pk").values_list("pk", flat=True)[:LIVE_ROWS])
+    keys = Func(Value(ranked), template="%(expressions)s::text[]")
+    position = Func(keys, F("pk"), function="array_position", output_field=IntegerField())
+    shown = tenants.filter(pk__in={*ranked, *first}).annotate(load_rank=position)
+    return shown.order_by("load_rank" if descending else "-load_rank", "pk")

@@ -1,0 +1,115 @@
+"""The figures that monitoring returns."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Final, Literal, get_args
+
+Cause = Literal["paused", "at_cap", "rate_limited", "no_worker", "workers_full", "awaiting_turn"]
+CAUSES: Final[tuple[Cause, ...]] = get_args(Cause)
+# The causes that an operator has configured. The others come from the workers.
+LIMIT_CAUSES: Final[tuple[Cause, ...]] = ("paused", "at_cap", "rate_limited")
+
+Measure = Literal["wait", "backlog", "running"]
+MEASURES: Final[tuple[Measure, ...]] = get_args(Measure)
+
+# The states of an unfinished run. A claimed run is `running` until its lease is `expired`.
+STATES: Final = ("due", "scheduled", "waiting", "poisoned", "running", "expired")
+
+
+@dataclass(frozen=True, slots=True)
+class Count:
+    """A number, and whether it is exact, a lower bound, or taken from the workers' last survey."""
+
+    value: int
+    kind: Literal["exact", "at_least", "surveyed"] = "exact"
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether the number was counted to the end just now."""
+        return self.kind == "exact"
+
+    def __int__(self) -> int:
+        return self.value
+
+    def __bool__(self) -> bool:
+        return self.value > 0
+
+    def __str__(self) -> str:
+        return {"exact": "{}", "at_least": "{}+", "surveyed": "~{}"}[self.kind].format(self.value)
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """How long the oldest due run of one tenant, queue and cause has waited."""
+
+    scope_key: str
+    # None if the work may be in any queue.
+    queue: str | None
+    cause: Cause
+    since: datetime
+    wait: timedelta
+    # For how long the run could have started while none of the tenant's runs started or finished.
+    stalled_for: timedelta
+
+
+@dataclass(frozen=True, slots=True)
+class TenantLoad:
+    """The unfinished runs of one tenant."""
+
+    scope_key: str
+    # By the names in `STATES`.
+    counts: Mapping[str, Count]
+    # The longest first.
+    waits: tuple[Wait, ...]
+    # Its part of the running runs, from 0 to 1.
+    share: float = 0.0
+
+    @property
+    def wait(self) -> timedelta | None:
+        """How long its oldest due run has waited; None if no run is due."""
+        return self.waits[0].wait if self.waits else None
+
+    @property
+    def cause(self) -> Cause | None:
+        """Why its oldest due run waits."""
+        return self.waits[0].cause if self.waits else None
+
+    @property
+    def backlog(self) -> Count:
+        """Its runs that are due and have not started."""
+        return self.counts["due"]
+
+    @property
+    def running(self) -> int:
+        """Its runs under a live lease."""
+        return self.counts["running"].value
+
+
+@dataclass(frozen=True, slots=True)
+class Totals:
+    """The counts of a whole domain."""
+
+    # Tenants with unfinished runs.
+    tenants: Count
+    due: Count
+    running: Count
+    scheduled: Count
+    # Waiting for a signal.
+    waiting: Count
+    failed: Count
+    poisoned: Count
+    expired_leases: Count
+    # Of the live workers, draining ones included. A worker that only polls has no listener.
+    live_workers: int
+    threads: int
+    busy_threads: int
+    listeners_up: int
+    listeners_down: int
+    # The latest start among the running runs and the runs that finished last.
+    last_start: datetime | None
+    is_paused: bool
+    # When the survey ended from which the "surveyed" counts come.
+    surveyed_at: datetime | None

@@ -1,0 +1,123 @@
+"""The survey: workers measure all tenants, a page at a time, and keep the totals and the leading tenants."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass, field
+from datetime import timedelta
+from typing import Final
+
+from django.db.models import Count as CountRows
+from django.db.models import Max
+from django.db.models.functions import Now
+
+from tenantfair.db.plans import index_scans_only
+from tenantfair.models import Run, Schedule, Survey
+from tenantfair.monitoring.measuring import measure
+from tenantfair.monitoring.records import LIMIT_CAUSES, TenantLoad
+from tenantfair.runs.capacity import Capacity
+
+TENANTS_PER_STEP: Final = 250
+FAILED_RUNS_PER_STEP: Final = 20_000
+# How many tenants are kept for each measure, and for the wait in each pair of queue and limit.
+LEADERS: Final = 50
+_LEADERS_PER_QUEUE: Final = 5
+_MOST_RANKINGS: Final = 32
+
+# A step is followed by a rest of this many times its duration, so the survey uses 5 % of one connection.
+_REST_PER_SECOND: Final = 19
+_SHORTEST_REST: Final = 1.0
+_REST_BETWEEN_PASSES: Final = 30.0
+
+
+@dataclass
+class SurveyPass:
+    """What one pass has found so far."""
+
+    # A pass reads the tenants by ring position, and then the failed runs by id.
+    after_position: int = 0
+    after_failed_run: int | None = None
+    counts: dict[str, int] = field(default_factory=dict)
+    # For each ranking, pairs of score and scope key, the highest first.
+    leaders: dict[str, list[tuple[float, str]]] = field(default_factory=dict)
+
+    def scope_keys(self) -> set[str]:
+        """Return the tenants that lead in any ranking."""
+        return {scope_key for ranking in self.leaders.values() for _, scope_key in ranking}
+
+    def count(self, name: str, number: int) -> None:
+        """Add `number` to a total."""
+        self.counts[name] = self.counts.get(name, 0) + number
+
+    def add(self, tenant: TenantLoad) -> None:
+        """Add a tenant to the totals, and to the rankings in which it is among the first."""
+        self.count("tenants", 1)
+        for state, count in tenant.counts.items():
+            self.count(state, count.value)
+        for name, score, size in _scores(tenant):
+            if size == LEADERS or name in self.leaders or len(self.leaders) < _MOST_RANKINGS:
+                ranking = [*self.leaders.get(name, ()), (score, tenant.scope_key)]
+                self.leaders[name] = sorted(ranking, key=lambda pair: -pair[0])[:size]
+
+
+def _scores(tenant: TenantLoad) -> Iterator[tuple[str, float, int]]:
+    if tenant.backlog:
+        yield "backlog", tenant.backlog.value, LEADERS
+    if tenant.running:
+        yield "running", tenant.running, LEADERS
+    if tenant.waits:
+        yield "wait", -tenant.waits[0].since.timestamp(), LEADERS
+    for wait in tenant.waits:
+        # Workers come and go between passes, so the causes that depend on them share a ranking per queue.
+        name = wait.cause if wait.cause in LIMIT_CAUSES else f"queue {wait.queue}"
+        yield name, -wait.since.timestamp(), LEADERS // 2 if name == wait.cause else _LEADERS_PER_QUEUE
+
+
+def step(using: str) -> float:
+    """Take the next step of the survey if it is due and no other worker is taking it.
+
+    Returns the seconds until this worker should call again.
+    """
+    surveys = Survey.objects.using(using)
+    is_due = surveys.values_list("next_step_at", Now()).first()
+    if is_due is None:
+        surveys.bulk_create([Survey()], ignore_conflicts=True)
+    elif (rest := (is_due[0] - is_due[1]).total_seconds()) > 0:
+        return float(rest)
+    started = time.monotonic()
+    with index_scans_only(using):
+        survey = surveys.select_for_update(skip_locked=True).filter(next_step_at__lte=Now()).first()
+        if survey is None:
+            return _REST_BETWEEN_PASSES
+        found = SurveyPass(**survey.current)
+        if found.after_failed_run is None:
+            _add_tenants(found, using)
+        if found.after_failed_run is not None and _add_failed_runs(found, using):
+            rest = _REST_BETWEEN_PASSES
+            changes = {"current": {}, "finished": asdict(found), "finished_at": Now()}
+        else:
+            rest = max((time.monotonic() - started) * _REST_PER_SECOND, _SHORTEST_REST)
+            changes = {"current": asdict(found)}
+        surveys.update(next_step_at=Now() + timedelta(seconds=rest), **changes)
+    return float(rest)
+
+
+def _add_tenants(found: SurveyPass, using: str) -> None:
+    ring = Schedule.objects.using(using).filter(in_ring=True, ring_position__gt=found.after_position)
+    page = dict(ring.order_by("ring_position").values_list("ring_position", "pk")[:TENANTS_PER_STEP])
+    for tenant in measure(page.values(), Capacity(()), using):
+        found.add(tenant)
+    if len(page) == TENANTS_PER_STEP:
+        found.after_position = max(page)
+    else:
+        found.after_failed_run = 0
+
+
+def _add_failed_runs(found: SurveyPass, using: str) -> bool:
+    """Count the next failed runs, and return whether they were the last."""
+    failed = Run.objects.using(using).filter(status=Run.Status.FAILED, id__gt=found.after_failed_run or 0)
+    page = failed.order_by("id")[:FAILED_RUNS_PER_STEP].aggregate(number=CountRows("id"), last=Max("id"))
+    found.count("failed", page["number"])
+    found.after_failed_run = page["last"]
+    return bool(page["number"] < FAILED_RUNS_PER_STEP)

@@ -1,0 +1,107 @@
+-- The runs and the waits of the given tenants, from one snapshot. Each count stops at count_limit.
+--
+-- Where a count names the tenant as a range, only the tenant's own partial index has the order, whatever the
+-- statistics say.
+SELECT
+    part.scope_key,
+    ring.unfinished_count AS unfinished,
+    (
+        SELECT count(*) FROM (
+            (
+                SELECT FROM tenantfair_run
+                WHERE scope_key = part.scope_key AND tenant_admitted_at IS NULL AND wake_at <= statement_timestamp()
+                ORDER BY wake_at LIMIT %(count_limit)s
+            )
+            UNION ALL
+            (
+                SELECT FROM tenantfair_run
+                WHERE scope_key = part.scope_key AND tenant_admitted_at IS NOT NULL AND wake_at <= statement_timestamp()
+                ORDER BY wake_at LIMIT %(count_limit)s
+            )
+        ) AS runs
+    ) AS due,
+    (
+        SELECT count(*) FROM (
+            (
+                SELECT FROM tenantfair_run
+                WHERE scope_key = part.scope_key AND tenant_admitted_at IS NULL AND wake_at > statement_timestamp()
+                ORDER BY wake_at LIMIT %(count_limit)s
+            )
+            UNION ALL
+            (
+                SELECT FROM tenantfair_run
+                WHERE scope_key = part.scope_key AND tenant_admitted_at IS NOT NULL AND wake_at > statement_timestamp()
+                ORDER BY wake_at LIMIT %(count_limit)s
+            )
+        ) AS runs
+    ) AS scheduled,
+    (
+        SELECT count(*) FROM (
+            SELECT FROM tenantfair_run
+            WHERE scope_key BETWEEN part.scope_key AND part.scope_key AND status = 'waiting'
+            ORDER BY scope_key, id LIMIT %(count_limit)s
+        ) AS runs
+    ) AS waiting,
+    (
+        SELECT count(*) FROM (
+            SELECT FROM tenantfair_run
+            WHERE scope_key BETWEEN part.scope_key AND part.scope_key AND poisoned_at IS NOT NULL
+            ORDER BY scope_key, id LIMIT %(count_limit)s
+        ) AS runs
+    ) AS poisoned,
+    (
+        SELECT count(*) FROM (
+            SELECT FROM tenantfair_run
+            WHERE scope_key = part.scope_key AND claim_token IS NOT NULL AND claimed_at >= lease.cutoff
+            ORDER BY claimed_at LIMIT %(count_limit)s
+        ) AS runs
+    ) AS running,
+    (
+        SELECT count(*) FROM (
+            SELECT FROM tenantfair_run
+            WHERE scope_key = part.scope_key AND claim_token IS NOT NULL AND claimed_at < lease.cutoff
+            ORDER BY claimed_at LIMIT %(count_limit)s
+        ) AS runs
+    ) AS expired,
+    work.queues,
+    work.limits,
+    work.due_since,
+    work.ready_since,
+    -- A grant and a change of the tenant's limits both set updated_at. A finish may have freed a slot.
+    greatest(
+        part.updated_at,
+        (
+            SELECT max(finished_at) FROM (
+                SELECT finished_at FROM tenantfair_run
+                WHERE scope_key BETWEEN part.scope_key AND part.scope_key AND finished_at IS NOT NULL
+                ORDER BY scope_key DESC, id DESC LIMIT 4
+            ) AS latest
+            WHERE work.ready_since IS NOT NULL
+        )
+    ) AS moved_at,
+    statement_timestamp() AS now
+FROM unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
+CROSS JOIN LATERAL (SELECT * FROM tenantfair_partition WHERE scope_key = wanted.scope_key LIMIT 1) AS part
+CROSS JOIN LATERAL (SELECT * FROM tenantfair_schedule WHERE scope_key = part.scope_key AND in_ring LIMIT 1) AS ring
+CROSS JOIN (
+    SELECT
+        statement_timestamp() - make_interval(secs => max(lease_seconds)) AS cutoff,
+        bool_or(admission_mode = 'tenant_fair') IS TRUE AS has_limits
+    FROM tenantfair_policy
+) AS lease
+-- Due work by queue and by the limit that holds it back. The legacy engine has no limits.
+CROSS JOIN LATERAL (
+    SELECT
+        array_agg(queue_name) AS queues, array_agg(held_by) AS limits, array_agg(due_at) AS due_since,
+        array_agg(ready_at) AS ready_since
+    FROM (
+        SELECT
+            queue_name,
+            CASE WHEN lease.has_limits THEN reason END AS held_by,
+            min(due_at) AS due_at,
+            min(CASE WHEN lease.has_limits THEN least(ready_at, statement_timestamp()) ELSE due_at END) AS ready_at
+        FROM tenantfair_outlook(part.scope_key, statement_timestamp(), p_own_work => true)
+        WHERE due_at <= statement_timestamp()
+        GROUP BY 1, 2
+    ) AS due
+) AS work

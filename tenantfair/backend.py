@@ -6,7 +6,7 @@
 |---------------|-------------------------------------------------------------------------------------------|
 | `tenant`      | a callable without arguments, or its dotted path: the tenant of runs that are given none  |
 | `retry_limit` | how many attempts of a run may fail, instead of `TENANTFAIR["RETRY_LIMIT"]`               |
-| `database`    | the alias that holds the runs, instead of `TENANTFAIR["DATABASE"]`                        |
+| `database`    | the alias that holds the runs, instead of the tenant's database                           |
 
 A run's tenant is the one named by `for_tenant()`, else the one current by `tenant()`, else what the callable
 returns. A run without any is refused: it never lands in the tenantless scope by accident.
@@ -166,14 +166,14 @@ class TenantFairBackend(BaseTaskBackend):
                     tenant_id=self._tenant_of(task),
                     retry_limit=self._checked.retry_limit if options_of(task).retry_limit is None else None,
                 ),
-                using=self._database,
+                using=self._checked.database,
             )
         except (InvalidRun, InvalidTenant) as error:
             raise InvalidTask(str(error)) from error
         change(result, id=str(run_id), enqueued_at=enqueued_at)
         if not is_new:
             with suppress(RunNotFound):  # finished and pruned in this moment
-                view = runs.get(run_id, using=self._database)
+                view = runs.get(run_id, using=self._checked.database)
                 found = _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
                 return cast("TaskResult[P, R]", found)
             return result
@@ -189,7 +189,7 @@ class TenantFairBackend(BaseTaskBackend):
         from tenantfair.execution import UnknownTask, resolve
 
         try:
-            view = runs.get(result_id, using=self._database)
+            view = runs.get(result_id, using=self._checked.database)
         except (InvalidRun, RunNotFound) as error:
             raise TaskResultDoesNotExist(result_id) from error
         try:
@@ -236,10 +236,6 @@ class TenantFairBackend(BaseTaskBackend):
     @cached_property
     def _checked(self) -> Options:
         return Options.of(self.options, self.alias)
-
-    @property
-    def _database(self) -> str:
-        return self._checked.database or get_settings().database
 
     def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless | None:
         """Return whose run this will be; `InvalidTask` where there is no tenant and tenants are required."""

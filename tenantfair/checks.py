@@ -22,6 +22,7 @@ from tenantfair import schema
 from tenantfair.backend import Options, TenantFairBackend
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.databases import load_map
 from tenantfair.db.query_caches import cached_by_cacheops
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
@@ -171,6 +172,8 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     """E001, E002, E004: the settings can work, a default cap is there for the engine that needs one."""
     try:
         settings = get_settings()
+        if settings.database_for_tenant is not None:
+            load_map(settings.database_for_tenant)
     except ConfigurationError as error:
         return [_error("tenantfair.E001", str(error))]
     messages: list[CheckMessage] = []
@@ -220,7 +223,7 @@ def _our_entries() -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 def _aliases(settings: Settings) -> list[str]:
     """Return the aliases that hold runs: the one of the settings, then those that entries of TASKS name."""
-    found = {settings.database: None}
+    found = dict.fromkeys(settings.aliases)
     for alias, params in _our_entries():
         try:
             database = Options.of(params.get("OPTIONS", {}), alias).database
@@ -255,7 +258,7 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
     if not is_allowed:
         yield _error("tenantfair.E006", f"no router allows tenantfair's tables on the alias {alias!r}")
     # A router returns one alias only; queries for another domain name their alias explicitly.
-    if alias == settings.database:
+    if settings.aliases == (alias,):
         yield from _router_messages(alias)
 
 

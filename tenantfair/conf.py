@@ -39,6 +39,8 @@ class Settings:
     default_max_active_runs: int | None = None
     claim_commits: ClaimCommits = "synchronous"
     database: str = DEFAULT_DB_ALIAS
+    databases: tuple[str, ...] = ()
+    database_for_tenant: str | None = None
     concurrency: int = 10
     poll_interval: float = 1.0
     lease_seconds: int = 60
@@ -63,6 +65,11 @@ class Settings:
     # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
     periodic: dict[str, Any] = field(default_factory=dict, hash=False)
     retention: dict[str, float] = field(default_factory=dict, hash=False)
+
+    @property
+    def aliases(self) -> tuple[str, ...]:
+        """The aliases that hold tenants, with `database` first."""
+        return (self.database, *(alias for alias in self.databases if alias != self.database))
 
     @property
     def heartbeat_seconds(self) -> float:
@@ -101,6 +108,27 @@ def _alias(name: str, value: object) -> str:
     if not isinstance(value, str) or value not in django_settings.DATABASES:
         raise ConfigurationError(f"{SETTING}[{name!r}] must name a key of DATABASES, not {value!r}")
     return value
+
+
+def _databases(values: dict[str, Any]) -> None:
+    """Validate DATABASES and DATABASE_FOR_TENANT in `values`, and choose DATABASE among them."""
+    listed, path = values.pop("databases", None), values.get("database_for_tenant")
+    if path is not None and not isinstance(path, str):
+        raise ConfigurationError(f"{SETTING}['DATABASE_FOR_TENANT'] must be a dotted path, not {path!r}")
+    if listed is None:
+        if path is not None:
+            raise ConfigurationError(
+                f"{SETTING}['DATABASE_FOR_TENANT'] needs {SETTING}['DATABASES'], a list of aliases"
+            )
+        return
+    if not isinstance(listed, (list, tuple)) or not listed:
+        raise _refused("DATABASES", "a list of aliases", listed, 'make a list of it with text.split(",")')
+    aliases = values["databases"] = tuple(_alias("DATABASES", alias) for alias in listed)
+    if len(set(aliases)) < len(aliases):
+        raise ConfigurationError(f"{SETTING}['DATABASES'] names an alias twice: {listed!r}")
+    first = values.setdefault("database", DEFAULT_DB_ALIAS if DEFAULT_DB_ALIAS in aliases else aliases[0])
+    if first not in aliases:
+        raise ConfigurationError(f"{SETTING}['DATABASE'] = {first!r} must be in {SETTING}['DATABASES']")
 
 
 def _boolean(name: str, value: object) -> bool:
@@ -266,6 +294,7 @@ def _validated(raw: object) -> Settings:
         # None is valid only for the second.
         if values.get(name.lower()) is not None or (name == "DATABASE" and name.lower() in values):
             _alias(name, values[name.lower()])
+    _databases(values)
     for name in ("LISTEN", "LOG_TENANTS"):
         if name.lower() in values:
             _boolean(name, values[name.lower()])

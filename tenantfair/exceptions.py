@@ -2,6 +2,8 @@
 
 TenantFairError
 ├── ConfigurationError          settings say something that cannot work
+│   └── UnknownDatabase         an alias outside TENANTFAIR["DATABASES"]; nothing was written
+├── DatabasesUnavailable        an action on all databases was done on some only
 ├── SchemaMismatch              the database is not the one this version needs
 ├── ClaimUnavailable            nothing was claimed, nothing was changed; `reason` says why
 ├── InvalidTenant (ValueError)  a tenant id that cannot name a scope
@@ -33,6 +35,7 @@ from uuid import UUID
 __all__ = [
     "ClaimUnavailable",
     "ConfigurationError",
+    "DatabasesUnavailable",
     "DoNotRetry",
     "InactiveEngine",
     "InvalidCap",
@@ -55,6 +58,7 @@ __all__ = [
     "TenantFairError",
     "TransactionLeftOpen",
     "UniqueKeyTaken",
+    "UnknownDatabase",
 ]
 
 
@@ -64,6 +68,30 @@ class TenantFairError(Exception):
 
 class ConfigurationError(TenantFairError):
     """A setting is missing or cannot work; the message names it and the line to write."""
+
+
+class UnknownDatabase(ConfigurationError):
+    """`alias` is not in `TENANTFAIR["DATABASES"]`; nothing was written."""
+
+    def __init__(self, alias: object, message: str) -> None:
+        self.alias = alias
+        super().__init__(alias, message)
+
+    def __str__(self) -> str:
+        return str(self.args[1])
+
+
+class DatabasesUnavailable(TenantFairError):
+    """An action on all databases was done on those in `done`. Those in `unavailable` did not answer."""
+
+    def __init__(self, unavailable: list[str], done: list[str]) -> None:
+        self.unavailable = unavailable
+        self.done = done
+        super().__init__(unavailable, done)
+
+    def __str__(self) -> str:
+        done = ", ".join(self.done) or "none"
+        return f"cannot use the database {', '.join(self.unavailable)}; done on: {done}"
 
 
 class SchemaMismatch(TenantFairError):

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import os
 import time
+from datetime import datetime
 from uuid import UUID
+
+from django.utils.crypto import salted_hmac
 
 __all__ = ["new_run_id"]
 
@@ -25,3 +28,11 @@ def new_run_id() -> UUID:
     fraction = nanoseconds * 4096 // 1_000_000
     random = int.from_bytes(os.urandom(8)) >> 2
     return UUID(int=milliseconds << 80 | fraction << 64 | random | _VERSION_AND_VARIANT)
+
+
+def derived_run_id(moment: datetime, name: str) -> UUID:
+    """Return the one version 7 UUID of `name` at `moment`. It cannot be guessed without SECRET_KEY."""
+    digest = salted_hmac("tenantfair.run_ids", f"{name}:{moment.timestamp()}", algorithm="sha256").digest()
+    return UUID(
+        int=int(moment.timestamp() * 1000) << 80 | int.from_bytes(digest[:8]) >> 2 | _VERSION_AND_VARIANT
+    )

@@ -14,17 +14,17 @@ import logging
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
+from itertools import chain
 from typing import Any
 
 from django.db import connections
 from django.db.models import F
 from psycopg.pq import TransactionStatus
 
-from tenantfair import claim, payloads, periodic, policy, runs
+from tenantfair import claim, databases, payloads, periodic, policy, runs
 from tenantfair.claim.base import Lease
 from tenantfair.claim.queues import validate_queues
 from tenantfair.compat import AnyTask, InvalidTask, Task
-from tenantfair.conf import get_settings
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
 from tenantfair.models import Run
@@ -67,15 +67,18 @@ def drain(
     Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
     django-tenants the test's schema is restored after each task.
     """
-    alias = using if using is not None else get_settings().database
-    names = validate_queues(queues)
-    until = _moment(now, alias)
-    policy.synchronize(using=alias)
-    if until is not None:
-        periodic.fire_due(using=alias, now=until)
+    aliases, names = databases.aliases(using), validate_queues(queues)
+    until = _moment(now, aliases[0])
+    for alias in aliases:
+        policy.synchronize(using=alias)
+        if until is not None:
+            periodic.fire_due(using=alias, now=until)
     outcomes: list[Outcome] = []
-    for leases in _batches(alias, names, until):
-        for lease in leases:
+    # A task may enqueue for a tenant of a database that has had its turn.
+    pending = list(aliases)
+    while pending:
+        alias, before = pending.pop(0), len(outcomes)
+        for lease in chain.from_iterable(_batches(alias, names, until)):
             if len(outcomes) == limit:
                 raise RuntimeError(
                     f"drain() has run {limit} attempts and is not done; {lease.task_path} is due again"
@@ -84,6 +87,8 @@ def drain(
             runs.finish([_backed_off(outcomes[-1])], using=alias)
             if until is not None:
                 _count_delay_from_due_time(outcomes[-1], alias)
+        if len(outcomes) > before:
+            pending += [other for other in aliases if other != alias and other not in pending]
     return outcomes
 
 
@@ -95,7 +100,7 @@ def enqueued(
     kwargs: Mapping[str, Any] | None = None,
     using: str | None = None,
 ) -> list[RunView]:
-    """Return the runs that match all that is given, finished ones included, in the order of their enqueue.
+    """Return the runs that match all that is given, finished ones too, by database and order of enqueue.
 
     A task bound by `for_tenant()` gives the tenant too. Arguments are compared whole, as JSON stores them.
     """
@@ -103,7 +108,7 @@ def enqueued(
         raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
     if using is None and task is not None:
         using = getattr(getattr(task.get_backend(), "run_defaults", None), "database", None)
-    found = Run.objects.using(_arguments.database(using)).order_by("pk")
+    found = Run.objects.order_by("pk")
     if task is not None:
         found = found.filter(task_path=task.module_path)
     if (tenant := getattr(task, "tenant", None) if tenant_id is None else tenant_id) is not None:
@@ -111,7 +116,9 @@ def enqueued(
     for name, value in (("args", args), ("kwargs", kwargs)):
         if value is not None:
             found = found.filter(**{name: json.loads(payloads.encode(value, what=name))})
-    return views(found)
+    return [
+        run for alias in databases.aliases(using) for run in views(found.using(_arguments.database(alias)))
+    ]
 
 
 def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: Any) -> list[RunView]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.claim_support import Bench, bench
+from tests.support.many_databases import east  # noqa: F401 - a fixture
 
 pytest.register_assert_rewrite("tests.support.model_check")
 

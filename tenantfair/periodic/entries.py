@@ -12,6 +12,7 @@ from asgiref.sync import iscoroutinefunction
 from django.conf import settings as django_settings
 from django.utils.module_loading import import_string
 
+from tenantfair import databases
 from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
@@ -54,6 +55,17 @@ class Entry:
         """The alias that the task's backend names for its runs, if it names one."""
         defaults = getattr(self.task.get_backend(), "run_defaults", None)
         return defaults.database if isinstance(defaults, RunDefaults) else None
+
+    def aliases(self) -> tuple[str, ...]:
+        """Return the databases that keep ticks of this entry. Each enqueues for its own tenants only."""
+        if self.database is not None:
+            return (self.database,)
+        aliases = databases.aliases()
+        return aliases[:1] if self.tenants is None and self.tenant is TENANTLESS else aliases
+
+    def database_of(self, tenant: str | Tenantless) -> str:
+        """Return the alias that holds the runs of `tenant`."""
+        return databases.for_tenant(None if tenant is TENANTLESS else tenant, self.database)
 
     def skips(self, tick: datetime, now: datetime) -> bool:
         """Return whether `tick`, found at `now`, gets no runs."""

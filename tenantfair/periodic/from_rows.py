@@ -5,18 +5,23 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
 from django.db import transaction
 
+from tenantfair import databases
 from tenantfair.db import sqlstates
+from tenantfair.exceptions import RunExists
 from tenantfair.payloads import safe_error_text
 from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, InvalidEntry, read
 from tenantfair.periodic.reports import Reports, summary
 from tenantfair.periodic.schedules import INSTANT
+from tenantfair.run_ids import derived_run_id
 from tenantfair.runs.enqueuing import create
 
 # Each row takes a savepoint, and PostgreSQL gets slower beyond 64 of them in a transaction.
@@ -90,7 +95,17 @@ class RowTicker:
         fired = None if tick is None or entry.skips(tick, now) else tick
         fetch(self._using, "periodic_advance_row", id=row["id"], fired=fired, following=following)
         if fired is not None:
-            create(entry.run(entry.tenant, fired), using=self._using)
+            self._enqueue(row["id"], entry, fired)
         if tick is None:
             return None
         return partial(self._reports.recorded, f"#{row['id']}", tick, None if fired is None else 1)
+
+    def _enqueue(self, row_id: int, entry: Entry, tick: datetime) -> None:
+        run = entry.run(entry.tenant, tick)
+        alias = entry.database_of(entry.tenant) if self._using in databases.aliases() else self._using
+        if alias == self._using:
+            create(run, using=alias)
+            return
+        # The run is committed before the row's tick. If that commit is lost, the id prevents a second run.
+        with suppress(RunExists):
+            create(replace(run, run_id=derived_run_id(tick, f"{self._using}:{row_id}")), using=alias)

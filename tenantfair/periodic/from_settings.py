@@ -16,7 +16,7 @@ from django.db import transaction
 from tenantfair import runs
 from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import InvalidTenant
+from tenantfair.exceptions import InvalidTenant, UnknownDatabase
 from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, read_named
 from tenantfair.periodic.reports import Reports
@@ -94,7 +94,7 @@ class SettingsTicker:
         return wait
 
     def _fire_entry(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> float:
-        if (entry.database or get_settings().database) != self._using:
+        if self._using not in entry.aliases():
             return math.inf
         start = self._open_from(name, entry, stored, now)
         fan_out = self._fan_outs.get(name)
@@ -104,12 +104,14 @@ class SettingsTicker:
         tick = fan_out.tick if fan_out else entry.schedule.latest(start, now)
         if tick is None:
             return (entry.schedule.first_from(start) - now).total_seconds()
-        tenants: Tenants | None = [entry.tenant]
+        tenants: Tenants | None
         if fan_out is None and entry.skips(tick, now):
             tenants = None
-        elif (callable_ := entry.tenants) is not None:
+        elif (callable_ := entry.tenants) is None:
+            tenants = [entry.tenant] if entry.database_of(entry.tenant) == self._using else []
+        else:
             if fan_out is None:
-                fan_out = _FanOut(tick, self._start(lambda: self._list(name, callable_)))
+                fan_out = _FanOut(tick, self._start(lambda: self._list(name, entry, callable_)))
                 self._fan_outs[name] = fan_out
             if not fan_out.tenants.done():
                 if time.monotonic() >= fan_out.report_at:
@@ -137,11 +139,13 @@ class SettingsTicker:
             if not fetch(self._using, "periodic_take_tick", name=name, tick=tick):
                 return False
             runs.enqueue_many((entry.run(tenant, tick) for tenant in tenants or ()), using=self._using)
-        self._reports.recorded(repr(name), tick, None if tenants is None else len(tenants))
+        # Every database records the tick, so that a tenant that moves there does not get it again.
+        if tenants or entry.database_of(entry.tenant) == self._using:
+            self._reports.recorded(repr(name), tick, None if tenants is None else len(tenants))
         return True
 
-    def _list(self, name: str, tenants: Callable[[], Iterable[object]]) -> Tenants:
-        """Return the valid ids that the callable gives, each once and in its order."""
+    def _list(self, name: str, entry: Entry, tenants: Callable[[], Iterable[object]]) -> Tenants:
+        """Return the valid ids of this database that the callable gives, each once and in its order."""
         valid: dict[str | Tenantless, None] = {}
         errors = []
         try:
@@ -156,8 +160,10 @@ class SettingsTicker:
             raise RuntimeError(f"the tenants callable raised {type(error).__name__}") from error
         for tenant in listed:
             try:
-                valid[TENANTLESS if tenant is TENANTLESS else validate_tenant(tenant)] = None
-            except InvalidTenant as error:
+                key: str | Tenantless = TENANTLESS if tenant is TENANTLESS else validate_tenant(tenant)
+                if entry.database_of(key) == self._using:
+                    valid[key] = None
+            except (InvalidTenant, UnknownDatabase) as error:
                 errors.append(error)
         if errors:
             self._reports.bad_tenants(repr(name), len(errors), errors[0])

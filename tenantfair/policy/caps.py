@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 
@@ -9,7 +10,7 @@ from django.db import connections, models, transaction
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import audit, wakeups
+from tenantfair import audit, databases, wakeups
 from tenantfair.conf import LeaseRecovery, Share, get_settings
 from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion
 from tenantfair.models import Partition, Policy
@@ -74,7 +75,7 @@ def describe(row: Policy) -> DefaultPolicy:
 
 def get_default(*, using: str | None = None) -> DefaultPolicy:
     """Return the domain's values; before the first boot `cap` is None and `version` 0."""
-    row = Policy.objects.using(using or get_settings().database).filter(id=1).first()
+    row = Policy.objects.using(databases.aliases(using)[0]).filter(id=1).first()
     return PRISTINE if row is None else describe(row)
 
 
@@ -88,6 +89,25 @@ def write_policy(alias: str, expected: int | None, **values: Any) -> DefaultPoli
     return describe(policy.get())
 
 
+def write_each(
+    write: Callable[[str, int | None], DefaultPolicy], expected: int | None, using: str | None
+) -> DefaultPolicy:
+    """Call `write` in a transaction on `using`, or else on each database, and return the first result.
+
+    Versions differ between databases. `expected` is that of the first, which `get_default()` reads, and no
+    other is written unless it fits.
+    """
+    validate_version(expected)
+
+    def write_on(alias: str, version: int | None = None) -> DefaultPolicy:
+        with audit.attributed(alias):
+            return write(alias, version)
+
+    first = databases.aliases(using)[0]
+    checked = {} if expected is None else {first: write_on(first, expected)}
+    return databases.on_each(lambda alias: checked.get(alias) or write_on(alias), using)[first]
+
+
 def put_default(cap: int, *, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
     """Set the default cap and return the policy as it is then.
 
@@ -96,15 +116,16 @@ def put_default(cap: int, *, expected_version: int | None = None, using: str | N
     `InvalidVersion`, `StaleVersion`.
     """
     validate_cap(cap)
-    validate_version(expected_version)
-    alias = using or get_settings().database
-    with audit.attributed(alias):
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
         restore_row(alias)
         found = write_policy(
-            alias, expected_version, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
+            alias, expected, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
         )
         announce(Policy, using=alias, scope_key=None, cap=cap, version=found.version)
-    return found
+        return found
+
+    return write_each(write, expected_version, using)
 
 
 def put_scan_budget(
@@ -115,11 +136,12 @@ def put_scan_budget(
     Raises `InvalidScanBudget`, `InvalidVersion`, `NotInitialized`, `StaleVersion`.
     """
     validate_scan_budget(budget)
-    validate_version(expected_version)
-    alias = using or get_settings().database
-    with audit.attributed(alias):
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
         _require_initialized(alias)
-        return write_policy(alias, expected_version, scan_budget=budget)
+        return write_policy(alias, expected, scan_budget=budget)
+
+    return write_each(write, expected_version, using)
 
 
 def put_override(
@@ -133,7 +155,7 @@ def put_override(
     scope_key = validate_scope(tenant_id)
     validate_cap(cap)
     validate_version(expected_version)
-    alias = using or get_settings().database
+    alias = databases.for_tenant(scope_key, using)
     with audit.attributed(alias):
         _require_initialized(alias)
         if expected_version:
@@ -154,7 +176,7 @@ def reset_override(
     """
     scope_key = validate_scope(tenant_id)
     validate_version(expected_version)
-    alias = using or get_settings().database
+    alias = databases.for_tenant(scope_key, using)
     with audit.attributed(alias):
         _require_initialized(alias)
         version = _update_override(alias, scope_key, None, expected_version)

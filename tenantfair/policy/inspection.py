@@ -9,7 +9,8 @@ from typing import Any, Final, Literal
 from django.db import connections
 from django.db.models import Q
 
-from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair import databases
+from tenantfair.conf import MAX_CAP
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
@@ -30,7 +31,7 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     transaction's own runs are counted first, which locks their counts until it ends.
     """
     scope_key = validate_scope(tenant_id)
-    row = _rows([scope_key], using or get_settings().database)[0]
+    row = _rows([scope_key], databases.for_tenant(scope_key, using))[0]
     if not row.pop("initialized"):
         raise NotInitialized
     if row["mode"] != "tenant_fair":
@@ -41,7 +42,7 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
 def inspect_many(
     scope_keys: Iterable[TenantKey], *, count_limit: int | None = None, using: str | None = None
 ) -> dict[str, Inspection]:
-    """Return the inspections of up to a few hundred scopes by scope key, from one statement.
+    """Return the inspections of up to a few hundred scopes by scope key, from one statement per database.
 
     Never refuses: in a legacy domain `mode` says so, and before the first boot `cap` is None.
 
@@ -50,20 +51,23 @@ def inspect_many(
     """
     if count_limit is not None and (type(count_limit) is not int or not 1 <= count_limit <= MAX_CAP):
         raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {count_limit!r}")
-    rows = _rows(
-        list(dict.fromkeys(map(tenant_text, scope_keys))), using or get_settings().database, count_limit
-    )
+    by_alias: dict[str, list[str]] = {}
+    for key in dict.fromkeys(map(tenant_text, scope_keys)):
+        by_alias.setdefault(databases.for_tenant(key, using), []).append(key)
+    rows = [row for alias, keys in by_alias.items() for row in _rows(keys, alias, count_limit)]
     for row in rows:
         del row["initialized"]
     return {row["scope_key"]: _decode(row) for row in rows}
 
 
 def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
-    """Return up to `limit` scope keys in ring order: of scopes with unfinished runs or with any option."""
-    scopes = Partition.objects.using(using or get_settings().database).filter(
-        Q(schedule__in_ring=True) | CONFIGURED
+    """Return up to `limit` keys of scopes with unfinished runs or any option, by database and ring order."""
+    scopes = Partition.objects.filter(Q(schedule__in_ring=True) | CONFIGURED).order_by(
+        "schedule__ring_position"
     )
-    return list(scopes.order_by("schedule__ring_position").values_list("scope_key", flat=True)[:limit])
+    keys = scopes.values_list("scope_key", flat=True)
+    found = (key for alias in databases.aliases(using) for key in keys.using(alias)[:limit])
+    return list(dict.fromkeys(found))[:limit]
 
 
 def _rows(scope_keys: list[str], alias: str, count_limit: int | None = None) -> list[dict[str, Any]]:

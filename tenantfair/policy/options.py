@@ -8,8 +8,7 @@ from typing import Any, Final
 from django.db.models import BigIntegerField, F, Func, Q, QuerySet, Value
 from django.db.models.functions import Now
 
-from tenantfair import audit, wakeups
-from tenantfair.conf import get_settings
+from tenantfair import audit, databases, wakeups
 from tenantfair.exceptions import InvalidOption, StaleVersion
 from tenantfair.models import Partition
 from tenantfair.policy.caps import require_scheduler
@@ -113,7 +112,9 @@ def _write(
     using: str | None,
 ) -> TenantOptions:
     validate_version(expected)
-    alias = using or get_settings().database
+    alias = databases.for_tenant(scope_key, using)
+    if isinstance(parent, str) and databases.for_tenant(parent, using) != alias:
+        raise InvalidOption("parent", f"{parent!r} is on another database than {scope_key!r}")
     partitions = Partition.objects.using(alias)
     while True:
         try:

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tenantfair import audit, wakeups
-from tenantfair.conf import get_settings
+from tenantfair import wakeups
 from tenantfair.models import Policy
-from tenantfair.policy.caps import require_scheduler, write_policy
-from tenantfair.policy.records import DefaultPolicy, validate_queue, validate_version
+from tenantfair.policy.caps import require_scheduler, write_each, write_policy
+from tenantfair.policy.records import DefaultPolicy, validate_queue
 
 
 def pause_domain(*, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
@@ -47,11 +46,11 @@ def resume_queue(
 def _change(
     columns: Callable[[Policy], dict[str, Any]], expected: int | None, using: str | None
 ) -> DefaultPolicy:
-    validate_version(expected)
-    alias = using or get_settings().database
-    with audit.attributed(alias):
+    def write(alias: str, version: int | None) -> DefaultPolicy:
         require_scheduler(alias)
         row = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
-        written = write_policy(alias, expected, **columns(row))
+        written = write_policy(alias, version, **columns(row))
         wakeups.request(alias)
-    return written
+        return written
+
+    return write_each(write, expected, using)

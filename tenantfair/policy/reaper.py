@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from django.db.models import Case, F, When
 
-from tenantfair import audit
-from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidOption
-from tenantfair.policy.caps import restore_row, write_policy
-from tenantfair.policy.records import DefaultPolicy, validate_version
+from tenantfair.policy.caps import restore_row, write_each, write_policy
+from tenantfair.policy.records import DefaultPolicy
 
 
 def put_reaper(
@@ -31,11 +29,12 @@ def put_reaper(
     for name, value in gates.items():
         if not isinstance(value, bool):
             raise InvalidOption(name, f"{name} is True or False, not {value!r:.80}")
-    validate_version(expected_version)
-    alias = using or get_settings().database
     columns = {f"reaper_{name}": value for name, value in gates.items()}
     # A policy without a default cap keeps version 0, and a legacy domain may never get one.
     version = Case(When(initialized_at=None, then=F("policy_version")), default=F("policy_version") + 1)
-    with audit.attributed(alias):
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
         restore_row(alias)
-        return write_policy(alias, expected_version, policy_version=version, **columns)
+        return write_policy(alias, expected, policy_version=version, **columns)
+
+    return write_each(write, expected_version, using)

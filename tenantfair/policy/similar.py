@@ -9,7 +9,7 @@ from typing import Final
 from django.db.models import F, OuterRef, Q, QuerySet, Subquery
 from django.db.models.lookups import IsNull
 
-from tenantfair.conf import get_settings
+from tenantfair import databases
 from tenantfair.display import is_visible
 from tenantfair.models import Partition, Run
 from tenantfair.tenants import validate_scope, validate_tenant
@@ -24,7 +24,8 @@ def is_known(tenant_id: str | None, *, using: str | None = None) -> bool:
 
     A scope with an override is forgotten if all its runs were pruned and none of them had ever started.
     """
-    return _known(using).filter(scope_key=validate_scope(tenant_id)).exists()
+    scope_key = validate_scope(tenant_id)
+    return _known(databases.for_tenant(scope_key, using)).filter(scope_key=scope_key).exists()
 
 
 def similar_tenants(tenant_id: str, *, limit: int = 3, using: str | None = None) -> list[str]:
@@ -35,7 +36,8 @@ def similar_tenants(tenant_id: str, *, limit: int = 3, using: str | None = None)
     """
     typed = validate_tenant(tenant_id)
     wanted = _fold(typed)
-    keys = Partition.objects.using(using or get_settings().database).values_list("scope_key", flat=True)
+    alias = databases.for_tenant(typed, using)
+    keys = Partition.objects.using(alias).values_list("scope_key", flat=True)
     nearby: set[str] = set()
     for spelling in {typed, wanted, wanted.upper(), wanted.title()}:
         nearby.update(keys.filter(scope_key__gte=spelling).order_by("scope_key")[:NEIGHBOURS])
@@ -46,17 +48,17 @@ def similar_tenants(tenant_id: str, *, limit: int = 3, using: str | None = None)
         matcher.set_seq1(_fold(key))
         if matcher.quick_ratio() >= _LEAST_SIMILARITY and (score := matcher.ratio()) >= _LEAST_SIMILARITY:
             scores[key] = score
-    known = _known(using).filter(scope_key__in=scores).values_list("scope_key", flat=True)
+    known = _known(alias).filter(scope_key__in=scores).values_list("scope_key", flat=True)
     return sorted(known, key=lambda key: (-scores[key], key))[:limit]
 
 
-def _known(using: str | None) -> QuerySet[Partition]:
+def _known(alias: str) -> QuerySet[Partition]:
     # EXISTS may be planned as a scan of all runs. Only the history index has this range in this order.
     key = OuterRef("scope_key")
     finished = Run.objects.filter(scope_key__gte=key, scope_key__lte=key, finished_at__isnull=False)
     first_finished = Subquery(finished.order_by("scope_key", "id").values("id")[:1])
     # A partition that nobody has edited (version 0) can only have been created by a run.
-    return Partition.objects.using(using or get_settings().database).filter(
+    return Partition.objects.using(alias).filter(
         Q(partition_version=0)
         | Q(group_key=F("scope_key"))
         | Q(admission_epoch__gt=0)

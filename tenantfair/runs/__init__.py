@@ -2,7 +2,7 @@
 
 The holder of a lease calls `heartbeat`, `checkpoint`, `finish` and `settle`, which check its claim token.
 Any code may call the other functions.
-`using=None` is the database that the settings name; for an enqueue, that of the task's backend.
+With `using=None`, `tenantfair.databases` finds the database of the tenant or the run.
 """
 
 from tenantfair.runs.batches import BulkResult

@@ -9,7 +9,7 @@ from uuid import UUID
 from django.conf import settings
 from django.utils import timezone
 
-from tenantfair.conf import get_settings
+from tenantfair import databases
 from tenantfair.exceptions import InvalidRun
 from tenantfair.schema import require_postgresql
 
@@ -20,7 +20,7 @@ _LABEL_BYTES: Final = 255
 
 def database(using: str | None) -> str:
     """Return `using`, or the alias that the settings name; `SchemaMismatch` unless it is PostgreSQL."""
-    alias = using if using is not None else get_settings().database
+    alias = databases.aliases(using)[0]
     require_postgresql(alias)
     return alias
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from datetime import datetime, timedelta
 from typing import Any
 from uuid import UUID
@@ -36,9 +37,9 @@ def enqueue(
     """Create one run of `task` and return its id.
 
     It takes part in the caller's transaction: others see it if and only if that commits. Without `using` it
-    goes where the task's backend keeps its runs. Raises `InvalidTenant`, `InvalidPayload` or `InvalidRun`
-    before anything is written, and `RunExists` when `run_id` is taken; the caller's transaction stays usable
-    in every case.
+    goes to the database of the task's backend, or else of the tenant. Raises `InvalidTenant`,
+    `InvalidPayload`, `InvalidRun` or `UnknownDatabase` before anything is written, and `RunExists` when
+    `run_id` is taken; the caller's transaction stays usable in every case.
 
     While an unfinished run of this tenant and task has `unique_key`, its id is returned and nothing is
     written. If an open transaction has written that run, the call waits for the transaction to end.
@@ -62,7 +63,7 @@ def create(new: NewRun, *, using: str | None = None) -> _keyed.Enqueued:
     """Do what `enqueue` does, and return the run's id, when it was enqueued, and whether it is new."""
     preparation = Preparation()
     columns = preparation.columns(new)
-    alias = preparation.database(using)
+    alias = preparation.database(new, columns, using)
     if columns.unique_key is not None:
         return _keyed.insert(alias, [columns])[0]
     enqueued_at = _insert(alias, columns)
@@ -74,22 +75,41 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
     """Create all of `runs` or none of them, and return their ids in the same order.
 
     All are checked before the first is written. `RunExists` names one id that is taken or given twice.
-    Without `using` all tasks must belong to one database, for there is one transaction; else `InvalidRun`.
-    A run whose unique key is taken, also by an earlier one of `runs`, gets the id of the run that has it.
+    Without `using`, the tasks' backends must name one database; else `InvalidRun`. A run whose unique key is
+    taken, also by an earlier one of `runs`, gets the id of the run that has it.
+
+    Runs of tenants on several databases are all written before any is committed. The commits follow one
+    another, so a database that fails in that moment leaves the runs of the others.
     """
     preparation = Preparation()
-    prepared = [preparation.columns(new) for new in runs]
-    ids = [columns.run_id for columns in prepared]
+    prepared = [(new, preparation.columns(new)) for new in runs]
+    ids = [columns.run_id for _, columns in prepared]
     if len(set(ids)) < len(ids):
         raise RunExists(Counter(ids).most_common(1)[0][0])
-    alias = preparation.database(using)
-    if any(columns.unique_key for columns in prepared):
-        return [found.run_id for found in _keyed.insert(alias, prepared)]
-    if prepared:
-        with _copying.duplicates_as_run_exists(), transaction.atomic(using=alias):
-            _copying.copy(alias, prepared)
-            wakeups.request(alias, due={columns.run_after or columns.delay for columns in prepared})
-    return ids
+    if using is None:
+        preparation.require_one_domain()
+    by_alias: dict[str, list[Columns]] = {}
+    for new, columns in prepared:
+        by_alias.setdefault(preparation.database(new, columns, using), []).append(columns)
+    taken: dict[UUID, UUID] = {}
+    with ExitStack() as transactions:
+        # In one order, because no server would notice a deadlock between two of them.
+        for alias in sorted(by_alias):
+            if len(by_alias) > 1:
+                transactions.enter_context(transaction.atomic(using=alias))
+            taken |= _insert_many(alias, by_alias[alias])
+    return [taken.get(run_id, run_id) for run_id in ids] if taken else ids
+
+
+def _insert_many(alias: str, rows: list[Columns]) -> dict[UUID, UUID]:
+    """Insert `rows`; for each whose unique key is taken, return the id of the run that has the key."""
+    if any(columns.unique_key for columns in rows):
+        found = zip(rows, _keyed.insert(alias, rows), strict=True)
+        return {row.run_id: run.run_id for row, run in found if run.run_id != row.run_id}
+    with _copying.duplicates_as_run_exists(), transaction.atomic(using=alias):
+        _copying.copy(alias, rows)
+        wakeups.request(alias, due={columns.run_after or columns.delay for columns in rows})
+    return {}
 
 
 def _insert(alias: str, columns: Columns) -> datetime:

@@ -14,7 +14,7 @@ from django.db import IntegrityError, OperationalError, transaction
 from django.db.models import JSONField, Value
 from django.db.models.functions import Cast, Now
 
-from tenantfair import payloads, wakeups
+from tenantfair import databases, payloads, wakeups
 from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
@@ -109,7 +109,10 @@ def _pending(signals: Sequence[Any]) -> Cast:
 
 def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     wanted = _arguments.run_id(run_id)
-    alias = _arguments.database(using)
+    return databases.search(lambda alias: _change_on(_arguments.database(alias), wanted, decide), using)
+
+
+def _change_on(alias: str, wanted: UUID, decide: Decision) -> RunView:
     try:
         return _statements.retried(alias, lambda: _change_once(wanted, alias, decide))
     except OperationalError as error:

@@ -11,7 +11,7 @@ from types import NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from tenantfair import payloads
+from tenantfair import databases, payloads
 from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import Settings, get_settings
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
@@ -88,7 +88,7 @@ class _Known(NamedTuple):
     backend: str
     retry_limit: int
     priority: int
-    database: str
+    database: str | None
     options: TaskOptions | None
 
 
@@ -100,6 +100,7 @@ class Preparation:
         # Keyed by identity: equal tasks may belong to different tenants. The task is kept, so the key is too.
         self._tasks: dict[int, _Known] = {}
         self._tenants: set[str] = set()
+        self._aliases: dict[tuple[str | None, str | None], str] = {}
 
     def columns(self, new: NewRun) -> Columns:
         """Return the row for `new`; `InvalidRun`, `InvalidTenant` or `InvalidPayload` says what is wrong."""
@@ -134,17 +135,22 @@ class Preparation:
             None if key is None else _unique_key(key),
         )
 
-    def database(self, using: str | None) -> str:
-        """Return `using`, else the alias that holds the runs of all tasks met; `InvalidRun` for several."""
-        if using is not None:
-            return _arguments.database(using)
-        found = {known.database for known in self._tasks.values()} or {self._settings.database}
+    def database(self, new: NewRun, columns: Columns, using: str | None) -> str:
+        """Return the alias for a prepared run: `using`, else its backend's, else its tenant's."""
+        chosen = self._tasks[id(new.task)].database if using is None else using
+        key = chosen, columns.tenant_id
+        if key not in self._aliases:
+            self._aliases[key] = _arguments.database(databases.for_tenant(columns.tenant_id, chosen))
+        return self._aliases[key]
+
+    def require_one_domain(self) -> None:
+        """Raise `InvalidRun` if the backends of the tasks met name different databases."""
+        found = {known.database or self._settings.database for known in self._tasks.values()}
         if len(found) > 1:
             raise InvalidRun(
                 f"the tasks belong to several databases ({', '.join(sorted(found))}): enqueue those of each"
                 " database by a call of its own, or name one by using="
             )
-        return _arguments.database(found.pop())
 
     def _known(self, task: object) -> _Known:
         if not isinstance(task, Task):
@@ -165,7 +171,7 @@ class Preparation:
             alias,
             self._settings.retry_limit if limit is None else limit,
             task_priority(task),
-            database or self._settings.database,
+            database,
             # A task without options may be enqueued for a signature that only the workers have yet.
             None if options == NO_OPTIONS else options,
         )

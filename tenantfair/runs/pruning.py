@@ -21,6 +21,7 @@ from django.db.models import (
 from django.db.models.deletion import Collector
 from django.db.models.signals import post_delete
 
+from tenantfair import databases
 from tenantfair.models import Run
 from tenantfair.runs import _arguments
 from tenantfair.sql import load
@@ -54,11 +55,15 @@ def prune(
     every foreign key; signals of deletion are not sent then. Partitions stay.
     """
     _arguments.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
-    alias = _arguments.database(using)
-    pruning = _Pruning(alias, cutoff(older_than, using=alias), batch_size, dry_run)
-    while pruning.step():
-        pass
-    return PruneResult(pruning.deleted, pruning.protected)
+
+    def prune_on(alias: str) -> _Pruning:
+        pruning = _Pruning(alias, cutoff(older_than, using=alias), batch_size, dry_run)
+        while pruning.step():
+            pass
+        return pruning
+
+    done = databases.on_each(prune_on, using).values()
+    return PruneResult(sum(each.deleted for each in done), sum(each.protected for each in done))
 
 
 def prune_in_batches(status: str, older_than: timedelta, batch_size: int, *, using: str) -> Iterator[int]:

@@ -10,6 +10,7 @@ from uuid import UUID
 from django.db import connections
 from django.db.models import Case, CharField, DateTimeField, F, Func, Q, QuerySet, Value, When
 
+from tenantfair import databases
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
 from tenantfair.runs import _arguments
@@ -101,10 +102,14 @@ _STORED: Final = [column.name for column in fields(RunView) if column.name not i
 def get(run_id: UUID | str, *, using: str | None = None) -> RunView:
     """Return the run as it stands now. Raises `RunNotFound`, or `InvalidRun` for what is not a UUID."""
     wanted = _arguments.run_id(run_id)
-    found = view(Run.objects.using(_arguments.database(using)).filter(run_id=wanted))
-    if found is None:
-        raise RunNotFound(wanted)
-    return found
+
+    def read(alias: str) -> RunView:
+        found = view(Run.objects.using(_arguments.database(alias)).filter(run_id=wanted))
+        if found is None:
+            raise RunNotFound(wanted)
+        return found
+
+    return databases.search(read, using)
 
 
 def view(queryset: QuerySet[Run]) -> RunView | None:

@@ -1,0 +1,129 @@
+"""Decides which database holds a tenant or a run.
+
+Each alias of `TENANTFAIR["DATABASES"]` is a fairness domain of its own, and the host's
+`DATABASE_FOR_TENANT` assigns tenants to them. Without those settings there is one, `TENANTFAIR["DATABASE"]`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from asgiref.sync import iscoroutinefunction
+from django.conf import settings as django_settings
+from django.db import Error, InterfaceError
+from django.utils.module_loading import import_string
+
+from tenantfair.conf import SETTING, get_settings
+from tenantfair.db import sqlstates
+from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable, RunNotFound, UnknownDatabase
+
+T = TypeVar("T")
+
+# When each alias last failed to answer a search for a run, by `time.monotonic()`.
+_failed_at: Final[dict[str, float]] = {}
+
+
+def aliases(using: str | None = None) -> tuple[str, ...]:
+    """Return `using` alone, or else all the databases, with `TENANTFAIR["DATABASE"]` first."""
+    return (known(using),) if using else get_settings().aliases
+
+
+def known(alias: str) -> str:
+    """Return `alias`; raise `UnknownDatabase` if DATABASES is set and neither it nor a backend names it."""
+    listed = get_settings().databases
+    if listed and alias not in listed and alias not in _backends_aliases():
+        raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(listed)}")
+    return alias
+
+
+def _backends_aliases() -> list[object]:
+    entries = getattr(django_settings, "TASKS", {}).values()
+    return [entry.get("OPTIONS", {}).get("database") for entry in entries]
+
+
+def for_tenant(scope_key: str | None, using: str | None = None) -> str:
+    """Return `using`, or else the alias of a valid tenant id. The tenantless scope is on `DATABASE`.
+
+    Raises `UnknownDatabase` for an alias outside the list. Errors of the host's callable pass through.
+    """
+    if using:
+        return known(using)
+    settings = get_settings()
+    if not scope_key or settings.database_for_tenant is None:
+        return settings.database
+    alias = load_map(settings.database_for_tenant)(scope_key)
+    if not isinstance(alias, str) or alias not in settings.databases:
+        # Without the tenant's id, because this message may be logged.
+        raise UnknownDatabase(
+            alias,
+            f"{SETTING}['DATABASE_FOR_TENANT'] returned {alias!r:.80},"
+            f" which is not in {SETTING}['DATABASES'] = {list(settings.databases)}",
+        )
+    return alias
+
+
+def load_map(path: str) -> Callable[[str], object]:
+    """Import the callable that `DATABASE_FOR_TENANT` names, or raise `ConfigurationError`."""
+    try:
+        found: Callable[[str], object] = import_string(path)
+    except ImportError as error:
+        raise ConfigurationError(f"{SETTING}['DATABASE_FOR_TENANT'] cannot be imported: {error}") from error
+    if not callable(found) or iscoroutinefunction(found):
+        raise ConfigurationError(f"{SETTING}['DATABASE_FOR_TENANT'] must name a synchronous callable")
+    return found
+
+
+def search(action: Callable[[str], T], using: str | None = None) -> T:
+    """Return what `action` returns on the first database where it does not raise `RunNotFound`.
+
+    A database that does not answer is passed over, and asked last in later searches. If no other has the run,
+    its error is raised, because the run may be there.
+    """
+    candidates = sorted(aliases(using), key=lambda alias: _failed_at.get(alias, 0.0))
+    if len(candidates) == 1:
+        return action(candidates[0])
+    errors: dict[str, Exception] = {}
+    # Twice, because a run that is being moved can pass from a later database to an earlier one.
+    for alias in [*candidates, *candidates[:-1]]:
+        if isinstance(errors.get(alias), Error):
+            continue
+        try:
+            found = action(alias)
+        except RunNotFound as error:
+            errors[alias] = error
+        except Error as error:
+            if not is_unreachable(error):
+                raise
+            errors[alias], _failed_at[alias] = error, time.monotonic()
+        else:
+            _failed_at.pop(alias, None)
+            return found
+    raise max(errors.values(), key=lambda error: isinstance(error, Error))
+
+
+def on_each(action: Callable[[str], T], using: str | None = None) -> dict[str, T]:
+    """Call `action` with each alias in turn, and return the results by alias.
+
+    With several databases, one that does not answer keeps no other from its turn: `DatabasesUnavailable` is
+    raised at the end. Any other error ends the loop.
+    """
+    chosen = aliases(using)
+    results: dict[str, T] = {}
+    errors: dict[str, Error] = {}
+    for alias in chosen:
+        try:
+            results[alias] = action(alias)
+        except Error as error:
+            if len(chosen) == 1 or not is_unreachable(error):
+                raise
+            errors[alias] = error
+    if errors:
+        raise DatabasesUnavailable(list(errors), list(results)) from next(iter(errors.values()))
+    return results
+
+
+def is_unreachable(error: BaseException) -> bool:
+    """Return whether `error` says that a database is down or takes no writes."""
+    return isinstance(error, InterfaceError) or sqlstates.is_unavailable(error)

@@ -1,0 +1,46 @@
+"""Two databases for tests, `default` and `east`. A tenant whose id starts with "e" is on `east`."""
+
+from contextlib import contextmanager
+
+import pytest
+from django.db import connections
+
+from tenantfair import databases, policy
+from tests.support.domains import scratch_domain
+
+EAST = "scratch_east"
+# Exceptions to the rule, by tenant id.
+PLACED = {}
+
+
+def database_for(tenant_id):
+    return PLACED.get(tenant_id, EAST if tenant_id.startswith("e") else "default")
+
+
+@pytest.fixture
+def east(settings, transactional_db):
+    """The alias of the second database. Both have a policy with a cap of 3."""
+    with scratch_domain("east") as alias:
+        settings.TENANTFAIR = {
+            "DEFAULT_MAX_ACTIVE_RUNS": 3,
+            "DATABASES": ["default", alias],
+            "DATABASE_FOR_TENANT": f"{__name__}.database_for",
+        }
+        for each in databases.aliases():
+            policy.synchronize(each)
+        yield alias
+    PLACED.clear()
+    databases._failed_at.clear()
+
+
+@contextmanager
+def down(alias):
+    """Make every statement on `alias` fail as on a server that is shutting down."""
+
+    def shut_down(execute, sql, params, many, context):
+        return execute(
+            "DO $$ BEGIN RAISE 'shutting down' USING ERRCODE = '57P03'; END $$", None, False, context
+        )
+
+    with connections[alias].execute_wrapper(shut_down):
+        yield

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import logging
-import sys
+import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
 from tenantfair.logs import log_safely
+from tenantfair.tracing import otel, sentry
 
 # The logger of the task framework in Django, and in the backport.
 FRAMEWORK_LOGGERS: Final = ("django.tasks", "django_tasks")
@@ -25,25 +26,22 @@ def report_failure(
     *arguments: object,
     error: BaseException,
     extra: Mapping[str, Any],
+    tenant_id: str | None = None,
     level: int = logging.ERROR,
 ) -> None:
     """Log `error` with its traceback and send it to Sentry if the project uses that; never raises.
 
-    `error` must be safe to format: see `bounded_errors`.
+    `error` must be safe to format: see `bounded_errors`. Only Sentry's integration gets `tenant_id`.
     """
-    log_safely(logger, level, message, *arguments, exc_info=error, extra=extra)
-    # sentry-sdk 3 makes no events of log records by default. Version 2 does, and drops the duplicate.
-    if (sentry := sys.modules.get("sentry_sdk")) is not None:
-        with suppress(BaseException):
-            tags = {f"tenantfair.{name}": value for name, value in extra.items() if value is not None}
-            sentry.capture_exception(error, tags=tags)
+    with sentry.capturing(error, {**extra, "tenant": tenant_id} if sentry.is_enabled() else extra):
+        log_safely(logger, level, message, *arguments, exc_info=error, extra=extra)
 
 
 def flush_reports(seconds: float) -> None:
-    """Wait up to `seconds` for Sentry's thread to send its events, before an exit that runs no exit hooks."""
-    if (sentry := sys.modules.get("sentry_sdk")) is not None:
-        with suppress(Exception):
-            sentry.flush(timeout=seconds)
+    """Wait up to `seconds` for Sentry events and spans to be sent, before an exit that runs no exit hooks."""
+    deadline = time.monotonic() + seconds
+    sentry.flush(seconds)
+    otel.flush(max(0.0, deadline - time.monotonic()))
 
 
 @contextmanager

@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from tenantfair import metrics
+from tenantfair.metrics import store
+from tenantfair.metrics.families import DURATION, HISTOGRAMS
 from tenantfair.signals import claim_observed
 
 
@@ -174,3 +176,22 @@ def test_counters_are_named_as_counters() -> None:
     for family in metrics.FAMILIES:
         assert family.name.startswith("tenantfair_")
         assert family.name.endswith("_total")
+
+
+def test_a_histogram_counts_each_value_in_every_bucket_that_reaches_it() -> None:
+    store.observe(DURATION, [0.001, 1, 1.5, 100_000])
+
+    lines = metrics.render().splitlines()
+
+    for bound, count in (("0.005", 1), ("0.25", 1), ("1.0", 2), ("2.5", 3), ("21600.0", 3), ("+Inf", 4)):
+        assert f'tenantfair_task_duration_seconds_bucket{{le="{bound}"}} {count}' in lines
+    assert "tenantfair_task_duration_seconds_count 4" in lines
+    assert "tenantfair_task_duration_seconds_sum 100002.501" in lines
+
+
+def test_histograms_start_at_zero_and_stay_out_of_a_snapshot() -> None:
+    assert {f"{each.name}_count 0" for each in HISTOGRAMS} <= set(metrics.render().splitlines())
+
+    store.observe(DURATION, [1])
+
+    assert metrics.snapshot() == {}

@@ -47,6 +47,13 @@ class Lease(NamedTuple):
     work_class: WorkClass
     eligible_at: datetime
     priority: int = 0
+    trace_context: str | None = None
+
+    @property
+    def waited(self) -> float:
+        """Seconds from when the run was due, or was enqueued if that is later, until this claim."""
+        # Timestamps, because subtracting local times would count a change of the clocks.
+        return max(0.0, self.claimed_at.timestamp() - max(self.eligible_at, self.enqueued_at).timestamp())
 
     def __repr__(self) -> str:
         """Neither the token nor a payload, which would end up in logs."""

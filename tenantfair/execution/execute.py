@@ -31,6 +31,7 @@ from tenantfair.execution import results
 from tenantfair.execution.caches import SharedCaches
 from tenantfair.execution.context import Attempt, AttemptEnded, LeaseMonitor, RunContext
 from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.execution.tracing import traced
 from tenantfair.execution.transactions import OpenTransactions
 from tenantfair.failures import already_reported, report_failure
 from tenantfair.logs import log_safely
@@ -89,7 +90,8 @@ def _execute(
     lease = attempt.lease
     try:
         task = resolve(lease.task_path, lease.backend, lease.queue_name)
-        return Context().run(_Execution(task, attempt, worker_id).outcome, caches, failure)
+        outcome = partial(_Execution(task, attempt, worker_id).outcome, caches, failure)
+        return Context().run(traced(outcome, lease, worker_id))
     except UnknownTask as error:
         log_safely(
             logger,
@@ -107,6 +109,7 @@ def _execute(
             lease.run_id,
             error=bounded(error),
             extra=about("run_unaccounted", lease, worker_id),
+            tenant_id=lease.tenant_id,
             level=logging.CRITICAL,
         )
         return Retry(attempt.lease, dict(_UNDESCRIBED), None)
@@ -271,6 +274,7 @@ class _Execution:
             lease.task_path,
             error=shown,
             extra=about("run_failed", lease, self.worker_id),
+            tenant_id=lease.tenant_id,
         )
         results.change(
             self.result,

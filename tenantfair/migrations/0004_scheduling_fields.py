@@ -144,6 +144,11 @@ class Migration(migrations.Migration):
             name="priority",
             field=models.SmallIntegerField(db_default=0, verbose_name="priority"),
         ),
+        migrations.AddField(
+            model_name="run",
+            name="trace_context",
+            field=models.TextField(null=True, verbose_name="trace context"),
+        ),
         migrations.RunSQL(
             install("tenantfair_scheduler.v1"), load("lock_domain") + load("tenantfair_scheduler.v1.reverse")
         ),

@@ -72,6 +72,8 @@ class Run(models.Model):
     claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - no claim, no name
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - no poison, no reason
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
+    # The W3C trace context of the enqueue; see `tenantfair.tracing.otel`.
+    trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
 
     args = models.JSONField(_("arguments"), default=list, db_default=Value([], models.JSONField()))
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))

@@ -70,8 +70,9 @@ def _lines(rows: Sequence[Columns], now: datetime) -> str:
     stamp = f"{now.isoformat()}Z"
     lines = [
         f"{run_id.hex}\t{tenant or ''}\t{path}\t{args}\t{kwargs}\t{queue}\t{backend}\t{limit}\t"
-        f"{priority}\t{stamp if after is None is delay else _due(now, after, delay)}\t{stamp}\t{stamp}\n"
-        for run_id, tenant, path, args, kwargs, queue, backend, limit, priority, after, delay, _ in rows
+        f"{rank}\t{trace or ''}\t{stamp if after is None is delay else _due(now, after, delay)}\t"
+        f"{stamp}\t{stamp}\n"
+        for run_id, tenant, path, args, kwargs, queue, backend, limit, rank, after, delay, _, trace in rows
     ]
     return "".join(lines).replace("\\", "\\\\")
 

@@ -150,6 +150,7 @@ def _last_resort(
                     lease.task_path,
                     error=_without_values(refusal),
                     extra=about("run_failed", lease),
+                    tenant_id=lease.tenant_id,
                 )
             return settled
     log_safely(

@@ -35,4 +35,5 @@ def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None
             f"{run.task_path} was started too often without an outcome; it may kill its worker"
         ),
         extra=about("run_poisoned", run, worker_id),
+        tenant_id=run.tenant_id,
     )

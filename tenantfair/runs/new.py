@@ -21,6 +21,7 @@ from tenantfair.runs import _arguments
 from tenantfair.signatures import require_arguments_fit
 from tenantfair.task_options import MAX_RETRY_LIMIT, NO_OPTIONS, TaskOptions, UniqueKey, options_of
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
+from tenantfair.tracing import otel
 
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
@@ -77,6 +78,7 @@ class Columns(NamedTuple):
     run_after: datetime | None
     delay: timedelta | None
     unique_key: str | None
+    trace_context: str | None
 
 
 class _Known(NamedTuple):
@@ -133,6 +135,7 @@ class Preparation:
             priority,
             *_arguments.due(after, what="run_after"),
             None if key is None else _unique_key(key),
+            otel.current_context(),
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> str:

@@ -130,6 +130,13 @@ class Abandoned:
 Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned
 
 
+def outcome_name(outcome: Outcome) -> str:
+    """Return what became of the run, as metrics and spans name it."""
+    if isinstance(outcome, Retry) and outcome.lease.failures >= outcome.lease.retry_limit:
+        return "failed"
+    return type(outcome).__name__.lower()
+
+
 def retry_backoff(failures: int) -> timedelta:
     """Return a delay for a run that had failed `failures` times before: full jitter."""
     return random.uniform(0, 1) * longest_retry_backoff(failures)  # noqa: S311 - jitter

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from typing import Any, Final, Self
 
-from tenantfair import metrics
+from tenantfair.metrics.store import Key, export
 from tenantfair.worker import Worker
 
 # Holds the number of the connection's file descriptor.
@@ -22,7 +22,7 @@ _REPORT_SECONDS: Final = 0.5
 class Report:
     """What a child tells its supervisor twice a second, and once more as it ends."""
 
-    counters: dict[metrics.Key, float]
+    counters: dict[Key, float]
     is_healthy: bool = False
     # It claims no more and wants a successor.
     is_retiring: bool = False
@@ -58,7 +58,7 @@ class SupervisorLink:
     def report(self, worker: Worker) -> None:
         """Send the state of `worker`, unless the supervisor is gone."""
         with self._sending, suppress(OSError):
-            self._connection.send(Report(metrics.snapshot(), worker.is_healthy, worker.wants_successor))
+            self._connection.send(Report(export(), worker.is_healthy, worker.wants_successor))
 
     def kill_group_if_orphaned(self) -> None:
         """Kill this process and what its tasks have started, unless the supervisor is there to do that."""

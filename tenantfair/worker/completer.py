@@ -24,8 +24,11 @@ from django.db import Error, connections
 from tenantfair import metrics, runs
 from tenantfair.db import sqlstates
 from tenantfair.logs import log_safely
-from tenantfair.runs import Outcome, Retry
+from tenantfair.metrics.families import DURATION
+from tenantfair.metrics.store import observe
+from tenantfair.runs import Outcome
 from tenantfair.runs.log_facts import about
+from tenantfair.runs.outcomes import outcome_name
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.leases import HeldLease, HeldLeases
@@ -297,12 +300,15 @@ class Completer:
             self._queue.append(pending)
 
     def _accept(self, batch: Sequence[_Pending]) -> None:
-        words = [_word(pending.outcome) for pending in batch]
+        words = [outcome_name(pending.outcome) for pending in batch]
         for outcome, number in Counter(words).items():
             metrics.increment("tenantfair_task_outcomes_total", number, outcome=outcome)
             if self._counts_releases and (reason := _RELEASES.get(outcome)) is not None:
                 metrics.increment("tenantfair_admission_releases_total", number, reason=reason)
-        metrics.increment("tenantfair_task_seconds_total", sum(pending.seconds for pending in batch))
+        # A run that was given back before its start has no duration.
+        durations = [pending.seconds for pending in batch if pending.seconds]
+        metrics.increment("tenantfair_task_seconds_total", sum(durations))
+        observe(DURATION, durations)
         self._leases.drop(*(pending.held for pending in batch))
         if logger.isEnabledFor(logging.DEBUG):
             for pending, outcome in zip(batch, words, strict=True):
@@ -331,10 +337,3 @@ class Completer:
             pending.held.lease.run_id,
             extra=about("fence_lost", pending.held.lease, self._worker_id),
         )
-
-
-def _word(outcome: Outcome) -> str:
-    """Return what became of the run, as metrics name it."""
-    if isinstance(outcome, Retry) and outcome.lease.failures >= outcome.lease.retry_limit:
-        return "failed"
-    return type(outcome).__name__.lower()

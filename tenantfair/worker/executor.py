@@ -202,6 +202,7 @@ class Executor:
                 held.lease.run_id,
                 error=bounded(error),
                 extra=about("executor_failed", held.lease, self._worker_id),
+                tenant_id=held.lease.tenant_id,
                 level=logging.CRITICAL,
             )
         finally:

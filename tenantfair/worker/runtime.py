@@ -11,6 +11,9 @@ from typing import Final
 from tenantfair import metrics
 from tenantfair.claim.base import Lease
 from tenantfair.logs import log_safely
+from tenantfair.metrics.exposition import LocalCollector
+from tenantfair.metrics.families import WAIT
+from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
 from tenantfair.runs.log_facts import about
 from tenantfair.worker.availability import Availability
@@ -133,13 +136,11 @@ class Runtime:
                 on_wakeup=self._poll,
                 worker_id=config.worker_id,
             )
-        self._metrics_server = open_server(config.metrics_address)
+        self._metrics_server = open_server(config.metrics_address, LocalCollector())
 
     def start(self) -> None:
         """Start all threads, and the watchdog process."""
         metrics.connect()
-        if self._metrics_server:
-            self._metrics_server.start()
         self.check_watchdog()
         services: dict[str, Callable[[], None]] = {
             "heartbeat": self.heartbeat.run,
@@ -168,6 +169,8 @@ class Runtime:
         unstarted = [held for held in taken if late or not self._start(held)]
         for held in unstarted:
             self._conclude(held, Released(held.lease, started=False), 0.0)
+        # A lease that was taken over after it expired has no due time.
+        observe(WAIT, [lease.waited for lease in leases if lease.work_class != "expired"])
         return len(taken) - len(unstarted)
 
     def _start(self, held: HeldLease) -> bool:

@@ -23,6 +23,8 @@ from typing import Any, Final
 
 from tenantfair import metrics
 from tenantfair.logs import log_safely
+from tenantfair.metrics.exposition import LocalCollector
+from tenantfair.metrics.store import Key, export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.backoff import backoff
 from tenantfair.worker.child import VARIABLE, Report
@@ -135,18 +137,16 @@ class Supervisor:
         self._touch_at = 0.0
         self._codes: set[int] = set()
         # The counters of the children that have ended; and of all, replaced whole for the metrics thread.
-        self._ended: dict[metrics.Key, float] = {}
-        self._totals: dict[metrics.Key, float] = {}
+        self._ended: dict[Key, float] = {}
+        self._totals: dict[Key, float] = {}
 
     def run(self) -> int:
         """Supervise until all children have ended for good, and return the gravest of their exit codes.
 
         Raises `ConfigurationError` when the metrics port cannot be opened.
         """
-        server = open_server(self._metrics_address, lambda: metrics.render(self._totals))
+        server = open_server(self._metrics_address, LocalCollector(lambda: self._totals))
         try:
-            if server:
-                server.start()
             with self._requests:
                 self._log(
                     logging.INFO, "supervisor_started", "Supervising %d worker processes", len(self._slots)
@@ -173,7 +173,7 @@ class Supervisor:
             if not self._is_stopping:
                 self._fill(slot)
         children = self._children()
-        self._totals = _sum(metrics.snapshot(), self._ended, *(child.report.counters for child in children))
+        self._totals = _sum(export(), self._ended, *(child.report.counters for child in children))
         self._touch_health_file()
         if os.getpid() == 1:
             _reap_orphans({child.process.pid for child in children})
@@ -270,8 +270,8 @@ class Supervisor:
         log_safely(logger, level, message, *arguments, extra={"event": event})
 
 
-def _sum(*counters: Mapping[metrics.Key, float]) -> dict[metrics.Key, float]:
-    totals: defaultdict[metrics.Key, float] = defaultdict(float)
+def _sum(*counters: Mapping[Key, float]) -> dict[Key, float]:
+    totals: defaultdict[Key, float] = defaultdict(float)
     for values in counters:
         for key, value in values.items():
             totals[key] += value

@@ -206,6 +206,7 @@ CREATE TABLE tenantfair_run (
     errors jsonb DEFAULT '[]'::jsonb NOT NULL,
     worker_ids jsonb DEFAULT '[]'::jsonb NOT NULL,
     priority smallint DEFAULT 0 NOT NULL,
+    trace_context text,
     unique_key text COLLATE "C",
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
@@ -508,6 +509,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 63eaec7ea2757a3980f75f20483ecea6
 
+-- FUNCTION tenantfair_lease_extras(p_run_id uuid, OUT priority smallint, OUT trace_context text)
+--     RETURNS record
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, STRICT, SECURITY INVOKER
+--     SET enable_seqscan=off
+--     body md5 47957ceec8f032320c437184d3de9397
+
 -- FUNCTION tenantfair_lease_runs(p_plan tenantfair_plan,
 --         p_picked tenantfair_picked,
 --         p_policy tenantfair_policy,
@@ -658,12 +665,6 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, IMMUTABLE, PARALLEL SAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
 --     body md5 038c0750306d59096af654fa6a6b0e56
-
--- FUNCTION tenantfair_priority(p_run_id uuid)
---     RETURNS smallint
---     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, STRICT, SECURITY INVOKER
---     SET enable_seqscan=off
---     body md5 12a1890b3b9ede5f95f059014139b01c
 
 -- FUNCTION tenantfair_queue_head(p_scope text,
 --         p_policy tenantfair_policy,

@@ -6,16 +6,12 @@ import json
 import logging
 import os
 import random
-import socket
 import threading
 import time
 from collections.abc import Iterator
-from http.server import HTTPServer
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
-from urllib.error import HTTPError
-from urllib.request import urlopen
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -31,7 +27,6 @@ from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.listener import Listener
-from tenantfair.worker.metrics_server import MetricsServer
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
@@ -530,35 +525,6 @@ def test_the_health_file_is_kept_fresh(tmp_path: Path) -> None:
         until(file.exists, "the health file appears")
         os.utime(file, (0, 0))
         until(lambda: file.stat().st_mtime > 0, "the health file is touched again")
-
-
-def test_the_counters_are_served_over_http() -> None:
-    metrics.increment("tenantfair_worker_events_total", event="started")
-    server = MetricsServer("127.0.0.1", 0)
-    server.start()
-    try:
-        with urlopen(f"http://127.0.0.1:{server.port}/metrics") as answer:
-            text = answer.read().decode()
-        with pytest.raises(HTTPError, match="404") as missing:
-            urlopen(f"http://127.0.0.1:{server.port}/")
-        missing.value.close()
-    finally:
-        server.stop()
-
-    assert 'tenantfair_worker_events_total{event="started"} 1' in text
-
-
-@pytest.mark.parametrize(("host", "family"), [("0.0.0.0", socket.AF_INET), ("::1", socket.AF_INET6)])
-def test_a_host_with_colons_is_one_of_ipv6(
-    host: str, family: socket.AddressFamily, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    bound: list[socket.AddressFamily] = []
-    monkeypatch.setattr(HTTPServer, "server_bind", lambda server: bound.append(server.socket.family))
-    monkeypatch.setattr(HTTPServer, "server_activate", lambda server: None)
-
-    MetricsServer(host, 9847)._server.server_close()
-
-    assert bound == [family]
 
 
 @pytest.mark.parametrize(("using", "listens_on"), [("default", "direct"), ("gpu", "gpu")])

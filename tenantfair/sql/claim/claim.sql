@@ -36,7 +36,8 @@ SELECT
     claimed.poison_reason,
     claimed.work_class,
     claimed.eligible_at,
-    tenantfair_priority(claimed.run_id) AS priority,
+    extras.priority,
+    extras.trace_context,
     -- the call
     claimed.inspections,
     claimed.outcome_count,
@@ -71,6 +72,7 @@ CROSS JOIN LATERAL tenantfair_claim(
     %(preference)s::text,
     %(trace)s::boolean
 ) AS claimed
+CROSS JOIN LATERAL tenantfair_lease_extras(claimed.run_id) AS extras
 WHERE CASE
     WHEN claimed.row_kind = 'call'
         AND (%(unflushed)s::boolean OR at.contended OR %(own)s::boolean AND claimed.outcome_count = 0)

@@ -132,6 +132,7 @@ SELECT
     NULL::text AS work_class,
     NULL::timestamptz AS eligible_at,
     NULL::smallint AS priority,
+    NULL::text AS trace_context,
     NULL::integer AS visit_ordinal,
     NULL::integer AS outcome_ordinal,
     CASE
@@ -170,6 +171,7 @@ SELECT
     claimed.class,
     claimed.eligible,
     claimed.priority,
+    claimed.trace_context,
     1,
     claimed.ordinal,
     NULL

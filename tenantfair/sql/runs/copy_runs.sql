@@ -10,6 +10,7 @@ COPY tenantfair_run (
     backend,
     retry_limit,
     priority,
+    trace_context,
     wake_at,
     enqueued_at,
     updated_at

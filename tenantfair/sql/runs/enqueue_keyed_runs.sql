@@ -12,6 +12,7 @@ INSERT INTO tenantfair_run (
     retry_limit,
     priority,
     unique_key,
+    trace_context,
     wake_at,
     enqueued_at,
     updated_at
@@ -27,6 +28,7 @@ SELECT
     given.retry_limit,
     given.priority,
     given.unique_key,
+    given.trace_context,
     coalesce(
         given.run_after,
         -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
@@ -45,11 +47,12 @@ FROM unnest(
     %(retry_limit)s::smallint[],
     %(priority)s::smallint[],
     %(unique_key)s::text[],
+    %(trace_context)s::text[],
     %(run_after)s::timestamptz[],
     %(delay)s::interval[]
 ) WITH ORDINALITY AS given (
-    run_id, tenant_id, task_path, args, kwargs, queue_name, backend, retry_limit, priority, unique_key, run_after, delay,
-    ordinal
+    run_id, tenant_id, task_path, args, kwargs, queue_name, backend, retry_limit, priority, unique_key, trace_context,
+    run_after, delay, ordinal
 )
 CROSS JOIN (SELECT coalesce(%(now)s::timestamptz, statement_timestamp()) AS now) AS clock
 ORDER BY given.ordinal

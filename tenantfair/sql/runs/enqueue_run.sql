@@ -11,6 +11,7 @@ INSERT INTO tenantfair_run (
     backend,
     retry_limit,
     priority,
+    trace_context,
     wake_at,
     enqueued_at,
     updated_at
@@ -25,6 +26,7 @@ VALUES (
     %(backend)s::text,
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
+    %(trace_context)s::text,
     coalesce(
         %(run_after)s::timestamptz,
         -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.

@@ -28,7 +28,7 @@ def free_port():
 
 def counter(port, series):
     with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=30) as answer:
-        return int(re.search(rf"^{re.escape(series)} (\d+)$", answer.read().decode(), re.MULTILINE)[1])
+        return float(re.search(rf"^{re.escape(series)} (.+)$", answer.read().decode(), re.MULTILINE)[1])
 
 
 def test_a_killed_child_is_replaced_and_one_signal_to_all_drains_all(stage, tmp_path):
@@ -105,6 +105,8 @@ def test_children_are_recycled_by_max_tasks_and_their_counters_stay(stage):
         lambda: counter(port, 'tenantfair_task_outcomes_total{outcome="completed"}') == 5, "all are counted"
     )
     assert counter(port, 'tenantfair_worker_events_total{event="recycled"}') == 2
+    assert counter(port, "tenantfair_task_wait_seconds_count") == 5
+    assert counter(port, 'tenantfair_task_duration_seconds_bucket{le="+Inf"}') == 5
     assert len({stage.run(run_id)["result"] for run_id in ids}) == 3
 
 

@@ -1,0 +1,77 @@
+"""Hands counters and histograms to prometheus-client."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import accumulate, product
+from typing import Final
+
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from tenantfair.metrics.families import FAMILIES, HISTOGRAMS, Family, Histogram
+from tenantfair.metrics.store import Key, export, histogram_keys
+
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+
+_WHOLE_NUMBER: Final = re.compile(r"(?<=\d)\.0$", re.MULTILINE)
+
+
+class LocalCollector(Collector):
+    """Collects the values that `read()` returns, by default those of this process.
+
+    Every declared series starts at 0: Prometheus sees no increase in a series that first appears at 1.
+    """
+
+    def __init__(
+        self, read: Callable[[], Mapping[Key, float]] = export, histograms: Sequence[Histogram] = HISTOGRAMS
+    ) -> None:
+        self._read = read
+        self._histograms = histograms
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield every counter and histogram, from one reading."""
+        values = self._read()
+        for family in FAMILIES:
+            yield _counter(family, values)
+        for histogram in self._histograms:
+            yield _histogram(histogram, values)
+
+
+def registry_of(*collectors: Collector) -> CollectorRegistry:
+    """Return a new registry that holds `collectors`."""
+    registry = CollectorRegistry(auto_describe=True)
+    for collector in collectors:
+        registry.register(collector)
+    return registry
+
+
+def render(values: Mapping[Key, float] | None = None) -> str:
+    """Return this process's counters and histograms as Prometheus text, or the counters of a `snapshot()`."""
+    collector = LocalCollector() if values is None else LocalCollector(lambda: values, histograms=())
+    # Callers may parse a count with int().
+    return _WHOLE_NUMBER.sub("", generate_latest(registry_of(collector)).decode())
+
+
+def _counter(family: Family, values: Mapping[Key, float]) -> Metric:
+    declared = product(*([(label, word) for word in words] for label, words in family.labels.items()))
+    series: dict[tuple[tuple[str, str], ...], float] = dict.fromkeys(declared, 0)
+    series.update({labels: value for (name, labels), value in values.items() if name == family.name})
+    metric = CounterMetricFamily(family.name, family.help, labels=list(family.labels))
+    for labels, value in sorted(series.items()):
+        metric.add_metric([word for _, word in labels], value)
+    return metric
+
+
+def _histogram(histogram: Histogram, values: Mapping[Key, float]) -> Metric:
+    total, buckets = histogram_keys(histogram)
+    bounds = (dict(labels)["le"] for _, labels in buckets)
+    counts = accumulate(values.get(key, 0) for key in buckets)
+    return HistogramMetricFamily(
+        histogram.name,
+        histogram.help,
+        buckets=list(zip(bounds, counts, strict=True)),
+        sum_value=values.get(total, 0),
+    )

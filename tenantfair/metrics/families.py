@@ -1,0 +1,165 @@
+"""Declares the counters and histograms of a process.
+
+Every label value comes from a closed set written here; anything else is counted as `other`. So no tenant,
+scope, run, task path, cursor or token can become a label, whatever a caller passes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+OTHER: Final = "other"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Family:
+    """One counter and the values each of its labels may take."""
+
+    name: str
+    help: str
+    labels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+
+
+_REFUSALS: Final = (
+    "read_only_transaction",
+    "unsupported_isolation",
+    "lock_contention",
+    "not_initialized",
+    "inactive_engine",
+    "malformed_policy",
+    "open_transaction",
+)
+
+FAMILIES: Final = (
+    Family(
+        name="tenantfair_claim_calls_total",
+        help="Claim calls by engine and result.",
+        labels={"engine": ("tenant_fair", "legacy"), "result": ("ok", *_REFUSALS, "error")},
+    ),
+    Family(name="tenantfair_claim_seconds_total", help="Seconds spent in claim calls."),
+    Family(name="tenantfair_claim_demand_total", help="Outcomes asked for."),
+    Family(name="tenantfair_claim_inspections_total", help="Ring positions visited."),
+    Family(name="tenantfair_claim_attempts_total", help="Sum of the attempt numbers of the leases granted."),
+    Family(
+        name="tenantfair_claim_outcomes_total",
+        help="Outcomes granted, by what they were.",
+        labels={"outcome": ("promotion", "reacquire", "steal", "admitted_poison", "queued_poison")},
+    ),
+    Family(
+        name="tenantfair_claim_denials_total",
+        help="Inspections without a grant, by disposition.",
+        labels={
+            "disposition": (
+                "partition_lock_skip",
+                "empty_page",
+                "lock_miss",
+                "stale",
+                "cap_debt_denial",
+                "denied",
+                "paused",
+                "rate_limited",
+            )
+        },
+    ),
+    Family(
+        name="tenantfair_claim_contentions_total",
+        help="Claim calls that gave up waiting for a lock, by phase.",
+        labels={"phase": ("policy_cursor",)},
+    ),
+    Family(
+        name="tenantfair_lost_wakeups_total",
+        help="Parked tenants that the sweep found with work that could start.",
+    ),
+    Family(
+        name="tenantfair_admission_releases_total",
+        help="Slots given back by workers, by what gave them back.",
+        labels={
+            "reason": (
+                "scheduled",
+                "waiting",
+                "completed",
+                "failed",
+                "abandoned",
+                "poison",
+            )
+        },
+    ),
+    Family(
+        name="tenantfair_task_outcomes_total",
+        help="Leases that ended here, by outcome.",
+        labels={
+            "outcome": (
+                "completed",
+                "retry",
+                "failed",
+                "yielded",
+                "snoozed",
+                "waiting",
+                "released",
+                "abandoned",
+            )
+        },
+    ),
+    Family(name="tenantfair_task_seconds_total", help="Seconds that tasks have run here."),
+    Family(
+        name="tenantfair_fences_lost_total",
+        help="Writes refused because the claim was no longer ours, by operation.",
+        labels={"operation": ("heartbeat", "checkpoint", "finish")},
+    ),
+    Family(
+        name="tenantfair_periodic_ticks_total",
+        help="Ticks of periodic tasks that were fired or skipped here, and attempts that failed.",
+        labels={"result": ("fired", "skipped", "failed")},
+    ),
+    Family(
+        name="tenantfair_pruned_runs_total",
+        help="Runs that this worker has deleted by RETENTION, by final state.",
+        labels={"state": ("completed", "failed", "cancelled")},
+    ),
+    Family(
+        name="tenantfair_worker_events_total",
+        help="What else happened to the worker.",
+        labels={
+            "event": (
+                "started",
+                "draining",
+                "stopped",
+                "poll",
+                "idle",
+                "wakeup",
+                "listener_lost",
+                "claim_error",
+                "heartbeat_error",
+                "outcome_error",
+                "launch_error",
+                "stall",
+                "outage",
+                "timeout",
+                "stuck",
+                "recycled",
+                "crashed",
+            )
+        },
+    ),
+)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Histogram:
+    """One histogram of seconds, and the upper bounds of its buckets."""
+
+    name: str
+    help: str
+    bounds: tuple[float, ...] = (0.005, 0.025, 0.1, 0.25, 1, 2.5, 5, 10, 30, 60, 120, 300, 900, 3600, 21_600)
+
+
+WAIT: Final = Histogram(
+    name="tenantfair_task_wait_seconds",
+    help="Seconds from when a run was due until it was claimed here, by the database's clock.",
+)
+DURATION: Final = Histogram(
+    name="tenantfair_task_duration_seconds", help="Seconds that each attempt has run here."
+)
+HISTOGRAMS: Final = (WAIT, DURATION)

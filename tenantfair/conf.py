@@ -39,7 +39,7 @@ class Settings:
     default_max_active_runs: int | None = None
     claim_commits: ClaimCommits = "synchronous"
     database: str = DEFAULT_DB_ALIAS
-    databases: tuple[str, ...] = ()
+    databases: tuple[str, ...] | None = None
     database_for_tenant: str | None = None
     concurrency: int = 10
     poll_interval: float = 1.0
@@ -69,7 +69,7 @@ class Settings:
     @property
     def aliases(self) -> tuple[str, ...]:
         """The aliases that hold tenants, with `database` first."""
-        return (self.database, *(alias for alias in self.databases if alias != self.database))
+        return (self.database, *(alias for alias in self.databases or () if alias != self.database))
 
     @property
     def heartbeat_seconds(self) -> float:

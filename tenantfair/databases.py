@@ -54,12 +54,12 @@ def for_tenant(scope_key: str | None, using: str | None = None) -> str:
     if not scope_key or settings.database_for_tenant is None:
         return settings.database
     alias = load_map(settings.database_for_tenant)(scope_key)
-    if not isinstance(alias, str) or alias not in settings.databases:
+    if not isinstance(alias, str) or alias not in settings.aliases:
         # Without the tenant's id, because this message may be logged.
         raise UnknownDatabase(
             alias,
             f"{SETTING}['DATABASE_FOR_TENANT'] returned {alias!r:.80},"
-            f" which is not in {SETTING}['DATABASES'] = {list(settings.databases)}",
+            f" which is not in {SETTING}['DATABASES'] = {list(settings.aliases)}",
         )
     return alias
 

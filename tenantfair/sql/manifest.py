@@ -87,7 +87,8 @@ class Function(NamedTuple):
     @property
     def argument_types(self) -> list[str]:
         """The types of the arguments that a caller passes."""
-        arguments = (each.split() for each in self.header.partition("(")[2].partition(")")[0].split(","))
+        listed = self.header.partition("(")[2].partition(")")[0].split(",")
+        arguments = (each.partition(" DEFAULT ")[0].split() for each in listed)
         return [words[-1] for words in arguments if words and words[0] != "OUT"]
 
 

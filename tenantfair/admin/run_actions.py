@@ -20,29 +20,51 @@ from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
+from tenantfair.runs import batches
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunAction:
-    """One operation of `tenantfair.runs` as an admin action. `states` are those that it changes."""
+    """One operation of `tenantfair.runs` as an admin action, on chosen runs or on all that match."""
 
     name: str
     operation: Callable[..., Any]
-    states: frozenset[str]
+    transition: batches.Transition
     title: Promise
     tool: Promise
+    bulk_title: Promise
     question: Promise
     explanation: Promise
     done: Promise
     log: str
 
+    @property
+    def states(self) -> frozenset[str]:
+        """The states that it changes."""
+        return frozenset(self.transition.states)
+
+    @property
+    def bulk_view(self) -> str:
+        """The name of the view that acts on all runs that match."""
+        return f"{self.transition.name}_matching"
+
+    def ask(self, number: int) -> str:
+        """Return the sentence that says how many runs will change."""
+        return _count(self.question, number)
+
+    def is_allowed(self, page: BoundedAdminMixin[Run], request: HttpRequest) -> bool:
+        """Return whether the user has the permission, and the host has not removed the action."""
+        has_permission = getattr(page, f"has_{self.transition.name}_permission")
+        return self.name in (page.actions or ()) and bool(has_permission(request))
+
 
 CANCEL: Final = RunAction(
     name="cancel_runs",
     operation=runs.cancel,
-    states=frozenset({"queued", "ready", "claimed", "scheduled", "waiting", "poisoned"}),
+    transition=batches.CANCEL,
     title=_("Cancel runs"),
     tool=_("Cancel this run"),
+    bulk_title=_("Cancel all matching"),
     question=ngettext_lazy("%d run will be cancelled.", "%d runs will be cancelled."),
     explanation=_(
         "A cancelled run cannot be brought back. If it is running, its task is stopped within seconds and its"
@@ -55,14 +77,16 @@ CANCEL: Final = RunAction(
 RETRY: Final = RunAction(
     name="retry_runs",
     operation=runs.retry,
-    states=frozenset({"poisoned", "failed"}),
+    transition=batches.RETRY,
     title=_("Retry runs"),
     tool=_("Retry this run"),
+    bulk_title=_("Retry all matching"),
     question=ngettext_lazy("%d run will be queued again.", "%d runs will be queued again."),
     explanation=_("A retried run is due at once, and its attempts and retries are counted from zero."),
     done=ngettext_lazy("%d run was queued again.", "%d runs were queued again."),
     log="Retried.",
 )
+ACTIONS: Final = (CANCEL, RETRY)
 
 
 def act(
@@ -71,7 +95,7 @@ def act(
     """Ask for confirmation, then change each chosen run separately."""
     if request.POST.get("post") != "yes":
         return _ask(page, request, list(queryset), action)
-    _report(page, request, _do(page, request, list(queryset), action), action)
+    report(page, request, action, **_do(page, request, list(queryset), action))
     return None
 
 
@@ -83,7 +107,7 @@ def _ask(
         request,
         action=action.name,
         title=str(action.title),
-        question=_count(action.question, possible),
+        question=action.ask(possible),
         explanation=action.explanation,
         possible=possible,
         columns=[gettext("run"), gettext("state"), gettext("tenant"), gettext("task")],
@@ -126,32 +150,40 @@ def _do(
     return counted
 
 
-def _report(
-    page: BoundedAdminMixin[Run], request: HttpRequest, counted: Counter[str], action: RunAction
+def report(
+    page: BoundedAdminMixin[Run],
+    request: HttpRequest,
+    action: RunAction,
+    *,
+    done: int = 0,
+    busy: int = 0,
+    taken: int = 0,
+    unfit: int = 0,
 ) -> None:
-    if counted["done"]:
-        page.message_user(request, _count(action.done, counted["done"]), messages.SUCCESS)
-    if counted["busy"]:
+    """Tell the user how many runs were changed, and why others were not."""
+    if done:
+        page.message_user(request, _count(action.done, done), messages.SUCCESS)
+    if busy:
         text = ngettext(
             "%d run is held by another session at this moment and was left alone. Try again.",
             "%d runs are held by another session at this moment and were left alone. Try again.",
-            counted["busy"],
+            busy,
         )
-        page.message_user(request, text % counted["busy"], messages.WARNING)
-    if counted["taken"]:
+        page.message_user(request, text % busy, messages.WARNING)
+    if taken:
         text = ngettext(
             "%d run was left alone: an unfinished run has its unique key.",
             "%d runs were left alone: unfinished runs have their unique keys.",
-            counted["taken"],
+            taken,
         )
-        page.message_user(request, text % counted["taken"], messages.WARNING)
-    if counted["unfit"]:
+        page.message_user(request, text % taken, messages.WARNING)
+    if unfit:
         text = ngettext(
             "%d run was left alone: its state does not allow it.",
             "%d runs were left alone: their state does not allow it.",
-            counted["unfit"],
+            unfit,
         )
-        page.message_user(request, text % counted["unfit"], messages.WARNING)
+        page.message_user(request, text % unfit, messages.WARNING)
 
 
 def _count(text: Promise, number: int) -> str:

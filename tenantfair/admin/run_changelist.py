@@ -8,7 +8,7 @@ from typing import Any
 from django.contrib.admin.views.main import ChangeList
 from django.http import HttpRequest
 
-from tenantfair.admin import run_filters, run_list
+from tenantfair.admin import run_bulk, run_filters, run_list
 from tenantfair.admin.access import database_of
 from tenantfair.admin.paginator import DEPTH
 from tenantfair.admin.run_errors import with_last_error
@@ -48,6 +48,8 @@ class RunChangeList(ChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
+        may_match = self.result_count or self.selection.is_partial
+        self.tools = run_bulk.tools(self.model_admin, request, self.filters) if may_match else []
         self.depth = DEPTH if self.paginator.is_capped else None
         self.older = ""
         if self.depth and self.paginator.num_pages == self.page_num:

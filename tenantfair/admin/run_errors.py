@@ -11,6 +11,7 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.text import Truncator
 
+from tenantfair.admin.markup import block
 from tenantfair.admin.run_filters import ERROR_CLASS, LAST_ERROR
 from tenantfair.display import printable
 from tenantfair.models import Run
@@ -18,6 +19,7 @@ from tenantfair.models import Run
 # The message is looked for in this many characters at the end of the traceback.
 _TRACEBACK_END: Final = 2_000
 _LONGEST_IN_LIST: Final = 120
+_LONGEST_ON_PAGE: Final = 500
 
 
 def with_last_error(queryset: QuerySet[Run], *, with_message: bool) -> QuerySet[Run]:
@@ -37,6 +39,18 @@ def message_of(class_path: str, traceback: str) -> str:
         if start == name:
             return message
     return lines[-1].strip() if lines else ""
+
+
+def in_full(run: Run, *, with_message: bool) -> dict[str, str]:
+    """Return the class of a run's last error and, on demand, its message and traceback; empty without one."""
+    if not run.errors:
+        return {}
+    class_path, traceback = (run.errors[-1].get(key, "") for key in ("exception_class_path", "traceback"))
+    shown = {"class_path": printable(class_path)}
+    if with_message:
+        message = Truncator(message_of(class_path, traceback)).chars(_LONGEST_ON_PAGE)
+        shown |= {"message": printable(message), "traceback": block(traceback)}
+    return shown
 
 
 def summary(run: Run) -> SafeString | None:

@@ -2,61 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import partial
 from typing import Any, ClassVar, Final
 
 from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.db.models import Func, QuerySet, TextField
 from django.db.models.functions import Cast, Left, Length
-from django.http import Http404, HttpRequest, HttpResponse
-from django.utils.html import format_html
-from django.utils.safestring import SafeString
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair.admin import run_errors, run_filters, run_list, run_sidebar
+from tenantfair.admin import run_bulk, run_errors, run_filters, run_list, run_sidebar
 from tenantfair.admin.markup import (
     LONGEST_TEXT,
-    code,
-    duration,
-    error_list,
-    exact_time,
-    json_block,
-    moment,
-    state_badge,
 )
 from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import quoted_id, scope_label
-from tenantfair.admin.run_actions import CANCEL, RETRY, act, derived
+from tenantfair.admin.object_ids import quoted_id
+from tenantfair.admin.run_actions import ACTIONS, CANCEL, RETRY, act, derived
 from tenantfair.admin.run_changelist import RunChangeList
+from tenantfair.admin.run_columns import RunColumns
+from tenantfair.admin.standalone import batched_view
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
-from tenantfair.display import printable
 from tenantfair.models import Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
 
 PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
 # Loaded for one run at a time. The token is a holder's key and is never read here.
 UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "claim_token")
-EMPTY: Final = "-"
 
 
-def _excerpt(run: Run, field: str) -> SafeString:
-    return json_block(vars(run)[f"{field}_start"], vars(run)[f"{field}_length"])
-
-
-def _to_the_second(field: str) -> Callable[[Any, Run], str]:
-    """Return a method that shows a time of the run with its seconds, which Django's format leaves out."""
-
-    @admin.display(description=getattr(Run, field).field.verbose_name)
-    def shown(page: Any, run: Run) -> str:
-        when = getattr(run, field)
-        return EMPTY if when is None else exact_time(when)
-
-    return shown
-
-
-class RunAdminMixin(BoundedAdminMixin[Run]):
+class RunAdminMixin(RunColumns, BoundedAdminMixin[Run]):
     """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
 
     list_display = (
@@ -124,7 +101,10 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
         details = row.values("errors", "worker_ids", **excerpts).first()
         if details is None:
             raise Http404
-        vars(found).update(details)
+        tenant_url = self.link_to(
+            request, Partition, "tenantfair_partition_change", quoted_id(found.scope_key)
+        )
+        vars(found).update(details, tenant_url=tenant_url)
         return found
 
     def _payload(self, request: HttpRequest) -> tuple[str, ...]:
@@ -132,12 +112,34 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
 
     # Pages
 
+    def get_urls(self) -> list[URLPattern]:
+        bulk = [
+            path(
+                f"{action.transition.name}-matching/",
+                batched_view(self, partial(run_bulk.view, self, action)),
+                name=f"{self.opts.app_label}_{self.opts.model_name}_{action.bulk_view}",
+            )
+            for action in ACTIONS
+        ]
+        return [*bulk, *super().get_urls()]
+
     def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
         errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
         sections = [
             (
                 None,
-                {"fields": ("whole_id", "standing", "scope", "task", "queue_name", "priority", "backend")},
+                {
+                    "fields": (
+                        "whole_id",
+                        "standing",
+                        "tenant_link",
+                        "task",
+                        "last_duration",
+                        "queue_name",
+                        "priority",
+                        "backend",
+                    )
+                },
             ),
             (
                 _("Times"),
@@ -147,11 +149,9 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
                         "wake_at_shown",
                         "tenant_admitted_at_shown",
                         "claimed_at_shown",
-                        "claimed_by",
                         "started_at_shown",
                         "last_attempted_at_shown",
                         "finished_at_shown",
-                        "last_duration",
                         "updated_at_shown",
                     )
                 },
@@ -198,114 +198,25 @@ class RunAdminMixin(BoundedAdminMixin[Run]):
         form_url: str = "",
         obj: Run | None = None,
     ) -> HttpResponse:
-        allowed = [(CANCEL, self.has_cancel_permission(request)), (RETRY, self.has_retry_permission(request))]
         context["tools"] = [
             (action.name, action.tool)
-            for action, may in allowed
-            if may and obj is not None and derived(obj) in action.states
+            for action in ACTIONS
+            if action.is_allowed(self, request) and obj is not None and derived(obj) in action.states
         ]
         if obj is not None:
-            context["scope_url"] = self.link_to(
-                request, Partition, "tenantfair_partition_change", quoted_id(obj.scope_key)
-            )
+            context["scope_url"] = vars(obj).get("tenant_url")
+            context["last_error"] = run_errors.in_full(obj, with_message=self.has_payload_permission(request))
         return super().render_change_form(request, context, add, change, form_url, obj)
 
-    # Columns and fields
-
-    enqueued_at_shown = _to_the_second("enqueued_at")
-    wake_at_shown = _to_the_second("wake_at")
-    tenant_admitted_at_shown = _to_the_second("tenant_admitted_at")
-    claimed_at_shown = _to_the_second("claimed_at")
-    started_at_shown = _to_the_second("started_at")
-    last_attempted_at_shown = _to_the_second("last_attempted_at")
-    finished_at_shown = _to_the_second("finished_at")
-    updated_at_shown = _to_the_second("updated_at")
-    poisoned_at_shown = _to_the_second("poisoned_at")
-
-    @admin.display(description=gettext_lazy("duration of the last attempt"))
-    def last_duration(self, obj: Run) -> str:
-        if obj.finished_at is None or obj.last_attempted_at is None or obj.status == Run.Status.CANCELLED:
-            return EMPTY
-        return duration(obj.finished_at - obj.last_attempted_at)
-
-    @admin.display(description=gettext_lazy("run"))
-    def short_id(self, obj: Run) -> SafeString:
-        end = obj.run_id.hex[-run_filters.SHORT_ID_DIGITS :]
-        return format_html('<code class="tenantfair-code" title="{}">…{}</code>', obj.run_id, end)
-
-    @admin.display(description=gettext_lazy("run id"))
-    def whole_id(self, obj: Run) -> SafeString:
-        return code(obj.run_id)
-
-    @admin.display(description=gettext_lazy("state"))
-    def standing(self, obj: Run) -> SafeString:
-        badge = state_badge(derived(obj))
-        if obj.claimed_by is None:
-            return badge
-        where = format_html(
-            _("on {worker}, started {when}"),
-            worker=printable(obj.claimed_by),
-            when=moment(obj.last_attempted_at),
-        )
-        return format_html('{} <span class="tenantfair-detail">{}</span>', badge, where)
-
-    @admin.display(description=gettext_lazy("last error"))
-    def last_error(self, obj: Run) -> str:
-        return run_errors.summary(obj) or EMPTY
-
-    @admin.display(description=gettext_lazy("tenant"))
-    def scope(self, obj: Run) -> SafeString:
-        return format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
-
-    @admin.display(description=gettext_lazy("task"))
-    def task(self, obj: Run) -> SafeString:
-        return code(obj.task_path)
-
-    @admin.display(description=gettext_lazy("enqueued"))
-    def enqueued(self, obj: Run) -> SafeString:
-        return moment(obj.enqueued_at)
-
-    @admin.display(description=gettext_lazy("due or finished"))
-    def due_or_finished(self, obj: Run) -> SafeString:
-        return moment(obj.wake_at or obj.finished_at)
-
-    @admin.display(description=gettext_lazy("failures"))
-    def failed_attempts(self, obj: Run) -> int:
-        return obj.failures
-
-    @admin.display(description=gettext_lazy("workers"))
-    def workers(self, obj: Run) -> str:
-        return printable(", ".join(obj.worker_ids)) or EMPTY
-
-    @admin.display(description=gettext_lazy("errors"))
-    def errors_in_full(self, obj: Run) -> str | SafeString:
-        return error_list(obj.errors, with_traceback=True) or EMPTY
-
-    @admin.display(description=gettext_lazy("errors"))
-    def errors_in_short(self, obj: Run) -> str | SafeString:
-        return error_list(obj.errors, with_traceback=False) or EMPTY
-
-    @admin.display(description=gettext_lazy("arguments"))
-    def args_shown(self, obj: Run) -> SafeString:
-        return _excerpt(obj, "args")
-
-    @admin.display(description=gettext_lazy("keyword arguments"))
-    def kwargs_shown(self, obj: Run) -> SafeString:
-        return _excerpt(obj, "kwargs")
-
-    @admin.display(description=gettext_lazy("saved state"))
-    def state_shown(self, obj: Run) -> SafeString:
-        return _excerpt(obj, "state")
-
-    @admin.display(description=gettext_lazy("result"))
-    def result_shown(self, obj: Run) -> SafeString:
-        return _excerpt(obj, "result")
-
-    @admin.display(description=gettext_lazy("pending signals"))
-    def pending_signals_shown(self, obj: Run) -> SafeString:
-        return _excerpt(obj, "pending_signals")
-
     # Actions
+
+    def response_action(
+        self, request: HttpRequest, queryset: QuerySet[Run], *where: Any, **location: Any
+    ) -> HttpResponse | None:
+        """Send Django's "select all" to the action on all runs that match, which has no limit."""
+        if action := run_bulk.action_on_all(self, request):
+            return HttpResponseRedirect(run_bulk.confirmation_url(self, request, action))
+        return super().response_action(request, queryset, *where, **location)
 
     @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen runs"))
     def cancel_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:

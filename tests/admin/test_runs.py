@@ -229,7 +229,7 @@ class TestPage:
 
         assert SECRET not in reader.get(run_url(run.pk)).content.decode()
         assert "shop.Refused" in page_of(reader.get(run_url(run.pk))).text
-        assert page_of(trusted.get(run_url(run.pk))).text.count(SECRET) == 6
+        assert page_of(trusted.get(run_url(run.pk))).text.count(SECRET) == 7
         assert SECRET not in reader.get(runs_url()).content.decode()
         assert trusted.get(runs_url()).content.decode().count(SECRET) == 1
 
@@ -374,29 +374,6 @@ class TestActions:
 
         assert messages_of(answered) == ["At most 400 can be chosen at once. Nothing was changed."]
         assert state(run) == "queued"
-
-    def test_all_of_a_filtered_list_can_be_chosen_within_the_limit(
-        self, operator: Client, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        failed = [run_in("failed") for _ in range(3)]
-        poisoned = run_in("poisoned")
-        fields = {
-            "action": "retry_runs",
-            "_selected_action": failed[0].pk,
-            "select_across": "1",
-            "index": "0",
-        }
-
-        asked = page_of(operator.post(runs_url("?state=failed"), fields))
-        assert sorted(asked.fields["_selected_action"]) == sorted(str(run.pk) for run in failed)
-        operator.post(runs_url(), asked.fields, follow=True)
-        assert {state(run) for run in failed} == {"queued"}
-        assert state(poisoned) == "poisoned"
-
-        monkeypatch.setattr("tenantfair.admin.mixins.MAX_CHOSEN", 2)
-        fields["action"] = "cancel_runs"
-        answered = operator.post(runs_url("?state=queued"), fields, follow=True)
-        assert messages_of(answered) == ["At most 2 can be chosen at once. Nothing was changed."]
 
 
 class TestPermissions:

@@ -7,7 +7,7 @@ actor from `attributed()`, and otherwise name the database role.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -32,6 +32,11 @@ def acting_as(actor: str) -> Iterator[None]:
         yield
     finally:
         _actor.reset(token)
+
+
+def acting_as_given(actor: str | None) -> AbstractContextManager[None]:
+    """Return `acting_as(actor)`; with None, the current actor stays."""
+    return nullcontext() if actor is None else acting_as(actor)
 
 
 def validate_actor(actor: object) -> str:

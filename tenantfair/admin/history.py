@@ -29,9 +29,12 @@ ON_TENANT_PAGE: Final = 10
 _ACTIONS: Final = {
     "policy": _("changed the policy"),
     "limits": _("changed the limits"),
+    "cancel_many": _("cancelled runs"),
+    "retry_many": _("retried runs"),
+    "remove_tenant": _("removed the tenant"),
 }
 # The models whose fields an action's `before` and `after` name.
-_MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition}
+_MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}
 
 
 class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):

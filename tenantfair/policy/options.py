@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from enum import Enum
 from typing import Any, Final
 
@@ -88,6 +89,14 @@ def resume(
 ) -> TenantOptions:
     """End this tenant's own pause. A pause of its parent, a queue or the domain still holds."""
     return _write(validate_scope(tenant_id), {"paused": False}, UNCHANGED, expected_version, using)
+
+
+def leave_group(scope_key: str, *, using: str) -> None:
+    """Lock a tenant and take it out of its parent's group, whichever engine the domain runs."""
+    while True:
+        with suppress(_Regrouped), audit.attributed(using):
+            _attempt(Partition.objects.using(using), scope_key, {}, None, None)
+            return
 
 
 def options_of(row: Partition) -> TenantOptions:

@@ -26,6 +26,7 @@ from tenantfair.runs.outcomes import (
     Yielded,
 )
 from tenantfair.runs.pruning import PruneResult, prune
+from tenantfair.runs.removal import RemovalResult, remove_tenant
 from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, get, state_of
 from tenantfair.tenants import TENANTLESS
 
@@ -42,6 +43,7 @@ __all__ = [
     "Outcome",
     "PruneResult",
     "Released",
+    "RemovalResult",
     "Retry",
     "RunView",
     "Settlement",
@@ -59,6 +61,7 @@ __all__ = [
     "heartbeat",
     "interrupt",
     "prune",
+    "remove_tenant",
     "retry",
     "retry_many",
     "settle",

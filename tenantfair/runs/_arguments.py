@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from typing import Final, TypeVar
 from uuid import UUID
 
 from django.conf import settings
@@ -12,6 +12,8 @@ from django.utils import timezone
 from tenantfair import databases
 from tenantfair.exceptions import InvalidRun
 from tenantfair.schema import require_postgresql
+
+T = TypeVar("T")
 
 # The latest `now() + delay` must stay before year 10000 whatever the database clock says.
 MAX_DELAY: Final = timedelta(days=36_525)
@@ -88,3 +90,10 @@ def label(value: object, *, what: str) -> str:
         # As with a tenant id, an Enum's member is its value.
         return str.__str__(value)
     raise InvalidRun(f"{what} is a printable string of 1..{_LABEL_BYTES} bytes, not {value!r:.80}")
+
+
+def callback(value: T, *, what: str) -> T:
+    """Return `value` when it is None or callable; else `InvalidRun`."""
+    if value is not None and not callable(value):
+        raise InvalidRun(f"{what} is a callable, not {type(value).__name__}")
+    return value

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 from django.db import OperationalError, connections, transaction
 
 from tenantfair.db import prepared
-from tenantfair.db.sqlstates import DEADLOCK_DETECTED, SERIALIZATION_FAILURE, sqlstate
+from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE, sqlstate
 from tenantfair.sql import load
 
 T = TypeVar("T")
@@ -44,6 +44,13 @@ def prepared_rows(alias: str, sql: str, params: Mapping[str, Any]) -> Sequence[t
 
 def _guard(alias: str) -> AbstractContextManager[object]:
     return transaction.atomic(using=alias) if in_transaction(alias) else nullcontext()
+
+
+def is_contention(error: OperationalError, alias: str) -> bool:
+    """Return whether the atomic block that `error` has ended may succeed if it is simply tried again."""
+    if sqlstate(error) in {SERIALIZATION_FAILURE, DEADLOCK_DETECTED}:
+        return not in_transaction(alias)
+    return sqlstate(error) == LOCK_NOT_AVAILABLE
 
 
 def retried(alias: str, work: Callable[[], T]) -> T:

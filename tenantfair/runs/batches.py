@@ -17,8 +17,7 @@ from django.db.models import QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import wakeups
-from tenantfair.db import plans, sqlstates
-from tenantfair.exceptions import InvalidRun
+from tenantfair.db import plans
 from tenantfair.models import Run
 from tenantfair.runs import _arguments, _keyed, _selection, _statements
 from tenantfair.runs._bulk_history import History
@@ -29,11 +28,6 @@ __all__ = ["CANCEL", "RETRY", "BulkResult", "PartialResult", "Progress", "Transi
 BATCH_SIZE: Final = 1_000
 # The pauses, in seconds, before each further try of the runs that were locked.
 PAUSES: Final = (0.02, 0.1, 0.4)
-_CONTENTION: Final = {
-    sqlstates.LOCK_NOT_AVAILABLE,
-    sqlstates.DEADLOCK_DETECTED,
-    sqlstates.SERIALIZATION_FAILURE,
-}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -57,6 +51,8 @@ class PartialResult(BulkResult):
 
 
 Progress = Callable[[BulkResult], object]
+# Gets the totals of the action and of the tenants in a batch, inside the transaction of that batch.
+Record = Callable[[BulkResult, Counter[str]], None]
 
 
 def change_all(
@@ -69,15 +65,14 @@ def change_all(
     after: int = 0,
     dry_run: bool = False,
     progress: Progress | None = None,
+    record: Record | None = None,
 ) -> BulkResult:
     """Apply `transition` to those of `runs` whose state allows it, in the database of the queryset.
 
     `scope_key` (if all runs are of one tenant) and `filters` describe the action in its audit entry, which
     names the current actor. With `limit`, it takes that many runs at most, those with the lowest ids above
-    `after`, and returns a `PartialResult` if more are left.
+    `after`, and returns a `PartialResult` if more are left. `record` replaces the audit entry.
     """
-    if progress is not None and not callable(progress):
-        raise InvalidRun(f"progress is a callable, not {type(progress).__name__}")
     # As for any write, routers must not send this to a replica.
     alias = _arguments.database(runs.select_for_update().db)
     runs = runs.using(alias).filter(_selection.in_states(transition.states))
@@ -87,9 +82,11 @@ def change_all(
     action = _Action(transition, runs, len(chosen), progress)
     if dry_run:
         action.rehearse(chosen)
+    elif record is not None:
+        action.perform(chosen, record)
     else:
         history = History(f"{transition.name}_many", alias, scope_key, filters or {}, asdict(action.result))
-        action.perform(chosen, history)
+        action.perform(chosen, lambda result, tenants: history.write(asdict(result), tenants))
     if len(ids) > len(chosen):
         return PartialResult(**asdict(action.result), last_id=chosen[-1])
     return action.result
@@ -134,13 +131,13 @@ class _Action:
         self.result = replace(self.result, changed=len(ids) - key_taken, key_taken=key_taken)
         self._report()
 
-    def perform(self, ids: Sequence[int], history: History) -> None:
+    def perform(self, ids: Sequence[int], record: Record) -> None:
         """Change the runs, and try those that were locked a few more times."""
         self._report()
         for pause in (*PAUSES, None):
             locked: list[int] = []
             for start in range(0, len(ids), BATCH_SIZE):
-                locked += self._try(ids[start : start + BATCH_SIZE], history)
+                locked += self._try(ids[start : start + BATCH_SIZE], record)
                 self._report()
             ids = sorted(locked)
             if not ids or pause is None:
@@ -148,24 +145,22 @@ class _Action:
             time.sleep(pause)
         if ids:
             self.result = replace(self.result, locked=len(ids))
-            history.write(asdict(self.result), Counter())
+            record(self.result, Counter())
             self._report()
 
     def _report(self) -> None:
         if self.progress is not None:
             self.progress(self.result)
 
-    def _try(self, ids: Sequence[int], history: History) -> list[int]:
+    def _try(self, ids: Sequence[int], record: Record) -> list[int]:
         """Change one batch, and return the ids that must be tried again."""
         try:
-            return self._commit(ids, history)
+            return self._commit(ids, record)
         except IntegrityError as error:
             if not _keyed.is_violation(error):
                 raise
         except OperationalError as error:
-            is_ours = not _statements.in_transaction(self.alias)
-            state = sqlstates.sqlstate(error)
-            if state != sqlstates.LOCK_NOT_AVAILABLE and not (is_ours and state in _CONTENTION):
+            if not _statements.is_contention(error, self.alias):
                 raise
         # Another transaction holds a tenant's count or has just taken a unique key. Split the batch, so that
         # this holds back neither other tenants nor runs without a key.
@@ -176,9 +171,9 @@ class _Action:
         middle = kinds[len(kinds) // 2]
         first = {row.pk for row in rows if (row.scope_key, row.needed_key is None) < middle}
         second = [row.pk for row in rows if row.pk not in first]
-        return self._try(sorted(first), history) + self._try(second, history)
+        return self._try(sorted(first), record) + self._try(second, record)
 
-    def _commit(self, ids: Sequence[int], history: History) -> list[int]:
+    def _commit(self, ids: Sequence[int], record: Record) -> list[int]:
         alone = not _statements.in_transaction(self.alias)
         with transaction.atomic(using=self.alias), _statements.short_lock_waits(self.alias, alone=alone):
             rows = self._matching(ids, lock=True)
@@ -195,7 +190,7 @@ class _Action:
                 key_taken=self.result.key_taken + len(rows) - len(free),
             )
             added = Counter(row.scope_key for row in free)
-            history.write(asdict(result), Counter({key: self.tenants[key] + added[key] for key in added}))
+            record(result, Counter({key: self.tenants[key] + added[key] for key in added}))
         self.result = result
         self.tenants.update(added)
         return [row.pk for row in skipped]

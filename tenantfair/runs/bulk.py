@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import nullcontext
 from datetime import datetime, timedelta
 
 from tenantfair import audit
@@ -66,7 +65,7 @@ def _change_matching(
     actor: str | None,
     using: str | None,
 ) -> BulkResult:
-    with nullcontext() if actor is None else audit.acting_as(actor):
+    with audit.acting_as_given(actor):
         chosen = _selection.select(transition, _arguments.database(using), **filters)
         return change_all(
             transition,
@@ -74,5 +73,5 @@ def _change_matching(
             scope_key=chosen.scope_key,
             filters=chosen.filters,
             dry_run=dry_run,
-            progress=progress,
+            progress=_arguments.callback(progress, what="progress"),
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final, cast
@@ -80,47 +80,34 @@ def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
     return _utc_now(_arguments.database(using)) - older_than
 
 
-class _Pruning:
-    """A walk over the finished runs in the order they finished; every run is met once."""
+class Deletion:
+    """Deletes batches of runs that meet `condition`, as the project's foreign keys allow.
+
+    `record` gets the total deleted, inside the transaction of each batch.
+    """
 
     def __init__(
-        self, alias: str, before: datetime, batch_size: int, dry_run: bool, status: str | None = None
+        self, alias: str, condition: Q, *, dry_run: bool = False, record: Callable[[int], None] | None = None
     ) -> None:
         self.alias = alias
-        self.old = Q(finished_at__lt=before) & (Q() if status is None else Q(status=status))
-        self.batch_size = batch_size
+        self.condition = condition
         self.dry_run = dry_run
+        self.record = record
         self.deleted = 0
         self.protected = 0
-        self._passed: tuple[datetime, int] | None = None
 
-    def step(self) -> bool:
-        """Work on the next batch; False when there is none."""
-        old = Run.objects.using(self.alias).filter(self.old)
-        if self._passed is not None:
-            moment, pk = self._passed
-            later = Q(finished_at__gt=moment) | Q(finished_at=moment, pk__gt=pk)
-            # The plain bound is what the index can use.
-            old = old.filter(later, finished_at__gte=moment)
-        page = old.order_by("finished_at", "pk").values_list(_InUtc("finished_at"), "pk")
-        found = list(page[: self.batch_size])
-        if not found:
-            return False
-        moment, pk = found[-1]
-        self._passed = moment.replace(tzinfo=UTC), pk
-        self._delete([pk for _, pk in found])
-        return True
-
-    def _delete(self, keys: Sequence[int]) -> None:
+    def delete(self, keys: Sequence[int]) -> None:
         """Delete what may go of `keys`; a batch that is refused is halved until the refused row is alone."""
         try:
             with transaction.atomic(using=self.alias):
-                free = Run.objects.using(self.alias).filter(self.old, pk__in=keys)
+                free = Run.objects.using(self.alias).filter(self.condition, pk__in=keys)
                 locked = list(free.select_for_update(skip_locked=True).values_list("pk", flat=True))
                 self._remove(locked)
                 # Check deferred foreign keys now, while it is known which rows they concern.
                 with connections[self.alias].cursor() as cursor:
                     cursor.execute(load("check_host_constraints"))
+                if self.record is not None:
+                    self.record(self.deleted + len(locked))
                 if self.dry_run:
                     transaction.set_rollback(True, using=self.alias)
         except (ProtectedError, RestrictedError, IntegrityError):
@@ -128,8 +115,8 @@ class _Pruning:
                 self.protected += 1
                 return
             half = len(keys) // 2
-            self._delete(keys[:half])
-            self._delete(keys[half:])
+            self.delete(keys[:half])
+            self.delete(keys[half:])
         else:
             self.deleted += len(locked)
 
@@ -147,6 +134,35 @@ class _Pruning:
                 runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]).delete()
         else:
             runs.filter(pk__in=keys).defer(*documents).delete()
+
+
+class _Pruning(Deletion):
+    """A walk over the finished runs in the order they finished; every run is met once."""
+
+    def __init__(
+        self, alias: str, before: datetime, batch_size: int, dry_run: bool, status: str | None = None
+    ) -> None:
+        old = Q(finished_at__lt=before) & (Q() if status is None else Q(status=status))
+        super().__init__(alias, old, dry_run=dry_run)
+        self.batch_size = batch_size
+        self._passed: tuple[datetime, int] | None = None
+
+    def step(self) -> bool:
+        """Work on the next batch; False when there is none."""
+        old = Run.objects.using(self.alias).filter(self.condition)
+        if self._passed is not None:
+            moment, pk = self._passed
+            later = Q(finished_at__gt=moment) | Q(finished_at=moment, pk__gt=pk)
+            # The plain bound is what the index can use.
+            old = old.filter(later, finished_at__gte=moment)
+        page = old.order_by("finished_at", "pk").values_list(_InUtc("finished_at"), "pk")
+        found = list(page[: self.batch_size])
+        if not found:
+            return False
+        moment, pk = found[-1]
+        self._passed = moment.replace(tzinfo=UTC), pk
+        self.delete([pk for _, pk in found])
+        return True
 
 
 class _InUtc(Func):

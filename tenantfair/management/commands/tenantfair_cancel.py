@@ -1,0 +1,22 @@
+"""`manage.py tenantfair_cancel`: cancel all runs that match some filters."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tenantfair import runs
+from tenantfair.management.bulk import BulkCommand
+from tenantfair.runs.batches import CANCEL
+
+
+class Command(BulkCommand):
+    help = (
+        "Cancel the unfinished runs that match all the given filters, in committed batches."
+        " At least one filter is required. Exit codes: 0, 1 if runs stayed locked or it was not confirmed,"
+        " 2 for wrong usage, 78 for settings or a schema that do not fit, 130 if it was interrupted."
+    )
+    transition = CANCEL
+    past_tense = "cancelled"
+
+    def act(self, **arguments: Any) -> runs.BulkResult:
+        return runs.cancel_many(**arguments)

@@ -1,0 +1,106 @@
+"""`manage.py tenantfair_remove_tenant`: delete a tenant's runs, periodic tasks and limits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from functools import partial
+from typing import Any
+
+from django.core.management.base import CommandError, CommandParser
+
+from tenantfair import runs
+from tenantfair.display import quoted
+from tenantfair.management.base import acting, as_json, checked_alias, exit_codes
+from tenantfair.management.bulk import EXIT_INTERRUPTED, ConfirmedCommand, counted
+from tenantfair.management.scopes import suggestion, typed_tenant
+from tenantfair.management.values import DAY, duration
+from tenantfair.runs import RemovalResult
+
+
+class Command(ConfirmedCommand):
+    help = (
+        "Pause a tenant, cancel its runs, wait for those that are running, and delete its runs, periodic"
+        " tasks and limits. Run it again to resume. Exit codes: 0 if the tenant is gone, 1 if it is not,"
+        " 2 for wrong usage, 78 for settings or a schema that do not fit, 130 if it was interrupted."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("tenant", help="the tenant's id")
+        parser.add_argument(
+            "--timeout",
+            type=duration(0, 365 * DAY),
+            default=60,
+            metavar="DURATION",
+            help="how long to wait for running work (default: 60s)",
+        )
+        self.add_shared_arguments(parser)
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        with exit_codes(), acting(options):
+            alias = checked_alias(options["database"])
+            tenant = typed_tenant(options["tenant"])
+            remove = partial(runs.remove_tenant, tenant, timeout=options["timeout"], using=alias)
+            plan = remove(dry_run=True)
+            if plan.removed:
+                self.warn(f"Warning: there is no tenant {quoted(tenant)}.{suggestion(tenant, alias)}")
+            if plan.removed or options["dry_run"]:
+                said = "nothing to remove" if plan.removed else f"would {_describe(plan, tenant)}"
+                self._print(plan, said, options, is_interrupted=False)
+                return
+            if options["interactive"]:
+                self.confirm(f"This will {_describe(plan, tenant)}. It cannot be undone.")
+            result, is_interrupted = self._run(remove, plan, options)
+        said = (
+            f"{'removed' if result.removed else 'did not remove'} {quoted(tenant)}: cancelled"
+            f" {counted(result.cancelled)}, deleted {_rows(result)}"
+        )
+        self._print(result, said, options, is_interrupted=is_interrupted)
+        if result.removed:
+            return
+        if is_interrupted:
+            raise CommandError("interrupted; run it again to resume", returncode=EXIT_INTERRUPTED)
+        raise CommandError(f"{_obstacle(result)}; run it again to resume")
+
+    def _run(
+        self, remove: Callable[..., RemovalResult], plan: RemovalResult, options: Mapping[str, Any]
+    ) -> tuple[RemovalResult, bool]:
+        """Return what was committed, and whether a signal stopped the work."""
+        latest = RemovalResult()
+
+        def note(result: RemovalResult) -> None:
+            nonlocal latest
+            latest = result
+            done = result.cancelled + result.deleted
+            waiting = f"waiting for {counted(result.running)}" if result.running else ""
+            show(done, max(done, plan.cancelled + plan.deleted), waiting)
+
+        with suppress(KeyboardInterrupt), self.progress_bar(options) as show:
+            return remove(progress=note), False
+        return latest, True
+
+    def _print(
+        self, result: RemovalResult, said: str, options: Mapping[str, Any], *, is_interrupted: bool
+    ) -> None:
+        flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
+        self.stdout.write(as_json(asdict(result) | flags) if options["format"] == "json" else said)
+
+
+def _rows(result: RemovalResult) -> str:
+    return f"{counted(result.deleted)} and {counted(result.periodic_tasks, 'periodic task')}"
+
+
+def _describe(plan: RemovalResult, tenant: str) -> str:
+    return (
+        f"remove {quoted(tenant)}: cancel {counted(plan.cancelled)}, wait for {plan.running:,} running,"
+        f" delete {_rows(plan)}"
+    )
+
+
+def _obstacle(result: RemovalResult) -> str:
+    if result.running:
+        return f"{counted(result.running)} still running; wait, or stop the work with tenantfair_cancel"
+    if result.protected:
+        return f"foreign keys of other tables protect {counted(result.protected, 'row')}"
+    return "runs keep arriving, or other sessions hold locks"

@@ -1,0 +1,235 @@
+"""Removes a tenant: stops its starts, cancels its runs, waits for running work, and deletes what is left.
+
+The progress is the state of the database, so a call that stopped anywhere is resumed by calling again.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, replace
+from datetime import timedelta
+from itertools import count
+from typing import Any, Final
+
+from django.db import IntegrityError, OperationalError, connections, transaction
+from django.db.models import F, Q
+
+from tenantfair import audit, policy
+from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidRun, NotInitialized
+from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
+from tenantfair.policy.options import leave_group
+from tenantfair.runs import _arguments, _selection, _statements, batches
+from tenantfair.runs._transitions import CANCEL
+from tenantfair.runs.pruning import Deletion
+from tenantfair.runs.views import DatabaseClock
+from tenantfair.tenants import TenantKey, Tenantless
+
+_POLL_SECONDS: Final = 0.25
+_LIMITS: Final = ("max_active", "weight", "rate", "burst", "group_key")
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RemovalResult:
+    """What one call did. Unless `removed` is true, the tenant is still there, paused.
+
+    `running` counts the runs that are still in progress, and `protected` the rows that the project's foreign
+    keys keep. A dry run counts what it would cancel and delete.
+    """
+
+    removed: bool = False
+    cancelled: int = 0
+    deleted: int = 0
+    periodic_tasks: int = 0
+    running: int = 0
+    protected: int = 0
+
+
+def remove_tenant(
+    tenant_id: TenantKey | Tenantless,
+    *,
+    timeout: timedelta | float = 60,
+    dry_run: bool = False,
+    progress: Callable[[RemovalResult], object] | None = None,
+    actor: str | None = None,
+    using: str | None = None,
+) -> RemovalResult:
+    """Pause a tenant, cancel its runs that are not running, and delete all it has once the others have ended.
+
+    It waits up to `timeout` (a timedelta or seconds) for running work, and not at all inside the caller's
+    transaction. Call it again if the result is not `removed`. Raises `InvalidOption` for a parent with
+    members, before it changes anything.
+    """
+    deadline = time.monotonic() + _seconds(timeout)
+    with audit.acting_as_given(actor):
+        removal = _Removal(tenant_id, using, _arguments.callback(progress, what="progress"))
+        if dry_run:
+            return removal.rehearse()
+        while True:
+            result = removal.advance(limit=None)
+            left = deadline - time.monotonic()
+            if result.removed or result.protected or left <= 0 or _statements.in_transaction(removal.alias):
+                return result
+            time.sleep(min(left, _POLL_SECONDS))
+
+
+def removal_step(
+    tenant_id: TenantKey | Tenantless, *, limit: int = 5_000, using: str | None = None
+) -> RemovalResult:
+    """Do what `remove_tenant()` can without waiting, cancelling and deleting at most `limit` runs each."""
+    return _Removal(tenant_id, using, None).advance(limit)
+
+
+def _seconds(timeout: object) -> float:
+    if isinstance(timeout, timedelta):
+        timeout = timeout.total_seconds()
+    longest = _arguments.MAX_DELAY.total_seconds()
+    if isinstance(timeout, bool) or not isinstance(timeout, int | float) or not 0 <= timeout <= longest:
+        raise InvalidRun(f"timeout is a timedelta or seconds, zero or more, not {timeout!r:.80}")
+    return timeout
+
+
+class _Removal:
+    """One call's work on one tenant, and its audit entry."""
+
+    def __init__(
+        self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
+    ) -> None:
+        self.scope_key = _selection.scope_key_of(tenant_id)
+        self.alias = _arguments.database(using)
+        self.progress = progress
+        self.result = RemovalResult()
+        self.partition = Partition.objects.using(self.alias).filter(scope_key=self.scope_key)
+        self.periodic = PeriodicTask.objects.using(self.alias).filter(tenant=self.scope_key)
+        runs = Run.objects.using(self.alias).filter(scope_key=self.scope_key)
+        self.finished = runs.filter(finished_at__isnull=False)
+        self.unfinished = runs.filter(_selection.in_states(CANCEL.states))
+        lease = timedelta(seconds=policy.get_default(using=self.alias).lease_seconds)
+        is_running = Q(claim_token__isnull=False, claimed_at__gte=DatabaseClock() - lease)
+        self.running = runs.filter(is_running)
+        self.idle = self.unfinished.exclude(is_running)
+        self._refuse_parent()
+        self._limits = self.partition.values(*_LIMITS).first() or {}
+        self._entry: AuditEntry | None = None
+
+    def rehearse(self) -> RemovalResult:
+        """Count what would be cancelled, waited for and deleted."""
+        idle, running = self.idle.count(), self.running.count()
+        return RemovalResult(
+            removed=not self._exists(),
+            cancelled=idle,
+            deleted=idle + running + self.finished.count(),
+            periodic_tasks=self.periodic.count(),
+            running=running,
+        )
+
+    def advance(self, limit: int | None) -> RemovalResult:
+        """Go as far as is possible without waiting for running work or for a lock."""
+        if not self._exists():
+            return replace(self.result, removed=True, running=0)
+        try:
+            self._stop_starts()
+            self._cancel(limit)
+            self._report(running=self.running.count())
+            if not self.result.running:
+                self._delete_runs(limit)
+                if not self._has_runs():
+                    self._delete_tenant()
+        except OperationalError as error:
+            if not _statements.is_contention(error, self.alias):
+                raise
+        return self.result
+
+    def _exists(self) -> bool:
+        return self.partition.exists() or self.periodic.exists() or self._has_runs()
+
+    def _has_runs(self) -> bool:
+        return self.finished.exists() or self.unfinished.exists()
+
+    def _refuse_parent(self) -> None:
+        # Its pause would stop the members, and its removal would lift the limits that they share.
+        if self.partition.filter(group_key=self.scope_key).exists():
+            message = f"{self.scope_key!r} has members; remove them or give them another parent first"
+            raise InvalidOption("parent", message)
+
+    def _stop_starts(self) -> None:
+        with self._transaction():
+            self.periodic.filter(enabled=True).update(enabled=False)
+            if not self.partition.filter(paused=True).exists():
+                # The legacy engine has no pause, and before the first worker nothing starts.
+                with suppress(InactiveEngine, NotInitialized):
+                    policy.pause(self.scope_key or None, using=self.alias)
+
+    def _cancel(self, limit: int | None) -> None:
+        earlier = self.result.cancelled
+        batches.change_all(
+            CANCEL,
+            self.idle,
+            limit=limit,
+            record=lambda done, _: self._record(replace(self.result, cancelled=earlier + done.changed)),
+            progress=lambda done: self._report(cancelled=earlier + done.changed),
+        )
+
+    def _delete_runs(self, limit: int | None) -> None:
+        earlier = self.result.deleted
+        deletion = Deletion(
+            self.alias,
+            Q(scope_key=self.scope_key, finished_at__isnull=False),
+            record=lambda deleted: self._record(replace(self.result, deleted=earlier + deleted)),
+        )
+        last, size = 0, batches.BATCH_SIZE
+        for start in count(0, size) if limit is None else range(0, limit, size):
+            page = self.finished.filter(pk__gt=last).order_by("pk").values_list("pk", flat=True)
+            ids = list(page[: size if limit is None else min(size, limit - start)])
+            if not ids:
+                break
+            last = ids[-1]
+            deletion.delete(ids)
+            self._report(deleted=earlier + deletion.deleted, protected=deletion.protected)
+
+    def _delete_tenant(self) -> None:
+        """Delete the periodic tasks and the partition in one transaction, unless a run has arrived."""
+        try:
+            with self._transaction():
+                with connections[self.alias].cursor() as cursor:
+                    # The caller's transaction may hold changes that the tenant's count lacks so far.
+                    cursor.execute("SELECT tenantfair_fold()")
+                periodic_tasks = self.periodic.delete()[1].get(PeriodicTask._meta.label, 0)
+                if self.partition.exists():
+                    leave_group(self.scope_key, using=self.alias)
+                    self._refuse_parent()
+                    # This write nudges the tenant, so the next claim deletes its nudges and alarms.
+                    self.partition.update(paused=F("paused"))
+                    self.partition.delete()
+                result = replace(self.result, removed=True, periodic_tasks=periodic_tasks)
+                self._record(result)
+        except IntegrityError:
+            # A trigger refuses while the tenant has an unfinished run. Otherwise it is a foreign key.
+            result = replace(self.result, protected=0 if self._has_runs() else 1)
+        self._report(**asdict(result))
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        alone = not _statements.in_transaction(self.alias)
+        with transaction.atomic(using=self.alias), _statements.short_lock_waits(self.alias, alone=alone):
+            yield
+
+    def _report(self, **counts: Any) -> None:
+        self.result = replace(self.result, **counts)
+        if self.progress is not None:
+            self.progress(self.result)
+
+    def _record(self, result: RemovalResult) -> None:
+        """Write the audit entry. A call that changes nothing has none, and a rollback may have undone it."""
+        if not (result.removed or result.cancelled or result.deleted):
+            return
+        counts = {
+            name: getattr(result, name) for name in ("cancelled", "deleted", "periodic_tasks", "removed")
+        }
+        entries = AuditEntry.objects.using(self.alias)
+        if self._entry is None or not entries.filter(pk=self._entry.pk).update(after=counts):
+            limits = {name: value for name, value in self._limits.items() if value is not None}
+            self._entry = audit.record(
+                "remove_tenant", using=self.alias, scope_key=self.scope_key, before=limits, after=counts
+            )

@@ -1,0 +1,115 @@
+"""The commands that cancel, retry and remove: they ask first, and say exactly what they did."""
+
+import json
+import signal
+from io import StringIO
+
+import pytest
+from django.core.management import CommandError, call_command
+
+from tenantfair.models import AuditEntry, Run
+from tenantfair.runs import batches
+from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+class Terminal(StringIO):
+    def isatty(self):
+        return True
+
+
+@pytest.fixture(autouse=True)
+def domain_with_runs():
+    policy_in_force()
+    run_in("queued", enqueued_at=LONG_AGO)
+    run_in("queued")
+    run_in("queued", tenant_id=None)
+    run_in("failed")
+
+
+@pytest.fixture
+def command(monkeypatch):
+    def call(line, typed="", stream=StringIO):
+        """Return the exit code, standard output, and standard error with the error's message."""
+        monkeypatch.setattr("sys.stdin", StringIO(typed))
+        out, err = StringIO(), stream()
+        try:
+            call_command(*f"tenantfair_{line}".split(), stdout=out, stderr=err)
+        except CommandError as error:
+            return error.returncode, out.getvalue(), f"{err.getvalue()}{error}"
+        return 0, out.getvalue(), err.getvalue()
+
+    return call
+
+
+def cancelled():
+    return Run.objects.filter(status="cancelled").count()
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("cancel --tenant acme", "cancelled 2 of 2 matching runs"),
+        ("cancel --tenantless", "cancelled 1 of 1 matching run"),
+        ("cancel --before 1d", "cancelled 1 of 1 matching run"),
+        ("cancel --before 2020-01-03", "cancelled 1 of 1 matching run"),
+        (
+            "cancel --state queued --state waiting --queue default --dry-run",
+            "would cancel 3 of 3 matching runs",
+        ),
+        ("retry --task tests.support.tasks.add", "retried 1 of 1 matching run"),
+        ("remove_tenant acme", 'removed "acme": cancelled 2 runs, deleted 3 runs and 0 periodic tasks'),
+    ],
+)
+def test_it_says_what_it_did_and_shows_no_bar_without_a_terminal(command, line, said):
+    assert command(f"{line} --noinput") == (0, f"{said}\n", "")
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["cancel", "retry --state queued", "cancel --before 7", "cancel --before 2020-13-01", "cancel --tenant="],
+)
+def test_wrong_usage_exits_2(command, line):
+    assert command(f"{line} --noinput")[0] == 2
+    assert not cancelled()
+
+
+@pytest.mark.parametrize("line", ["cancel --tenant acme", "remove_tenant acme"])
+@pytest.mark.parametrize(("typed", "code", "left"), [("yes\n", 0, 1), ("\n", 1, 3), ("", 2, 3)])
+def test_it_asks_with_the_count(command, line, typed, code, left):
+    returned, _, asked = command(line, typed)
+    assert "cancel 2 runs" in asked
+    assert (returned, Run.objects.filter(finished_at=None).count()) == (code, left)
+
+
+@pytest.mark.parametrize(
+    "line", ["cancel --tenant Acme", "retry --noinput --tenant Acme", "remove_tenant Acme"]
+)
+def test_a_mistyped_tenant_gets_a_suggestion(command, line):
+    assert command(line)[2].count('Did you mean "acme"?') == 1
+
+
+def test_a_terminal_gets_a_bar_and_the_history_the_actor(command):
+    _, out, err = command("cancel --tenant acme --noinput --actor ada --format json", stream=Terminal)
+    assert "2/2" in err
+    assert json.loads(out)["changed"] == 2
+    assert AuditEntry.objects.get(action="cancel_many").actor == "ada"
+
+
+def test_ctrl_c_lets_the_batch_commit_and_reports_it(command, monkeypatch):
+    monkeypatch.setattr(batches, "BATCH_SIZE", 2)
+    monkeypatch.setattr(batches.wakeups, "request", lambda _: signal.raise_signal(signal.SIGINT))
+    handler = signal.getsignal(signal.SIGINT)
+
+    code, out, _ = command("cancel --state queued --noinput")
+
+    assert (code, out, cancelled()) == (130, "cancelled 2 of 3 matching runs; 1 not reached\n", 2)
+    assert signal.getsignal(signal.SIGINT) is handler
+
+
+def test_a_removal_that_must_wait_exits_1_and_says_why(command):
+    claim(3)
+    code, _, err = command("remove_tenant acme --noinput --timeout 0")
+    assert code == 1
+    assert "2 runs still running" in err

@@ -127,6 +127,14 @@ def priority(bench):
     yield ratio(f"behind {future:,} future runs of a higher priority", many, "none", none, at_most=1.3)
 
 
+def cancel(bench):
+    runs, client = bench.size(50_000), bench.ours()
+    batched, bare = bench.alternate(
+        *(partial(client.time_cancel, runs, each) for each in (False, True)), rounds=4
+    )
+    yield ratio(f"cancel {runs:,} runs of one tenant", batched, "one UPDATE", bare, at_most=3)
+
+
 def clients(bench):
     first = _with_backlog(bench.ours(), 2000, bench.size(50_000, least=8000))
     everyone = [first, *(bench.beside(first) for _ in range(7))]
@@ -171,5 +179,5 @@ def isolation(bench):
         yield ratio(f"worker CPU for a run: {what}", on, "no resets", off)
 
 
-_JUDGED = (capped, dormant, steady, backlog, depth, writes, options, priority)
+_JUDGED = (capped, dormant, steady, backlog, depth, writes, options, priority, cancel)
 WORKLOADS = {each.__name__: each for each in (*_JUDGED, clients, snapshot, worker, isolation)}

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tenantfair import policy, runs
 from tenantfair.certify import Counts, Reason, Rule
 from tenantfair.certify.verdict import Peak
 from tenantfair.sql import manifest
@@ -192,3 +193,20 @@ def test_debt_is_no_overshoot_and_the_peak_has_the_cap_of_its_time(domain):
 
     certificate = certified(play)
     assert (certificate.violations, certificate.peaks) == ([], {"hot": Peak(4, 4)})
+
+
+@pytest.mark.parametrize("parent", [None, "group"])
+def test_removing_a_tenant_and_creating_it_again_breaks_no_rule(domain, parent):
+    policy.configure("gone", parent=parent)
+    domain.queued("gone", 5)
+    domain.queued("target", 5)
+
+    def play():
+        claims(domain, 2)
+        runs.cancel_many(tenant_id="gone")
+        assert runs.remove_tenant("gone").removed
+        assert set(claims(domain, 3)) == {"hot", "target"}
+        domain.queued("gone", 2)
+        assert "gone" in claims(domain, 4)
+
+    assert waits_of(certified(play), "target")

@@ -18,11 +18,14 @@ from tests.support.factories import policy_in_force, run_in
 pytestmark = pytest.mark.django_db(transaction=True)
 
 COMMANDS = {
+    "tenantfair_cancel": ["--tenant=acme"],
     "tenantfair_caps": ["list"],
     "tenantfair_certify": ["--seconds=0.1"],
     "tenantfair_doctor": [],
     "tenantfair_inspect": [],
     "tenantfair_prune": ["--older-than=1d"],
+    "tenantfair_remove_tenant": ["acme"],
+    "tenantfair_retry": ["--tenant=acme"],
     "tenantfair_worker": ["--batch", "--no-listen"],
 }
 every_command = pytest.mark.parametrize("command", COMMANDS)

@@ -10,6 +10,7 @@ from statistics import mean
 
 from django.core.management import call_command
 from django.db import connection, transaction
+from django.db.models.functions import Now
 
 from tests.benchmarks.adapters import record, setup_django, timed, vacuum
 
@@ -188,6 +189,24 @@ def time_enqueues(repeats):
 
 def time_finishes(repeats):
     return mean(timed(_finish, [lease])[0] for lease in _timed_fill(repeats, repeats)[1])
+
+
+def time_cancel(number, is_bare):
+    """Queue runs for one tenant in an empty table, and time cancelling them: in batches or in one UPDATE."""
+    from tenantfair.models import Run
+    from tenantfair.runs.batches import CANCEL
+
+    Run.objects.all()._raw_delete("default")
+    seed("flood", 1, number)
+    vacuum()
+    if is_bare:
+        flood = Run.objects.filter(scope_key="flood0", finished_at=None)
+        milliseconds, changed = timed(flood.update, **CANCEL.columns, updated_at=Now())
+    else:
+        milliseconds, changed = timed(lambda: runs.cancel_many(tenant_id="flood0").changed)
+    if changed != number:
+        raise RuntimeError(f"{changed} runs were cancelled instead of {number}")
+    return milliseconds
 
 
 def enqueue_backlog(number, task=noop):

@@ -179,6 +179,8 @@ def test_the_grants_are_enough_for_each_role() -> None:
         policy.pause_queue("imports")
         call_command("tenantfair_inspect", "--scope", "acme")
         call_command("tenantfair_prune", "--older-than", "0s")
+        runs.retry_many(state="failed")
+        assert runs.remove_tenant("acme").removed
         cursor.execute("SET ROLE shop_web")
         with pytest.raises(RunNotFound):
             runs.get(run_id)

@@ -35,6 +35,7 @@ from tenantfair import (
 )
 from tenantfair.execution import RunContext
 from tenantfair.management import base
+from tenantfair.management.bulk import EXIT_INTERRUPTED
 from tenantfair.models import Run
 from tenantfair.policy import Inspection
 from tenantfair.sql import manifest
@@ -161,6 +162,9 @@ COMMAND_NAMES = [
     "tenantfair_worker",
     "tenantfair_inspect",
     "tenantfair_caps",
+    "tenantfair_cancel",
+    "tenantfair_retry",
+    "tenantfair_remove_tenant",
     "tenantfair_prune",
     "tenantfair_doctor",
     "tenantfair_certify",
@@ -196,7 +200,7 @@ def test_the_actions_of_caps_are_those_it_takes() -> None:
 
 
 def test_the_exit_codes_are_those_in_use() -> None:
-    used = {EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, base.EXIT_USAGE, base.EXIT_CONFIG}
+    used = {EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, base.EXIT_USAGE, base.EXIT_CONFIG, EXIT_INTERRUPTED}
     assert {int(number) for number in firsts(table(COMMANDS, "Exit codes"))} == used
     assert {int(number) for number in firsts(table(DOCS / "howto/deploy.md", "How it stops"))} == used
 
@@ -288,6 +292,9 @@ def test_the_states_and_operations_of_runs_are_shown() -> None:
         "interrupt",
         "signal",
         "retry",
+        "cancel_many",
+        "retry_many",
+        "remove_tenant",
         "prune",
         "state_of",
         "STATE_EXPRESSION",

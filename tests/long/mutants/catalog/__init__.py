@@ -1,7 +1,9 @@
 """All mutants: one for each safety rule."""
 
-from tests.long.mutants.catalog import admission, counts, options, parking, runs, turns, worker
+from tests.long.mutants.catalog import admission, bulk, counts, options, parking, runs, turns, worker
 
 MUTANTS = tuple(
-    mutant for area in (admission, turns, parking, options, counts, runs, worker) for mutant in area.MUTANTS
+    mutant
+    for area in (admission, turns, parking, options, counts, runs, bulk, worker)
+    for mutant in area.MUTANTS
 )

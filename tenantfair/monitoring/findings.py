@@ -10,18 +10,22 @@ from typing import Final, Literal
 from tenantfair.exceptions import InvalidOption
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.records import LIMIT_CAUSES, Wait
+from tenantfair.monitoring.records import Wait
 
 Kind = Literal[
     "no_worker",
     "too_few_workers",
     "queue_unserved",
     "stalled",
+    "long_wait",
     "backlog",
     "expired_leases",
     "failures_rising",
     "too_many_failures",
 ]
+
+# The thresholds that are durations. The others are integers.
+DURATIONS: Final = ("max_stall", "max_wait")
 
 # Failures are judged over this many minutes, the current one included, against the rest of the hour.
 RECENT_MINUTES: Final = 5
@@ -34,8 +38,10 @@ _SMALLEST_PART: Final = 0.05
 class Thresholds:
     """What counts as a problem. None turns a check off."""
 
-    # For how long a tenant's due work may go unserved although no limit holds it back.
-    max_wait: timedelta | None = timedelta(minutes=1)
+    # How long a tenant that could start a run may go without a start.
+    max_stall: timedelta | None = timedelta(minutes=1)
+    # How long a due run may wait if no limit explains it.
+    max_wait: timedelta | None = None
     max_due: int | None = None
     min_workers: int | None = 1
     max_expired_leases: int | None = 0
@@ -47,7 +53,7 @@ class Thresholds:
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
-            kind = timedelta if field.name == "max_wait" else int
+            kind = timedelta if field.name in DURATIONS else int
             if value is not None and (type(value) is not kind or value < kind(0)):
                 message = f"{field.name} is None or a non-negative {kind.__name__}, not {value!r:.80}"
                 raise InvalidOption(field.name, message)
@@ -72,7 +78,7 @@ def problems(
     """Return what is wrong now, the gravest first. Pass `figures` to judge a reading that you have."""
     figures = figures or read(using=using)
     thresholds = thresholds or Thresholds()
-    checks = (_workers, _waits, _runs, _failures)
+    checks = (_workers, _stalls, _long_waits, _runs, _failures)
     return [problem for check in checks for problem in check(figures, thresholds)]
 
 
@@ -84,23 +90,29 @@ def _workers(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         yield Problem("too_few_workers", live, least, f"Live workers: {live}, fewer than {least}.")
 
 
-def _waits(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    if thresholds.max_wait is None:
+def _stalls(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    if thresholds.max_stall is None:
         return
     worst: dict[Kind, Wait] = {}
     for wait in sorted(figures.waits(), key=lambda wait: wait.stalled_for, reverse=True):
-        if wait.cause not in LIMIT_CAUSES and wait.stalled_for > thresholds.max_wait:
-            is_unserved = wait.cause == "no_worker" and figures.totals.live_workers > 0
+        if wait.stalled_for > thresholds.max_stall:
+            is_unserved = wait.cause == "no_worker" and wait.queue and figures.totals.live_workers > 0
             worst.setdefault("queue_unserved" if is_unserved else "stalled", wait)
     for kind, wait in sorted(worst.items()):
         seconds = wait.stalled_for.total_seconds()
         if kind == "queue_unserved":
-            message = (
-                f"No worker serves the queue {wait.queue!r}, where a run has waited for {seconds:.0f} s."
-            )
+            message = f"No worker serves the queue {wait.queue!r}, where a run has waited {seconds:.0f} s."
         else:
-            message = f"A tenant's due runs have not been served for {seconds:.0f} s ({wait.cause})."
-        yield Problem(kind, seconds, thresholds.max_wait.total_seconds(), message, wait)
+            message = f"A tenant that could start a run has had no start for {seconds:.0f} s ({wait.cause})."
+        yield Problem(kind, seconds, thresholds.max_stall.total_seconds(), message, wait)
+
+
+def _long_waits(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    worst = max(figures.waits(), key=lambda wait: wait.unexplained, default=None)
+    if worst and thresholds.max_wait is not None and worst.unexplained > thresholds.max_wait:
+        seconds = worst.unexplained.total_seconds()
+        message = f"A due run has waited {seconds:.0f} s, and no limit holds it back ({worst.cause})."
+        yield Problem("long_wait", seconds, thresholds.max_wait.total_seconds(), message, worst)
 
 
 def _runs(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:

@@ -55,8 +55,8 @@ def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
         cause = limit or capacity.cause(queue)
         if limit:
             stalled_for = _NO_TIME
-        elif cause == "no_worker":
-            # The tenant's runs in other queues say nothing about this one.
+        elif row["moved_at"] is None or (cause == "no_worker" and capacity.workers):
+            # Starts in the queues that have a worker say nothing about one that has none.
             stalled_for = row["now"] - ready_since
         else:
             stalled_for = max(row["now"] - max(ready_since, row["moved_at"]), _NO_TIME)

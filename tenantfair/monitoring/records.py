@@ -54,6 +54,15 @@ class Wait:
     # For how long the run could have started while none of the tenant's runs started or finished.
     stalled_for: timedelta
 
+    @property
+    def unexplained(self) -> timedelta:
+        """The part of the wait that no pause, cap or rate explains.
+
+        A capped tenant is `awaiting_turn` from each finish until its next start. Threads are free then, so
+        only that gap counts, and not the age of its backlog.
+        """
+        return self.wait if self.cause in {"no_worker", "workers_full"} else self.stalled_for
+
 
 @dataclass(frozen=True, slots=True)
 class TenantLoad:

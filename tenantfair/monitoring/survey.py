@@ -9,7 +9,7 @@ from datetime import timedelta
 from typing import Final
 
 from django.db.models import Count as CountRows
-from django.db.models import Max
+from django.db.models import F, Max
 from django.db.models.functions import Now
 
 from tenantfair.db.plans import index_scans_only
@@ -80,11 +80,11 @@ def step(using: str) -> float:
     Returns the seconds until this worker should call again.
     """
     surveys = Survey.objects.using(using)
-    is_due = surveys.values_list("next_step_at", Now()).first()
-    if is_due is None:
+    until_next = surveys.values_list(F("next_step_at") - Now(), flat=True).first()
+    if until_next is None:
         surveys.bulk_create([Survey()], ignore_conflicts=True)
-    elif (rest := (is_due[0] - is_due[1]).total_seconds()) > 0:
-        return float(rest)
+    elif until_next > timedelta(0):
+        return float(until_next.total_seconds())
     started = time.monotonic()
     with index_scans_only(using):
         survey = surveys.select_for_update(skip_locked=True).filter(next_step_at__lte=Now()).first()
@@ -100,7 +100,7 @@ def step(using: str) -> float:
             rest = max((time.monotonic() - started) * _REST_PER_SECOND, _SHORTEST_REST)
             changes = {"current": asdict(found)}
         surveys.update(next_step_at=Now() + timedelta(seconds=rest), **changes)
-    return float(rest)
+    return rest
 
 
 def _add_tenants(found: SurveyPass, using: str) -> None:

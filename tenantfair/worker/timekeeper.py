@@ -1,10 +1,11 @@
-"""The thread that fires periodic tasks and prunes by the retention settings, on a connection of its own."""
+"""The thread that fires periodic tasks, prunes and surveys the tenants, on a connection of its own."""
 
 from __future__ import annotations
 
 import logging
 import math
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -16,6 +17,7 @@ from tenantfair.bounded_errors import bounded
 from tenantfair.db.deadlines import Deadline
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
+from tenantfair.monitoring import survey
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.sql import load
 from tenantfair.worker.availability import read_only_error
@@ -33,6 +35,9 @@ _LONGEST_PAUSE: Final = 5.0
 _BATCH_PAUSE: Final = 0.02
 # Far above the other threads' deadline, because a large fan-out is one transaction.
 _DEADLINE_SECONDS: Final = 120.0
+# How long after the worker's start, or after a failed step, the survey goes on.
+_SURVEY_DELAY: Final = 10.0
+_JOBS: Final = {"_prune": "Pruning", "_survey": "Surveying the tenants"}
 
 
 def check_rights(config: WorkerConfig) -> None:
@@ -67,6 +72,8 @@ class Timekeeper:
         self._rows = RowTicker(config.using, worker_id=config.worker_id)
         self._retention = Retention(config.using)
         self._may_fire_rows: bool | None = None
+        self._may_survey: bool | None = None
+        self._survey_at = time.monotonic() + _SURVEY_DELAY
         self._is_read_only = False
         self._failures: Counter[str] = Counter()
         self._stopped = threading.Event()
@@ -85,8 +92,8 @@ class Timekeeper:
                 while not self._stopped.is_set():
                     self._attempt(self._check_connection)
                     # Entries that failed on a read-only session would back off beyond the end of the outage.
-                    steps = () if self._is_read_only else (self._fire_entries, self._fire_rows, self._prune)
-                    waits = map(self._attempt, steps)
+                    steps = (self._fire_entries, self._fire_rows, self._prune, self._survey)
+                    waits = map(self._attempt, () if self._is_read_only else steps)
                     self._stopped.wait(min(*waits, self._config.interval, _LONGEST_PAUSE))
         finally:
             # The host's receivers of deletions may have used other aliases.
@@ -135,10 +142,24 @@ class Timekeeper:
     def _prune(self) -> float:
         return self._retention.step()
 
+    def _survey(self) -> float:
+        if time.monotonic() >= self._survey_at:
+            # Set first, so that an error delays the next step.
+            self._survey_at = time.monotonic() + _SURVEY_DELAY
+            if self._may_survey is None:
+                grant = _missing_grants(self._config.using).get("survey")
+                self._may_survey = grant is None
+                if grant is not None:
+                    message = "This worker does not survey the tenants. To let it, restart it after: %s"
+                    self._log(logging.INFO, "survey_not_granted", message, grant)
+            rest = survey.step(self._config.using) if self._may_survey else math.inf
+            self._survey_at = time.monotonic() + rest
+        return self._survey_at - time.monotonic()
+
     def _attempt(self, step: Callable[[], float]) -> float:
         """Return the seconds that `step` asks to wait, or infinity if it fails."""
         connection = connections[self._config.using]
-        job = "Pruning" if step == self._prune else "Firing periodic tasks"
+        job = _JOBS.get(step.__name__, "Firing periodic tasks")
         try:
             with Deadline(lambda: connection.connection, _DEADLINE_SECONDS):
                 wait = step()

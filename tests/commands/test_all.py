@@ -22,6 +22,7 @@ COMMANDS = {
     "tenantfair_caps": ["list"],
     "tenantfair_certify": ["--seconds=0.1"],
     "tenantfair_doctor": [],
+    "tenantfair_health": [],
     "tenantfair_inspect": [],
     "tenantfair_prune": ["--older-than=1d"],
     "tenantfair_remove_tenant": ["acme"],

@@ -69,7 +69,7 @@ SELECT
     work.ready_since,
     -- A grant and a change of the tenant's limits both set updated_at. A finish may have freed a slot.
     greatest(
-        part.updated_at,
+        nullif(part.updated_at, part.created_at),
         (
             SELECT max(finished_at) FROM (
                 SELECT finished_at FROM tenantfair_run

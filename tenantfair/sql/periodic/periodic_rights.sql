@@ -4,7 +4,8 @@ FROM (
     VALUES
         ('PERIODIC', 'tenantfair_periodictick', ARRAY['SELECT', 'INSERT', 'UPDATE']),
         ('PeriodicTask', 'tenantfair_periodictask', ARRAY['SELECT', 'UPDATE']),
-        ('RETENTION', 'tenantfair_run', ARRAY['DELETE'])
+        ('RETENTION', 'tenantfair_run', ARRAY['DELETE']),
+        ('survey', 'tenantfair_survey', ARRAY['SELECT', 'INSERT', 'UPDATE'])
 ) AS needed (feature, relation, privileges)
 CROSS JOIN unnest(privileges) AS privilege
 WHERE NOT has_table_privilege(relation, privilege)

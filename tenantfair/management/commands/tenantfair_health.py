@@ -1,0 +1,180 @@
+"""`manage.py tenantfair_health`: compare a domain's figures with thresholds, and answer by exit code."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import fields
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from django.core.management.base import CommandError, CommandParser
+from django.db import Error, connections, transaction
+
+from tenantfair import monitoring, schema
+from tenantfair.db import dedicated
+from tenantfair.db.deadlines import Deadline
+from tenantfair.display import printable, scope_label
+from tenantfair.management.base import (
+    DomainCommand,
+    add_common_arguments,
+    alias_of,
+    as_json,
+    as_table,
+    exit_codes,
+    row_limit,
+)
+from tenantfair.management.values import DAY, HOUR, duration
+from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait
+from tenantfair.monitoring.findings import DURATIONS, RECENT_MINUTES
+
+_seconds: Final = duration(0, 365 * DAY)
+
+# By field of `Thresholds`.
+_HELP: Final = {
+    "max_stall": "how long a tenant that could start a run may go without a start",
+    "max_wait": "how long a due run may wait if no pause, cap or rate explains it",
+    "max_due": "how many runs may be due",
+    "min_workers": "how many workers must be alive",
+    "max_expired_leases": "how many leases may have expired",
+    "max_failures": f"how many runs may fail in {RECENT_MINUTES} minutes",
+    "max_failure_rise": "by what factor the failed part of the finished runs may rise",
+}
+
+
+class Command(DomainCommand):
+    help = (
+        "Say whether a domain is healthy, for probes and alerts. Reads a bounded number of rows and changes"
+        " nothing. Exit codes: 0 healthy, 1 a problem or no answer from the database, 2 for wrong usage, 78"
+        " for settings or a schema that do not fit."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        for name, what in _HELP.items():
+            default = getattr(Thresholds(), name)
+            is_time = name in DURATIONS
+            shown = "off" if default is None else f"{default.total_seconds():g}s" if is_time else default
+            parser.add_argument(
+                f"--{name.replace('_', '-')}",
+                type=_or_off(_seconds if is_time else row_limit),
+                default=default,
+                metavar="DURATION" if is_time else "N",
+                help=f"{what}, or 'off' (default: {shown})",
+            )
+        parser.add_argument(
+            "--timeout",
+            type=duration(0.1, HOUR),
+            default=5.0,
+            metavar="DURATION",
+            help="how long to wait for a connection, and then for the answers (default: 5s)",
+        )
+        parser.add_argument("--show-tenants", action="store_true", help="name the tenants that wait longest")
+        add_common_arguments(parser)
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        with exit_codes():
+            thresholds = Thresholds(**{name: _threshold(name, options[name]) for name in _HELP})
+            alias = alias_of(options["database"])
+            schema.require_postgresql(alias)
+            with _within(options["timeout"], alias):
+                schema.verify(alias)
+                figures = monitoring.read(using=alias)
+                problems = monitoring.problems(thresholds=thresholds, figures=figures)
+                totals, waits = figures.totals, list(figures.worst_waits().values())
+        show_tenants = options["show_tenants"]
+        if options["format"] == "json":
+            document = {
+                "database": alias,
+                "healthy": not problems,
+                "problems": [_problem_as_json(problem, show_tenants) for problem in problems],
+                "totals": {name: _total_as_json(value) for name, value in _items(totals)},
+                "waits": [_wait_as_json(wait, show_tenants) for wait in waits],
+                "all_tenants_measured": figures.is_complete,
+            }
+            self.stdout.write(as_json(document))
+        else:
+            self.stdout.write("\n\n".join(_paragraphs(problems, totals, waits, show_tenants)))
+        if problems:
+            raise CommandError(f"unhealthy: {', '.join(problem.kind for problem in problems)}")
+
+
+def _threshold(name: str, value: Any) -> Any:
+    return timedelta(seconds=value) if name in DURATIONS and isinstance(value, int | float) else value
+
+
+def _or_off(read: Callable[[str], object]) -> Callable[[str], object]:
+    return lambda text: None if text.strip().lower() == "off" else read(text)
+
+
+@contextmanager
+def _within(seconds: float, alias: str) -> Iterator[None]:
+    """Limit the time for connecting, and the time of the block, which runs in one transaction."""
+    with ExitStack() as stack:
+        connection = connections[alias]
+        if connection.connection is None:
+            options = connection.settings_dict["OPTIONS"] | {"connect_timeout": math.ceil(seconds)}
+            connection = stack.enter_context(closing(dedicated.create(alias, options)))
+            stack.enter_context(dedicated.installed(connection))
+        deadline = stack.enter_context(Deadline(lambda: connection.connection, seconds))
+        try:
+            with transaction.atomic(using=alias):
+                with connection.cursor() as cursor:
+                    # Without it, the statement of every abandoned probe would keep waiting for its lock.
+                    cursor.execute("SELECT set_config('statement_timeout', %s, true)", [f"{seconds:f}s"])
+                yield
+                transaction.set_rollback(True, using=alias)
+        except Error as error:
+            if deadline.expired:
+                raise CommandError(f"cannot use the database: no answer within {seconds:g} s") from error
+            raise
+
+
+def _items(totals: Totals) -> list[tuple[str, object]]:
+    return [(field.name, getattr(totals, field.name)) for field in fields(totals)]
+
+
+def _total_as_json(value: object) -> object:
+    if isinstance(value, Count):
+        return {"value": value.value, "kind": value.kind}
+    return value.isoformat() if isinstance(value, datetime) else value
+
+
+def _wait_as_json(wait: Wait, show_tenants: bool) -> dict[str, object]:
+    tenant = {"scope_key": wait.scope_key} if show_tenants else {}
+    return {"cause": wait.cause, "seconds": wait.wait.total_seconds(), "queue": wait.queue, **tenant}
+
+
+def _problem_as_json(problem: Problem, show_tenants: bool) -> dict[str, object]:
+    return {
+        "kind": problem.kind,
+        "value": problem.value,
+        "threshold": problem.threshold,
+        "message": problem.message,
+        "wait": problem.wait and _wait_as_json(problem.wait, show_tenants),
+    }
+
+
+def _paragraphs(
+    problems: list[Problem], totals: Totals, waits: list[Wait], show_tenants: bool
+) -> Iterator[str]:
+    lines = [
+        f"{problem.kind}: {problem.message}"
+        + (f" Tenant: {scope_label(problem.wait.scope_key)}" if problem.wait and show_tenants else "")
+        for problem in problems
+    ]
+    yield "\n".join(map(printable, lines)) or "healthy"
+    yield as_table(
+        ("figure", "value"),
+        [
+            (name, value.isoformat(timespec="seconds") if isinstance(value, datetime) else value)
+            for name, value in _items(totals)
+        ],
+    )
+    if waits:
+        columns = slice(None if show_tenants else -1)
+        rows = [
+            (wait.cause, f"{wait.wait.total_seconds():.0f} s", wait.queue, scope_label(wait.scope_key))
+            for wait in waits
+        ]
+        yield as_table(("cause", "longest wait", "queue", "tenant")[columns], [row[columns] for row in rows])

@@ -1,0 +1,132 @@
+"""A problem is what no limit explains and a threshold does not allow."""
+
+from collections import Counter
+from datetime import timedelta
+
+import pytest
+
+from tenantfair import monitoring, policy
+from tenantfair.exceptions import InvalidOption
+from tenantfair.models import Run
+from tenantfair.monitoring import Thresholds, activity
+from tests.support.factories import claim, policy_in_force
+from tests.support.monitoring import add_runs, ago
+from tests.support.workers_reported import report_worker
+
+pytestmark = pytest.mark.django_db
+
+MINUTE = timedelta(minutes=1)
+
+
+@pytest.fixture(autouse=True)
+def fair(db):
+    policy_in_force()
+
+
+def kinds(**thresholds):
+    return [problem.kind for problem in monitoring.problems(thresholds=Thresholds(**thresholds))]
+
+
+def test_workers_are_counted_against_the_least_number():
+    assert (kinds(), kinds(min_workers=0), kinds(min_workers=None)) == (["no_worker"], [], [])
+
+    report_worker()
+
+    assert (kinds(), kinds(min_workers=2)) == ([], ["too_few_workers"])
+
+
+def test_with_every_worker_dead_due_work_is_stalled_and_leases_expire():
+    report_worker(seen_at=ago(90))
+    add_runs("acme", 3, wake_at=ago(90))
+    add_runs("acme", 2, "claimed", claimed_at=ago(90))
+
+    no_worker, stalled, expired = monitoring.problems()
+
+    assert no_worker.message == "No worker is alive. Due runs: 3."
+    assert (stalled.kind, stalled.value >= 90, stalled.threshold) == ("stalled", True, 60)
+    assert stalled.wait.scope_key == "acme"
+    assert "acme" not in stalled.message
+    assert (expired.kind, expired.value, expired.threshold) == ("expired_leases", 2, 0)
+    assert kinds(min_workers=0, max_stall=60 * MINUTE, max_expired_leases=2) == []
+
+
+def test_a_live_worker_that_starts_nothing_is_a_stall():
+    report_worker()
+    add_runs("acme", wake_at=ago(600))
+
+    assert kinds(max_wait=MINUTE) == ["stalled", "long_wait"]
+
+
+def test_a_paused_capped_or_rate_limited_tenant_is_no_stall():
+    report_worker()
+    policy.put_override("capped", 1)
+    policy.configure("limited", rate="1/h")
+    policy.pause("paused")
+    add_runs(["capped", "limited", "paused"], 3, wake_at=ago(3600))
+    claim(4)
+
+    assert kinds(max_stall=timedelta(0), max_wait=timedelta(0)) == []
+
+
+def test_a_capped_tenant_is_no_stall_between_a_finish_and_its_next_start():
+    report_worker()
+    policy.put_override("capped", 1)
+    add_runs("capped", 1, "completed", finished_at=ago(0))
+    add_runs("capped", 3, wake_at=ago(3600))
+
+    assert list(monitoring.worst_waits()) == ["awaiting_turn"]
+    assert kinds(max_wait=MINUTE) == []
+
+    Run.objects.filter(status="completed").update(finished_at=ago(120))
+
+    assert kinds(max_wait=MINUTE) == ["stalled", "long_wait"]
+
+
+def test_a_backlog_that_full_workers_serve_is_a_long_wait_but_no_stall():
+    report_worker(busy=4)
+    add_runs("flood", 8, wake_at=ago(3600))
+    claim(4)
+
+    assert kinds() == kinds(max_wait=120 * MINUTE, max_due=4) == []
+    assert kinds(max_wait=MINUTE, max_due=3) == ["long_wait", "backlog"]
+
+
+def test_a_queue_without_a_worker_is_found_while_its_tenant_is_served_in_another():
+    report_worker(queues=["default"])
+    add_runs("acme", wake_at=ago(600), queue_name="mail")
+    add_runs("acme", 2, wake_at=ago(600))
+    claim(1, queues=["default"])
+
+    [problem] = monitoring.problems()
+
+    assert (problem.kind, problem.wait.queue) == ("queue_unserved", "mail")
+
+
+@pytest.mark.parametrize(
+    ("before", "recent", "is_rising"),
+    [
+        ((0, 0), (170, 0), True),
+        ((1, 999), (30, 70), True),
+        ((300, 700), (40, 60), False),
+        ((0, 1000), (4, 0), False),
+        ((0, 0), (10, 9990), False),
+        ((500, 0), (0, 10), False),
+    ],
+)
+def test_failures_rise_when_their_part_of_the_finished_runs_does(before, recent, is_rising):
+    report_worker()
+    for (failed, completed), age in ((before, 30 * MINUTE), (recent, MINUTE)):
+        failures = +Counter({("shop.mail", "OSError"): failed})
+        activity.record(activity.Tally(completed=completed, failures=failures), age=age)
+
+    assert kinds() == ["failures_rising"] * is_rising
+    assert kinds(max_failure_rise=None, max_failures=recent[0]) == []
+    assert kinds(max_failure_rise=None, max_failures=0) == ["too_many_failures"] * (recent[0] > 0)
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"max_wait": 60}, {"max_stall": -MINUTE}, {"max_due": -1}, {"max_due": True}]
+)
+def test_a_wrong_threshold_is_refused(wrong):
+    with pytest.raises(InvalidOption, match=next(iter(wrong))):
+        Thresholds(**wrong)

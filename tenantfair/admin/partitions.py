@@ -32,6 +32,7 @@ from tenantfair.admin.partition_list import (
 from tenantfair.admin.partition_saving import PartitionSaving
 from tenantfair.admin.pauses import set_paused
 from tenantfair.admin.resets import confirm_reset, reset_scopes
+from tenantfair.admin.tenant_removal import removal_pattern, removal_url
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.models import Partition, Run
 from tenantfair.policy.similar import similar_tenants
@@ -100,7 +101,11 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
 
     def get_urls(self) -> list[URLPattern]:
         view = self.admin_site.admin_view(self.overview_view)
-        return [path("overview/", view, name="tenantfair_overview"), *super().get_urls()]
+        return [
+            path("overview/", view, name="tenantfair_overview"),
+            removal_pattern(self),
+            *super().get_urls(),
+        ]
 
     def overview_view(self, request: HttpRequest) -> HttpResponse:
         """Show the domain at a glance, within what `get_queryset` lets this person see."""
@@ -142,6 +147,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         elif obj.group_key is not None and self._sees_group(request, obj):
             context["group_parent"] = self._link(obj.group_key)
         if context.get("object_id") is not None:
+            context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(Access(self.admin_site, request), obj.scope_key)
         return super().render_change_form(request, context, *args, **kwargs)
 

@@ -142,6 +142,7 @@ def view(page: BoundedAdminMixin[Run], action: RunAction, request: HttpRequest) 
         notes=notes,
         fields={"position": position.sign(salt)},
         button=button if left.changed else "",
+        has_begun=bool(position.after),
         back_url=list_url,
     )
 

@@ -139,7 +139,10 @@ class Migration(migrations.Migration):
             options={
                 "verbose_name": "tenant",
                 "verbose_name_plural": "tenants",
-                "permissions": [("override_cap", "Can override the cap of a tenant")],
+                "permissions": [
+                    ("override_cap", "Can override the cap of a tenant"),
+                    ("remove_tenant", "Can remove a tenant with all its runs"),
+                ],
             },
         ),
         migrations.CreateModel(

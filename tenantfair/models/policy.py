@@ -119,7 +119,10 @@ class Partition(models.Model):
     class Meta:
         verbose_name = _("tenant")
         verbose_name_plural = _("tenants")
-        permissions: ClassVar = [("override_cap", _("Can override the cap of a tenant"))]
+        permissions: ClassVar = [
+            ("override_cap", _("Can override the cap of a tenant")),
+            ("remove_tenant", _("Can remove a tenant with all its runs")),
+        ]
         indexes: ClassVar = [
             models.Index(
                 name="tenantfair_partition_override",

@@ -1,0 +1,88 @@
+"""Removing a tenant in the admin: asked first, in steps, and only with its own permission."""
+
+from __future__ import annotations
+
+import pytest
+from django.db.models.functions import Now
+
+from tenantfair import policy, runs
+from tenantfair.admin import tenant_removal
+from tenantfair.admin.object_ids import to_object_id
+from tenantfair.models import AuditEntry, Partition, Run
+from tests.support.admin_pages import messages_of, page_of, partition_url, person
+from tests.support.factories import policy_in_force, run_in
+
+# Tenants' rows and counts are written at commit.
+pytestmark = pytest.mark.django_db(transaction=True)
+
+ACME = partition_url("acme", "remove")
+
+
+@pytest.fixture
+def operator():
+    policy_in_force()
+    return person("view_partition", "remove_tenant", name="operator")
+
+
+def tenants():
+    return set(Partition.objects.values_list("scope_key", flat=True))
+
+
+@pytest.mark.parametrize("tenant", ["acme", "<b>a/b_3F?", None])
+def test_it_counts_first_and_then_removes_only_that_tenant(operator, tenant):
+    for name in ("queued", "scheduled", "failed"):
+        run_in(name, tenant_id=tenant)
+    other = run_in("queued", tenant_id="globex")
+    object_id = to_object_id(tenant or "")
+    address = partition_url(object_id, "remove")
+
+    assert address in page_of(operator.get(partition_url(object_id))).links
+    asked = operator.get(address)
+    assert "Runs to cancel 2 Running runs to wait for 0 Runs to delete 3" in page_of(asked).text
+    assert b"<b>" not in asked.content
+    assert Run.objects.count() == 4
+    answered = operator.post(address, follow=True)
+
+    assert messages_of(answered)[0].endswith("was removed.")
+    assert (list(Run.objects.all()), tenants()) == ([other], {"globex"})
+    assert AuditEntry.objects.get(action="remove_tenant").actor == "operator"
+
+
+def test_it_continues_after_running_work_and_after_its_limit(operator, monkeypatch):
+    monkeypatch.setattr(tenant_removal, "RUNS_PER_REQUEST", 1)
+    running, _ = run_in("claimed", claimed_at=Now()), run_in("queued")
+
+    assert messages_of(operator.post(ACME))[0].startswith("1 run is still running.")
+    assert runs.get(running.run_id).state == "claimed"
+    runs.cancel(running.run_id)
+    assert "Runs to delete 1" in page_of(operator.post(ACME)).text
+    operator.post(ACME)
+
+    assert tenants() == set()
+
+
+def test_a_parent_is_refused(operator):
+    run = run_in("queued")
+    policy.configure("branch", parent="acme")
+
+    assert "has members" in messages_of(operator.post(ACME, follow=True))[0]
+    assert runs.get(run.run_id).state == "queued"
+
+
+def test_it_needs_its_own_permission_and_that_to_view(operator):
+    run_in("queued")
+    others = person("view_partition", "override_cap", "cancel_run", "delete_partition", name="others")
+
+    assert ACME not in page_of(others.get(partition_url("acme"))).links
+    for staff in (others, person("remove_tenant")):
+        assert staff.get(ACME).status_code == staff.post(ACME).status_code == 403
+    assert tenants() == {"acme"}
+
+
+@pytest.mark.urls("tests.support.admin_limited_urls")
+def test_a_hidden_tenant_is_not_found(operator):
+    run_in("queued", tenant_id="globex")
+
+    for name in ("globex", "nobody"):
+        assert operator.post(partition_url(name, "remove")).status_code == 404
+    assert tenants() == {"globex"}

@@ -16,6 +16,8 @@ from django.utils import timezone
 from django.utils.dateparse import parse_datetime
 from tqdm import tqdm
 
+from tenantfair import databases
+from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.management.base import (
     EXIT_USAGE,
     DomainCommand,
@@ -177,7 +179,16 @@ class BulkCommand(ConfirmedCommand):
             filters["tenant_id"] = TENANTLESS
         elif options["tenant"] is not None:
             filters["tenant_id"] = typed_tenant(tenant_text(options["tenant"]))
-        return {**filters, "using": checked_alias(options["database"])}
+        if "tenant_id" in filters:
+            scope_key = None if options["tenantless"] else filters["tenant_id"]
+            filters["using"] = checked_alias(options["database"] or databases.for_tenant(scope_key))
+        elif options["database"]:
+            filters["using"] = checked_alias(options["database"])
+        else:
+            # The action itself reports a database that is down, after it has done the others.
+            with suppress(DatabasesUnavailable):
+                databases.on_each(checked_alias)
+        return filters
 
     def _run(self, filters: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[BulkResult, bool]:
         """Return what was committed, and whether a signal stopped the work."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import reduce
 from typing import Any, Final, get_args
 
@@ -36,11 +36,20 @@ _INDEXED: Final[Mapping[State, Q]] = {
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The runs that the filters match, their tenant if they name one, and the other filters as JSON."""
+    """Checked filters. `filters` has those besides the tenant and the time, as JSON."""
 
-    runs: QuerySet[Run]
+    condition: Q
     scope_key: str | None
     filters: dict[str, Any]
+    before: datetime | timedelta | None
+
+    def on(self, alias: str) -> tuple[QuerySet[Run], dict[str, Any]]:
+        """Return the matching runs of one database, and the filters with an age turned into its time."""
+        runs = Run.objects.using(alias).filter(self.condition)
+        if (before := self.before) is None:
+            return runs, self.filters
+        moment = pruning.cutoff(before, using=alias) if isinstance(before, timedelta) else before
+        return runs.filter(enqueued_at__lt=moment), {**self.filters, "before": moment.isoformat()}
 
 
 def in_states(states: Collection[State]) -> Q:
@@ -50,7 +59,6 @@ def in_states(states: Collection[State]) -> Q:
 
 def select(
     transition: Transition,
-    alias: str,
     *,
     tenant_id: object,
     task: object,
@@ -59,7 +67,7 @@ def select(
     before: object,
 ) -> Selection:
     """Return what the filters select. Raises `InvalidRun` or `InvalidTenant` for a bad or no filter."""
-    runs = Run.objects.using(alias)
+    condition = Q()
     filters: dict[str, Any] = {}
     scope_key = None
     if tenant_id is None:
@@ -67,26 +75,23 @@ def select(
         tenant_id = getattr(task, "tenant", None)
     if tenant_id is not None:
         scope_key = scope_key_of(tenant_id)
-        runs = runs.filter(scope_key=scope_key)
+        condition &= Q(scope_key=scope_key)
     if task is not None:
         filters["task"] = _task_path(task)
-        runs = runs.filter(task_path=filters["task"])
+        condition &= Q(task_path=filters["task"])
     if state is not None:
         filters["state"] = _states(transition, state)
-        runs = runs.filter(in_states(filters["state"]))
+        condition &= in_states(filters["state"])
     if queue is not None:
         filters["queue"] = _arguments.label(queue, what="queue")
-        runs = runs.filter(queue_name=filters["queue"])
-    if before is not None:
-        if isinstance(before, timedelta):
-            moment = pruning.cutoff(_arguments.delay(before, what="before"), using=alias)
-        else:
-            moment = _arguments.moment(before, what="before")
-        filters["before"] = moment.isoformat()
-        runs = runs.filter(enqueued_at__lt=moment)
-    if scope_key is None and not filters:
+        condition &= Q(queue_name=filters["queue"])
+    if isinstance(before, timedelta):
+        before = _arguments.delay(before, what="before")
+    elif before is not None:
+        before = _arguments.moment(before, what="before")
+    if scope_key is None and before is None and not filters:
         raise InvalidRun(f"to {transition.name} runs, give a filter: tenant, task, state, queue or before")
-    return Selection(runs, scope_key, filters)
+    return Selection(condition, scope_key, filters, before)
 
 
 def scope_key_of(tenant_id: object) -> str:

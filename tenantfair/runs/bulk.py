@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import fields
 from datetime import datetime, timedelta
 
-from tenantfair import audit
+from tenantfair import audit, databases
 from tenantfair.compat import AnyTask
 from tenantfair.runs import _arguments, _selection
 from tenantfair.runs._transitions import CANCEL, RETRY, Transition
@@ -59,19 +60,34 @@ def retry_many(
 
 def _change_matching(
     transition: Transition,
-    filters: dict[str, object],
+    filters: Mapping[str, object],
     dry_run: bool,
     progress: Progress | None,
     actor: str | None,
     using: str | None,
 ) -> BulkResult:
-    with audit.acting_as_given(actor):
-        chosen = _selection.select(transition, _arguments.database(using), **filters)
-        return change_all(
-            transition,
-            chosen.runs,
-            scope_key=chosen.scope_key,
-            filters=chosen.filters,
-            dry_run=dry_run,
-            progress=_arguments.callback(progress, what="progress"),
+    chosen = _selection.select(transition, **filters)
+    _arguments.callback(progress, what="progress")
+    if chosen.scope_key is not None:
+        using = databases.for_tenant(chosen.scope_key, using)
+    so_far: dict[str, BulkResult] = {}
+
+    def change_on(alias: str) -> None:
+        def note(result: BulkResult) -> None:
+            so_far[alias] = result
+            if progress is not None:
+                progress(_total(so_far.values()))
+
+        runs, described = chosen.on(_arguments.database(alias))
+        so_far[alias] = change_all(
+            transition, runs, scope_key=chosen.scope_key, filters=described, dry_run=dry_run, progress=note
         )
+
+    with audit.acting_as_given(actor):
+        databases.on_each(change_on, using)
+    return _total(so_far.values())
+
+
+def _total(results: Collection[BulkResult]) -> BulkResult:
+    names = (field.name for field in fields(BulkResult))
+    return BulkResult(**{name: sum(getattr(result, name) for result in results) for name in names})

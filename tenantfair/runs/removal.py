@@ -16,7 +16,7 @@ from typing import Any, Final
 from django.db import IntegrityError, OperationalError, connections, transaction
 from django.db.models import F, Q
 
-from tenantfair import audit, policy
+from tenantfair import audit, databases, policy
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidRun, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.policy.options import leave_group
@@ -97,7 +97,7 @@ class _Removal:
         self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
     ) -> None:
         self.scope_key = _selection.scope_key_of(tenant_id)
-        self.alias = _arguments.database(using)
+        self.alias = _arguments.database(databases.for_tenant(self.scope_key, using))
         self.progress = progress
         self.result = RemovalResult()
         self.partition = Partition.objects.using(self.alias).filter(scope_key=self.scope_key)

@@ -7,9 +7,12 @@ from io import StringIO
 import pytest
 from django.core.management import CommandError, call_command
 
+from tenantfair import runs
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import batches
 from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
+from tests.support.many_databases import down
+from tests.support.tasks import add
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -113,3 +116,19 @@ def test_a_removal_that_must_wait_exits_1_and_says_why(command):
     code, _, err = command("remove_tenant acme --noinput --timeout 0")
     assert code == 1
     assert "2 runs still running" in err
+
+
+def test_with_many_databases_it_works_on_the_tenants_database_or_on_each(command, east):
+    for tenant in ("emca", "echo", "edge"):
+        runs.enqueue(add, args=[1], tenant_id=tenant)
+
+    assert command("cancel --tenant emca --noinput")[1] == "cancelled 1 of 1 matching run\n"
+    assert runs.cancel_many(tenant_id="echo", dry_run=True).matched == 1
+    assert runs.remove_tenant("echo").deleted == 1
+    assert "deleted 1 run " in command("remove_tenant emca --noinput")[1]
+    assert command("cancel --state queued --dry-run")[1] == "would cancel 4 of 4 matching runs\n"
+    with down("default"):
+        code, _, err = command("cancel --before 0s --noinput")
+
+    assert (code, err) == (1, f"cannot use the database default; done on: {east}")
+    assert Run.objects.using(east).get().status == "cancelled"

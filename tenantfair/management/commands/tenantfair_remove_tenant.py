@@ -10,7 +10,7 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from tenantfair import runs
+from tenantfair import databases, runs
 from tenantfair.display import quoted
 from tenantfair.management.base import acting, as_json, checked_alias, exit_codes
 from tenantfair.management.bulk import EXIT_INTERRUPTED, ConfirmedCommand, counted
@@ -39,8 +39,8 @@ class Command(ConfirmedCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
-            alias = checked_alias(options["database"])
             tenant = typed_tenant(options["tenant"])
+            alias = checked_alias(options["database"] or databases.for_tenant(tenant))
             remove = partial(runs.remove_tenant, tenant, timeout=options["timeout"], using=alias)
             plan = remove(dry_run=True)
             if plan.removed:

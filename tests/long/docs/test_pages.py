@@ -200,8 +200,8 @@ def test_the_actions_of_caps_are_those_it_takes() -> None:
 
 
 def test_the_exit_codes_are_those_in_use() -> None:
-    used = {EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, base.EXIT_USAGE, base.EXIT_CONFIG, EXIT_INTERRUPTED}
-    assert {int(number) for number in firsts(table(COMMANDS, "Exit codes"))} == used
+    used = {EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, base.EXIT_USAGE, base.EXIT_CONFIG}
+    assert {int(number) for number in firsts(table(COMMANDS, "Exit codes"))} == {*used, EXIT_INTERRUPTED}
     assert {int(number) for number in firsts(table(DOCS / "howto/deploy.md", "How it stops"))} == used
 
 

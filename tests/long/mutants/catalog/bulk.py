@@ -6,7 +6,7 @@ MUTANTS = (
     Mutant(
         "bulk-no-filter",
         "A bulk action needs a filter.",
-        PythonFunction("tenantfair.runs._selection.select", "scope_key is None and (not filters)", "False"),
+        PythonFunction("tenantfair.runs._selection.select", "(not filters)", "False"),
         "runs/test_bulk.py::test_a_bad_filter_or_none_is_refused",
     ),
     Mutant(

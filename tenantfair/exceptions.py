@@ -20,6 +20,7 @@ TenantFairError
 ├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
+├── WorkerNotFound              no live worker has this id
 ├── RunNotFound                 no run has this id
 ├── RunExists                   a run with this id is already there; nothing was written
 ├── UniqueKeyTaken              a failed run cannot be retried while another run has its unique key
@@ -59,6 +60,7 @@ __all__ = [
     "TransactionLeftOpen",
     "UniqueKeyTaken",
     "UnknownDatabase",
+    "WorkerNotFound",
 ]
 
 
@@ -202,6 +204,14 @@ class TransactionLeftOpen(TenantFairError):
 
 class RunPoisoned(TenantFairError):
     """A run was started too often without an outcome. Logged and sent to error trackers, never raised."""
+
+
+class WorkerNotFound(TenantFairError, LookupError):
+    """No live worker has this id."""
+
+    def __init__(self, worker_id: str) -> None:
+        self.worker_id = worker_id
+        super().__init__(f"no live worker has the id {worker_id!r:.80}")
 
 
 class RunNotFound(TenantFairError, LookupError):

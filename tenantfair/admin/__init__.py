@@ -21,7 +21,8 @@ from tenantfair.admin.partitions import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.runs import RunAdmin, RunAdminMixin
-from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run
+from tenantfair.admin.workers import WorkerAdmin, WorkerAdminMixin
+from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run, WorkerStatus
 
 __all__ = [
     "AuditEntryAdmin",
@@ -34,10 +35,13 @@ __all__ = [
     "PolicyAdminMixin",
     "RunAdmin",
     "RunAdminMixin",
+    "WorkerAdmin",
+    "WorkerAdminMixin",
 ]
 
 admin.site.register(AuditEntry, AuditEntryAdmin)
 admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)
 admin.site.register(Run, RunAdmin)
+admin.site.register(WorkerStatus, WorkerAdmin)
 admin.site.register(PeriodicTask, PeriodicTaskAdmin)

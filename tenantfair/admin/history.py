@@ -32,6 +32,7 @@ _ACTIONS: Final = {
     "cancel_many": _("cancelled runs"),
     "retry_many": _("retried runs"),
     "remove_tenant": _("removed the tenant"),
+    "drain_worker": _("asked a worker to drain"),
 }
 # The models whose fields an action's `before` and `after` name.
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}

@@ -16,6 +16,8 @@ from tenantfair.models._base import DerivedState
 # How often a worker writes its row, and how long after that it still counts as alive.
 REPORT_INTERVAL: Final = timedelta(seconds=5)
 SILENCE_LIMIT: Final = timedelta(seconds=30)
+# How long the row of a dead worker stays.
+DEAD_KEPT: Final = timedelta(hours=1)
 
 
 class WorkerStatusQuerySet(models.QuerySet["WorkerStatus"]):

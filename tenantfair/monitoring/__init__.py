@@ -1,26 +1,34 @@
 """The figures of a domain, for the dashboard, the Prometheus collector and health checks.
 
-Every function only reads, and reads a bounded number of rows however many runs and tenants there are.
+Every function but `request_drain` only reads, and reads a bounded number of rows however many runs and
+tenants there are.
 """
 
+from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, series
 from tenantfair.monitoring.figures import Figures, order_tenants, rank, read, totals, worst_waits
 from tenantfair.monitoring.findings import Problem, Thresholds, problems
 from tenantfair.monitoring.records import CAUSES, LIMIT_CAUSES, Count, TenantLoad, Totals, Wait
+from tenantfair.monitoring.workers import request_drain
 
 __all__ = [
     "CAUSES",
     "LIMIT_CAUSES",
     "Count",
+    "FailureGroup",
     "Figures",
+    "Point",
     "Problem",
     "TenantLoad",
     "Thresholds",
     "Totals",
     "Wait",
+    "failure_groups",
     "order_tenants",
     "problems",
     "rank",
     "read",
+    "request_drain",
+    "series",
     "totals",
     "worst_waits",
 ]

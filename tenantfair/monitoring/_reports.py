@@ -17,8 +17,10 @@ def send(name: str, params: Mapping[str, Any], *, using: str) -> tuple[Any, ...]
     a pooler, and no lock is held while a task keeps this thread from running.
     """
     connection: Any = connections[using]
-    with connection.cursor() as cursor:
-        cursor.execute(connection.ops.compose_sql(statement("report_settings") + statement(name), params))
+    message = connection.ops.compose_sql(statement("report_settings") + statement(name), params)
+    with connection.cursor() as cursor, connection.wrap_database_errors:
+        # Several statements cannot be prepared, whatever the host's `prepare_threshold` says.
+        cursor.cursor.execute(message, prepare=False)
         while cursor.nextset():
             pass
         row: tuple[Any, ...] | None = cursor.fetchone() if cursor.description else None

@@ -8,6 +8,7 @@
     limiter       stops tasks that are past their time limit or have lost their run
     listener      wakes the dispatcher; polling finds the work without it
     timekeeper    fires periodic tasks and prunes finished runs
+    reporter      writes the worker's row and its activity; the worker is complete without it
 
 All but the tasks use connections of the worker's own, with a deadline on every exchange.
 """
@@ -210,7 +211,10 @@ class Worker:
             prepare=self._boot.prepare,
             on_ended=self._requests.poke,
             report=self._report,
+            # Not `stop()`: a signal that follows the request must not count as the second one.
+            on_drain_request=lambda: self._requests.pass_on(1),
         )
+        code = EXIT_FORCED
         try:
             runtime.start()
             self._runtime = runtime
@@ -229,6 +233,7 @@ class Worker:
             runtime.limiter.stop()
             runtime.timekeeper.stop()
             runtime.close_watchdog()
+            runtime.reporter.finish(is_clean=code == EXIT_DRAINED or self.has_cut_off)
         fatal = runtime.dispatcher.fatal
         if code == EXIT_DRAINED and fatal is not None:
             raise fatal

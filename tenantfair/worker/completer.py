@@ -14,7 +14,7 @@ import logging
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
@@ -74,7 +74,8 @@ class _Pending:
 class Completer:
     """Stores outcomes given to `put()`. The first answer frees the thread, the final one drops the lease.
 
-    `report` is called as `report("run_settled", ...)` for each accepted outcome.
+    `report` is called as `report("run_settled", ...)` for each accepted outcome. `on_stored` gets
+    the accepted outcomes of a batch with their names in the metrics, before their leases are dropped.
     """
 
     def __init__(
@@ -87,6 +88,7 @@ class Completer:
         poll_interval: float = _LONGEST_PAUSE,
         availability: Availability | None = None,
         report: Report = lambda event, **_: None,
+        on_stored: Callable[[Iterable[tuple[Outcome, str]]], None] = lambda outcomes: None,
     ) -> None:
         self._connections = connections_of
         self._leases = leases
@@ -95,6 +97,7 @@ class Completer:
         self._longest_pause = min(poll_interval, _LONGEST_PAUSE)
         self._availability = availability or Availability(connections_of, worker_id)
         self._report = report
+        self._on_stored = on_stored
         self._changed = threading.Condition()
         self._queue: deque[_Pending] = deque()
         # The thread waits for whatever comes first, not for more.
@@ -309,6 +312,7 @@ class Completer:
         durations = [pending.seconds for pending in batch if pending.seconds]
         metrics.increment("tenantfair_task_seconds_total", sum(durations))
         observe(DURATION, durations)
+        self._on_stored(zip((pending.outcome for pending in batch), words, strict=True))
         self._leases.drop(*(pending.held for pending in batch))
         if logger.isEnabledFor(logging.DEBUG):
             for pending, outcome in zip(batch, words, strict=True):

@@ -21,7 +21,7 @@ from typing import Any, Final
 from django.db import Error, connections
 
 from tenantfair import metrics
-from tenantfair.claim.base import ClaimBatch, Lease
+from tenantfair.claim.base import ClaimBatch, Lease, Poisoned
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import (
     ClaimUnavailable,
@@ -80,6 +80,7 @@ class Dispatcher:
         reserve: int = 0,
         worker_id: str = "",
         report: Callable[..., None] = lambda event, **_: None,
+        on_poisoned: Callable[[Poisoned], None] = lambda run: None,
     ) -> None:
         self._connections = connections_of
         self._availability = availability or Availability(connections_of, worker_id)
@@ -93,6 +94,7 @@ class Dispatcher:
         self._left = limit
         self._worker_id = worker_id
         self._report = report
+        self._on_poisoned = on_poisoned
         self._changed = threading.Condition()
         self._requested = False
         self._stopping = False
@@ -244,6 +246,7 @@ class Dispatcher:
         """Launch what was granted; `_LaunchFailed` when one of the leases could not be started."""
         for run in batch.poisoned:
             report_poisoned(logger, run, self._worker_id)
+            self._on_poisoned(run)
             self._report("run_poisoned", run=run)
         started = self._launch(batch.leases, asked_at)
         if self._left is not None:

@@ -16,8 +16,8 @@ from tenantfair.worker.config import WorkerConfig
 
 logger = logging.getLogger("tenantfair.worker")
 
-# Dispatcher, completer, heartbeat, listener, timekeeper and watchdog.
-_OWN_CONNECTIONS: Final = 6
+# Dispatcher, completer, heartbeat, listener, timekeeper, reporter and watchdog.
+_OWN_CONNECTIONS: Final = 7
 
 
 def check_pools(config: WorkerConfig) -> None:

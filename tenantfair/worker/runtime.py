@@ -16,6 +16,7 @@ from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
 from tenantfair.runs.log_facts import about
+from tenantfair.worker.activity import ActivityLog
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.config import WorkerConfig
@@ -26,6 +27,7 @@ from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.limiter import Limiter
 from tenantfair.worker.listener import Listener
 from tenantfair.worker.metrics_server import open_server
+from tenantfair.worker.reporter import Reporter
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.timekeeper import Timekeeper
 from tenantfair.worker.watchdog import Ending, Watchdog
@@ -43,7 +45,7 @@ class Runtime:
     """Starts, drains and stops the service threads.
 
     `prepare` verifies and synchronises the domain; `on_ended` is called when a thread has ended, and when
-    the worker retires.
+    the worker retires; `on_drain_request` when an operator has asked the worker to drain.
     """
 
     def __init__(
@@ -54,6 +56,7 @@ class Runtime:
         prepare: Callable[[], None],
         on_ended: Callable[[], None],
         report: Callable[..., None],
+        on_drain_request: Callable[[], None] = lambda: None,
     ) -> None:
         self.config = config
         self._on_ended = on_ended
@@ -65,6 +68,7 @@ class Runtime:
         self._threads: dict[str, threading.Thread] = {}
         self._beat_seconds = config.settings.heartbeat_seconds
         self._connections = connections_of
+        self._activity = ActivityLog()
         self.availability = Availability(connections_of, config.worker_id, on_renewed=self._poll)
         self.watchdog = self._make_watchdog(connections_of) if Watchdog.supported else None
         self.leases = HeldLeases(
@@ -94,6 +98,7 @@ class Runtime:
             poll_interval=config.interval,
             availability=self.availability,
             report=report,
+            on_stored=self._activity.settled,
         )
         self.executor = Executor(
             using=config.using,
@@ -124,6 +129,7 @@ class Runtime:
             reserve=config.reserve,
             worker_id=config.worker_id,
             report=report,
+            on_poisoned=self._activity.poisoned,
         )
         self._listener: Listener | None = None
         if config.listen:
@@ -136,6 +142,15 @@ class Runtime:
                 on_wakeup=self._poll,
                 worker_id=config.worker_id,
             )
+        self.reporter = Reporter(
+            config,
+            connections_of,
+            self.leases,
+            self._activity,
+            is_listening=lambda: self._listener.hears.is_set() if self._listener else None,
+            is_draining=lambda: self.dispatcher.stopping,
+            on_drain_request=on_drain_request,
+        )
         self._metrics_server = open_server(config.metrics_address, LocalCollector())
 
     def start(self) -> None:
@@ -156,6 +171,7 @@ class Runtime:
                 target=self._serve, args=[name, run], name=f"tenantfair-{name}", daemon=True
             )
             self._threads[name].start()
+        self.reporter.start()
         metrics.increment("tenantfair_worker_events_total", event="started")
 
     def launch(self, leases: Sequence[Lease], asked_at: float) -> int:
@@ -171,7 +187,9 @@ class Runtime:
             self._conclude(held, Released(held.lease, started=False), 0.0)
         # A lease that was taken over after it expired has no due time.
         observe(WAIT, [lease.waited for lease in leases if lease.work_class != "expired"])
-        return len(taken) - len(unstarted)
+        started = [held.lease for held in taken if held not in unstarted]
+        self._activity.started(started, lease_seconds=self.heartbeat.lease_seconds)
+        return len(started)
 
     def _start(self, held: HeldLease) -> bool:
         if self.dispatcher.stopping:
@@ -208,6 +226,7 @@ class Runtime:
             return
         metrics.increment("tenantfair_worker_events_total", event="draining")
         self.leases.draining.set()
+        self.reporter.wake()
         self.timekeeper.stop()
         for held in self.executor.take_unstarted():
             self._conclude(held, Released(held.lease, started=False), 0.0)

@@ -7,8 +7,14 @@ from typing import Any
 from django.contrib import admin
 from django.urls import path
 
-from tenantfair.admin import AuditEntryAdmin, PartitionAdminMixin, PeriodicTaskAdminMixin, RunAdminMixin
-from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
+from tenantfair.admin import (
+    AuditEntryAdmin,
+    PartitionAdminMixin,
+    PeriodicTaskAdminMixin,
+    RunAdminMixin,
+    WorkerAdmin,
+)
+from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run, WorkerStatus
 
 site = admin.AdminSite(name="limited")
 
@@ -38,5 +44,6 @@ class AcmePeriodicTaskAdmin(PeriodicTaskAdminMixin, HouseAdmin):
 
 
 site.register(AuditEntry, AuditEntryAdmin)
+site.register(WorkerStatus, WorkerAdmin)
 
 urlpatterns = [path("admin/", site.urls)]

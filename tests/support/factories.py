@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from tenantfair.claim import claim_due
 from tenantfair.claim.base import ClaimBatch, Lease
-from tenantfair.models import Policy, Run
+from tenantfair.models import Policy, Run, WorkerStatus
 from tenantfair.runs.views import DatabaseClock
 
 STATES = (
@@ -115,6 +115,12 @@ def policy_in_force(**columns: Any) -> Policy:
     }
     policy, _ = Policy.objects.update_or_create(id=1, defaults=values)
     return policy
+
+
+def worker_status(**columns: Any) -> WorkerStatus:
+    """Create the row of a live worker."""
+    values = {"worker_id": "w", "host": "box", "pid": 1, "version": "1.0", "threads": 4}
+    return WorkerStatus.objects.create(**values | columns)
 
 
 def claim(demand: int = 1, **options: Any) -> ClaimBatch:

@@ -90,7 +90,7 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
             "SELECT query FROM pg_stat_activity WHERE application_name = 'deaf' AND query NOT LIKE '%trial%'"
             " AND datname = current_database()"
         )
-        until(lambda: len(stage.query(own)) == 5, "all five threads have connected")
+        until(lambda: len(stage.query(own)) == 6, "all six threads have connected")
 
         deaf |= pairs
         for name in ("listener", "heartbeat", "dispatcher", "timekeeper"):

@@ -1,0 +1,269 @@
+"""The pages of workers: what each last reported, the runs that it executes, and the request to drain."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar, Final
+from uuid import UUID
+
+from django.contrib import admin, messages
+from django.db.models import Case, F, QuerySet, Value, When
+from django.db.models.functions import Now
+from django.db.models.lookups import Exact
+from django.http import HttpRequest, HttpResponse
+from django.utils.html import format_html, format_html_join
+from django.utils.safestring import SafeString
+from django.utils.translation import gettext, ngettext
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.admin.access import Access
+from tenantfair.admin.markup import code, duration, exact_time
+from tenantfair.admin.mixins import BoundedAdminMixin
+from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
+from tenantfair.display import printable
+from tenantfair.models import Run, WorkerStatus
+from tenantfair.models.workers import SILENCE_LIMIT
+from tenantfair.monitoring.workers import ask_to_drain
+
+# The runs shown above the list, and the most recently seen workers among which they are looked for.
+LONGEST_RUNS: Final = 10
+_SEARCHED_WORKERS: Final = 500
+_RUNS_PER_ROW: Final = 3
+
+_STATES: Final = {
+    "alive": _("alive"),
+    "asked": _("asked to drain"),
+    "draining": _("draining"),
+    "dead": _("dead"),
+}
+# What staff limited to some tenants do not see, because it describes all tenants' work.
+_DOMAIN_FIELDS: Final = frozenset({"served_queues", "load"})
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Running:
+    """One run that a worker executes, ready to be shown."""
+
+    worker: WorkerStatus
+    url: str
+    task_path: str
+    tenant: str
+    since: str
+    span: str
+
+    @property
+    def link(self) -> SafeString:
+        """The task, linked to the run's page."""
+        task = code(self.task_path)
+        return format_html('<a href="{}">{}</a>', self.url, task) if self.url else task
+
+
+class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
+    """Read-only pages of workers. They show the runs that the site's run admin shows to the user."""
+
+    actions = ("drain_workers",)
+    change_list_template = "tenantfair/admin/worker_list.html"
+    list_display = (
+        "name",
+        "state",
+        "last_seen",
+        "load",
+        "longest_runs",
+        "host_name",
+        "served_queues",
+        "version",
+    )
+    list_per_page = 50
+    fields = readonly_fields = (
+        *("name", "state", "last_seen", "started", "host_name", "pid", "version"),
+        *("served_queues", "is_listening", "load", "all_runs"),
+    )
+
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/workers.css"]}
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return False
+
+    def has_change_permission(self, request: HttpRequest, obj: WorkerStatus | None = None) -> bool:
+        return False
+
+    def has_drain_permission(self, request: HttpRequest) -> bool:
+        """Return whether the user may drain. A drain affects all tenants, so limited staff may not."""
+        return request.user.has_perm("tenantfair.drain_worker") and not self._is_limited(request)
+
+    def _is_limited(self, request: HttpRequest) -> bool:
+        return Access(self.admin_site, request).is_limited
+
+    def _visible(self, request: HttpRequest, names: Iterable[Any]) -> list[Any]:
+        hidden = _DOMAIN_FIELDS if self._is_limited(request) else ()
+        return [name for name in names if name not in hidden]
+
+    def get_list_display(self, request: HttpRequest) -> Any:
+        return self._visible(request, super().get_list_display(request))
+
+    def get_fields(self, request: HttpRequest, obj: WorkerStatus | None = None) -> Any:
+        return self._visible(request, super().get_fields(request, obj))
+
+    def key_of(self, object_id: str) -> UUID | None:
+        try:
+            return UUID(object_id)
+        except ValueError:
+            return None
+
+    def get_queryset(self, request: HttpRequest) -> QuerySet[WorkerStatus]:
+        state = Case(
+            When(seen_at__lte=Now() - SILENCE_LIMIT, then=Value("dead")),
+            When(is_draining=True, then=Value("draining")),
+            When(drain_requested_at__isnull=False, then=Value("asked")),
+            default=Value("alive"),
+        )
+        workers = super().get_queryset(request).annotate(condition=state, silence=Now() - F("seen_at"))
+        return workers.order_by(Exact(F("condition"), "dead"), "worker_id", "-started_at")
+
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> WorkerStatus:
+        worker = super().get_object(request, object_id, from_field)
+        self._attach_runs(request, [worker])
+        return worker
+
+    def get_changelist_instance(self, request: HttpRequest) -> Any:
+        changelist = super().get_changelist_instance(request)
+        changelist.title = gettext("Workers")
+        self._attach_runs(request, changelist.result_list)
+        recent = self.get_queryset(request).order_by("-seen_at")[:_SEARCHED_WORKERS]
+        changelist.longest = self._running(request, recent, limit=LONGEST_RUNS)
+        changelist.has_live_worker = any(worker.condition != "dead" for worker in recent)
+        return changelist
+
+    def _attach_runs(self, request: HttpRequest, workers: Iterable[Any]) -> None:
+        running = self._running(request, workers)
+        for worker in workers:
+            worker.running = [run for run in running if run.worker is worker]
+
+    def _running(
+        self, request: HttpRequest, workers: Iterable[WorkerStatus], limit: int | None = None
+    ) -> list[Running]:
+        """Return the visible runs that `workers` reported and still hold, the longest first."""
+        # Of two workers with one id that name the same run, the later report counts.
+        holders = {
+            (run_id, worker.worker_id): worker
+            for worker in sorted(workers, key=lambda worker: worker.seen_at)
+            for run_id in worker.run_ids
+        }
+        runs = (
+            Access(self.admin_site, request)
+            .runs.filter(run_id__in={run_id for run_id, _name in holders}, claim_token__isnull=False)
+            .order_by("last_attempted_at", "pk")
+            .values_list("pk", "run_id", "claimed_by", "task_path", "scope_key", "last_attempted_at", Now())
+        )
+        held = [(worker, row) for row in runs if (worker := holders.get((str(row[1]), row[2])))]
+        return [
+            Running(
+                worker=worker,
+                url=self.link_to(request, Run, "tenantfair_run_change", str(pk)),
+                task_path=task_path,
+                tenant=scope_label(scope_key),
+                since=exact_time(since) if since else "",
+                span=duration(now - since if since else None),
+            )
+            for worker, (pk, _id, _by, task_path, scope_key, since, now) in held[:limit]
+        ]
+
+    @admin.action(description=_("Ask the chosen workers to drain"), permissions=["drain"])
+    def drain_workers(self, request: HttpRequest, queryset: QuerySet[Any]) -> HttpResponse | None:
+        if request.POST.get("post") != "yes":
+            return self._confirm_drain(request, list(queryset))
+        if asked := ask_to_drain(queryset):
+            text = ngettext("%d worker was asked to drain.", "%d workers were asked to drain.", asked)
+            self.message_user(request, text % asked, messages.SUCCESS)
+        else:
+            self.message_user(request, gettext("None of the chosen workers is alive."), messages.WARNING)
+        return None
+
+    def _confirm_drain(self, request: HttpRequest, chosen: Sequence[Any]) -> HttpResponse:
+        live = sum(worker.condition != "dead" for worker in chosen)
+        question = ngettext("%d worker will be asked to drain.", "%d workers will be asked to drain.", live)
+        return self.confirmation(
+            request,
+            action="drain_workers",
+            title=gettext("Drain workers"),
+            question=question % live,
+            explanation=gettext(
+                "A draining worker starts no more runs, gives its tasks until the drain timeout, and exits."
+                " Its supervisor or process manager may then start a new one. This cannot be undone."
+            ),
+            possible=live,
+            columns=[gettext("worker"), gettext("state"), gettext("host"), gettext("threads busy")],
+            rows=[
+                {
+                    "object_id": worker.pk,
+                    "cells": [
+                        self.name(worker),
+                        self.state(worker),
+                        self.host_name(worker),
+                        self.load(worker),
+                    ],
+                    "left_alone": worker.condition == "dead",
+                }
+                for worker in chosen
+            ],
+        )
+
+    @admin.display(description=_("worker"))
+    def name(self, worker: WorkerStatus) -> str:
+        return printable(worker.worker_id)
+
+    @admin.display(description=_("host"))
+    def host_name(self, worker: WorkerStatus) -> str:
+        return printable(worker.host)
+
+    @admin.display(description=_("state"))
+    def state(self, worker: Any) -> SafeString:
+        badge = '<span class="tenantfair-state tenantfair-worker-{}">{}</span>'
+        return format_html(badge, worker.condition, _STATES[worker.condition])
+
+    @admin.display(description=_("last seen"))
+    def last_seen(self, worker: Any) -> SafeString:
+        return _time(exact_time(worker.seen_at), gettext("%(span)s ago") % {"span": duration(worker.silence)})
+
+    @admin.display(description=_("started at"))
+    def started(self, worker: WorkerStatus) -> str:
+        return exact_time(worker.started_at)
+
+    @admin.display(description=_("queues"))
+    def served_queues(self, worker: WorkerStatus) -> str:
+        return gettext("all") if worker.queues is None else ", ".join(map(printable, worker.queues))
+
+    @admin.display(description=_("threads busy"))
+    def load(self, worker: WorkerStatus) -> str:
+        return gettext("%(busy)d of %(threads)d") % {"busy": worker.busy, "threads": worker.threads}
+
+    @admin.display(description=_("running"))
+    def longest_runs(self, worker: Any) -> SafeString | None:
+        lines = [_line(run) for run in worker.running[:_RUNS_PER_ROW]]
+        if more := len(worker.running[_RUNS_PER_ROW:]):
+            text = ngettext("and %d more", "and %d more", more) % more
+            lines.append(format_html('<a href="{}">{}</a>', self.url("change", str(worker.pk)), text))
+        return _stacked(lines)
+
+    @admin.display(description=_("running"))
+    def all_runs(self, worker: Any) -> SafeString | None:
+        return _stacked([_line(run) for run in worker.running])
+
+
+class WorkerAdmin(WorkerAdminMixin, ThemedModelAdmin):
+    """`WorkerAdminMixin` on the base class of the installed theme."""
+
+
+def _time(exact: str, words: str) -> SafeString:
+    return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact, words)
+
+
+def _line(run: Running) -> SafeString:
+    return format_html("{} · {} · {}", _time(run.since, run.span), run.link, run.tenant)
+
+
+def _stacked(lines: Sequence[SafeString]) -> SafeString | None:
+    return format_html_join("", '<div class="tenantfair-running">{}</div>', zip(lines)) or None

@@ -1,0 +1,1 @@
+DELETE FROM tenantfair_workerstatus WHERE id = %(id)s

@@ -4,6 +4,8 @@ import time
 from pathlib import Path
 from statistics import median
 
+import psycopg
+
 SLOTS = 16
 _PATIENCE_SECONDS = 60
 
@@ -23,7 +25,7 @@ def measure(bench, client, runs=5000, processes=1):
             worker.send("work", SLOTS // processes)
         # The first fifth is warm-up.
         starts = sorted(start for start, _ in _read(log, runs, workers[0]))[runs // 5 :]
-        time.sleep(0.3)  # the last results are stored meanwhile
+        _wait_for_last_writes(client, workers[0])
         for _ in range(singles):
             client.enqueue_one()
             time.sleep(0.1)  # the workload's pace: each run finds an idle worker
@@ -34,6 +36,21 @@ def measure(bench, client, runs=5000, processes=1):
 def compare(bench, *sides):
     """Return the rates and the waits of each side. Every round starts new workers, so none is a warm-up."""
     return [list(zip(*side, strict=True)) for side in bench.alternate(*sides, rounds=3, warm_up=False)]
+
+
+def _wait_for_last_writes(client, worker):
+    """Wait until no transaction is writing and none has written since the previous look."""
+    deadline, previous = time.monotonic() + _PATIENCE_SECONDS, None
+    look = (
+        "SELECT pg_snapshot_xmax(pg_current_snapshot()), count(backend_xid)"
+        " FROM pg_stat_activity WHERE datname = current_database()"
+    )
+    with psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection:
+        while (seen := connection.execute(look).fetchone()) != previous or seen[1]:
+            if time.monotonic() > deadline:
+                raise worker.failure("did not stop writing")
+            previous = seen
+            time.sleep(0.05)
 
 
 def _read(log, lines, worker):

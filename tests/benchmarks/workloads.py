@@ -171,6 +171,13 @@ def worker(bench):
     yield ratio("enqueue to start", wait, RELEASE, old_wait)
 
 
+def recording(bench):
+    client, runs = bench.ours("recording"), bench.size(10_000, least=20)
+    sides = (partial(client.time_drain, runs, workers.SLOTS, on) for on in (True, False))
+    on, off = bench.alternate(*sides, rounds=10)
+    yield ratio(f"drain {runs:,} no-op runs and record the activity", on, "no reports", off, at_most=1.05)
+
+
 def isolation(bench):
     client = bench.ours("isolation")
     for task, what in (("noop", "no-op"), ("use_thread_local", "thread-local"), ("query", "one query")):
@@ -179,5 +186,5 @@ def isolation(bench):
         yield ratio(f"worker CPU for a run: {what}", on, "no resets", off)
 
 
-_JUDGED = (capped, dormant, steady, backlog, depth, writes, options, priority, cancel)
+_JUDGED = (capped, dormant, steady, backlog, depth, writes, options, priority, cancel, recording)
 WORKLOADS = {each.__name__: each for each in (*_JUDGED, clients, snapshot, worker, isolation)}

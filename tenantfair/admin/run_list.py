@@ -63,7 +63,7 @@ class Selection:
         """The words for a list that looked at only some runs."""
         text = gettext(
             "This list may be incomplete: only %(window)d runs of each state were looked at."
-            " Filter by tenant to look at fewer. A whole run id finds any run."
+            " A search for a whole run id finds any run."
         )
         return text % {"window": WINDOW} if self.is_partial else ""
 
@@ -73,13 +73,13 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     conditions = filters.conditions()
     if not conditions or filters.seeks_one:
         return Selection(rows=queryset.filter(*conditions.values()), continues_by="id")
-    state, scope_key = filters.state, filters.scope_key
+    state = filters.state
     if state == "claimed" or filters.worker:
-        running = run_slices.CLAIMED.of(queryset, scope_key)
+        running = _source(queryset, "claimed", filters)
         order = F("last_attempted_at").asc()
         return _sift(queryset, [running], filters, order, gettext("The longest running first."))
     if state == DUE:
-        due = [_SLICES[name].of(queryset, scope_key) for name in filters.states]
+        due = [_source(queryset, name, filters) for name in filters.states]
         return _sift(queryset, due, filters, F("wake_at").asc(), gettext("The longest waiting first."))
     if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
         failed = [run_slices.failures(queryset, filters)]
@@ -87,18 +87,23 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
         return _sift(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
     if not state:
         return _sift(queryset, _newest_of_each_state(queryset, filters), filters, F("id").desc())
-    rows = _SLICES[state].of(queryset, scope_key)
+    rows = _source(queryset, state, filters)
     if state != "completed" and conditions.keys() <= {STATE, SCOPE}:
         columns = tuple(str(column) for column in rows.query.order_by)
         by_id = "id" if columns[-1] == "-id" else ""
         return Selection(rows=rows, order=columns, note=_ORDER_NOTES.get(state, ""), continues_by=by_id)
     if state in {"queued", "scheduled", "ready"}:
         return _sift(queryset, [rows], filters, F("wake_at").asc(), _NEXT_FIRST)
-    if state == "completed" and scope_key is None and filters.until:
-        rows = rows.filter(finished_at__lt=filters.until)
-    if state == "completed" and scope_key is None and filters.since:
-        rows = rows.filter(finished_at__gte=filters.since)
     return _sift(queryset, [rows], filters, F("id").desc())
+
+
+def _source(queryset: QuerySet[Run], state: str, filters: RunFilters) -> QuerySet[Run]:
+    """Return the slice that holds the runs of a state, within the filters' time if its index is by time."""
+    rows = _SLICES[state].of(queryset, filters.scope_key)
+    if state != "completed" or filters.scope_key is not None:
+        return rows
+    ends = {"finished_at__gte": filters.since, "finished_at__lt": filters.until}
+    return rows.filter(**{lookup: end for lookup, end in ends.items() if end})
 
 
 def _needs_failure_index(filters: RunFilters) -> bool:
@@ -107,8 +112,8 @@ def _needs_failure_index(filters: RunFilters) -> bool:
 
 def _newest_of_each_state(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet[Run]]:
     # The slice of completed runs holds the cancelled ones too.
-    slices = (one for state, one in _SLICES.items() if state not in {"failed", "poisoned", "cancelled"})
-    found = (one.of(queryset, filters.scope_key) for one in slices)
+    states = (state for state in _SLICES if state not in {"failed", "poisoned", "cancelled"})
+    found = (_source(queryset, state, filters) for state in states)
     newest = [rows if rows.query.order_by[-1] == "-id" else rows.reverse() for rows in found]
     return [*newest, run_slices.failures(queryset, filters)]
 
@@ -130,8 +135,10 @@ def _sift(
     )
     seen = [0] * len(sources)
     found: dict[int, Any] = {}
+    has_misses = False
     for pk, number, is_match, key in first.union(*others, all=True) if others else first:
         seen[number] += 1
+        has_misses |= not is_match
         if is_match and seen[number] <= WINDOW:
             found[pk] = (key is None, key, pk)
     kept = sorted(found, key=found.__getitem__, reverse=order.descending)[: paginator.DEPTH + 1]
@@ -139,8 +146,8 @@ def _sift(
         rows=queryset.filter(pk__in=kept),
         order=(order, "-id" if order.descending else "id"),
         note=note,
-        # A full list says by itself where its pages end.
-        is_partial=max(seen) > WINDOW and len(kept) <= paginator.DEPTH,
+        # A full list that dropped no run says by itself where its pages end.
+        is_partial=max(seen) > WINDOW and (has_misses or len(kept) <= paginator.DEPTH),
         continues_by=continues_by,
     )
 

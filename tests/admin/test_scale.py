@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import timedelta
+from itertools import product
 from typing import Any
 
 import pytest
 from django.core.management import call_command
 from django.db import connection
+from django.test.utils import CaptureQueriesContext
+from django.utils.timezone import now
 
 from tenantfair import policy
+from tenantfair.admin import paginator, run_list
+from tenantfair.admin.run_filters import RunFilters
+from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run
 from tests.support.admin_pages import (
     EVERYTHING,
     OVERVIEW_URL,
     POLICY_URL,
     ask,
+    most_rows_read,
     page_of,
     partition_url,
     partitions_url,
@@ -122,6 +130,8 @@ LISTS = {
     **{f"runs, {state} of noisy": runs_url(f"?state={state}&scope=noisy") for state in STATES},
     **{f"runs, {state} of one tenant": runs_url(f"?state={state}&scope=tenant-0001") for state in STATES},
     "runs, queued, a late page": runs_url("?state=queued&p=40"),
+    "runs, failed of a task": runs_url("?state=failed_or_poisoned&task=shop.tasks.send_mail&period=day"),
+    "runs, due": runs_url("?state=due"),
     "runs of noisy": runs_url("?scope=noisy"),
     "runs of one tenant": runs_url("?scope=tenant-0001"),
     "runs of no tenant": runs_url("?scope=%20tenantless"),
@@ -148,6 +158,29 @@ LISTS = {
 @pytest.mark.parametrize("url", LISTS.values(), ids=LISTS)
 def test_a_page_takes_few_statements_and_no_sequential_scan(many_runs: None, url: str) -> None:
     judge(url)
+
+
+@pytest.mark.parametrize("state", ["", "due", "failed_or_poisoned", *STATES])
+def test_a_filtered_list_of_runs_reads_a_window_of_each_index(
+    many_runs: None, state: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(run_list, "WINDOW", 20)
+    monkeypatch.setattr(paginator, "DEPTH", 60)
+    tasks = (
+        {"task": "shop.tasks.send_mail"},
+        {"task": "shop.tasks.rare"},
+        {"queue": "rare"},
+        {"error": "Rare"},
+    )
+    since = ({}, {"since": now() - timedelta(days=1)})
+
+    for scope_key, task, time in product((None, "noisy", "nobody"), tasks, since):
+        filters = RunFilters(state=state, scope_key=scope_key, **task, **time)
+        with index_scans_only("default"), CaptureQueriesContext(connection) as captured:
+            selection = run_list.select(Run.objects.all(), filters)
+            list(selection.rows.order_by(*selection.order)[:50])
+            for query in list(captured.captured_queries):
+                assert most_rows_read(query["sql"]) <= 100, (filters, query["sql"])
 
 
 def test_the_judge_knows_a_sequential_scan(many_runs: None) -> None:

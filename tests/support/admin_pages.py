@@ -117,6 +117,17 @@ def sequential_scans(statement: str, table: str = "tenantfair_run") -> list[dict
     return [node for node in _nodes(plan[0]["Plan"]) if _reads_whole(node, table)]
 
 
+def most_rows_read(statement: str) -> int:
+    """Run a statement, and return the most rows that one of its scans read."""
+    with connection.cursor() as cursor:
+        cursor.execute("EXPLAIN (ANALYZE, FORMAT JSON) " + statement.replace("%", "%%"), [])
+        (plan,) = cursor.fetchone()[0]
+    scans = (node for node in _nodes(plan["Plan"]) if "Relation Name" in node)
+    return max(
+        (node["Actual Rows"] + node.get("Rows Removed by Filter", 0)) * node["Actual Loops"] for node in scans
+    )
+
+
 def _reads_whole(node: dict[str, Any], table: str) -> bool:
     return node["Node Type"] == "Seq Scan" and node.get("Relation Name") == table
 

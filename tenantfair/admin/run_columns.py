@@ -79,13 +79,33 @@ class RunColumns:
         )
         return format_html('{} <span class="tenantfair-detail">{}</span>', badge, where)
 
+    @admin.display(description=gettext_lazy("state"))
+    def state_since(self, obj: Run) -> SafeString:
+        if obj.wake_at is not None:
+            when = format_html(_("due {when}"), when=moment(obj.wake_at))
+        elif ended := obj.finished_at or obj.poisoned_at:
+            when = moment(ended)
+        else:
+            return self.standing(obj)
+        return format_html('{} <span class="tenantfair-detail">{}</span>', self.standing(obj), when)
+
+    @admin.display(description=gettext_lazy("task"))
+    def short_task(self, obj: Run) -> SafeString:
+        module, _dot, name = obj.task_path.rpartition(".")
+        return format_html(
+            '<span title="{}">{} <span class="tenantfair-detail">{}</span></span>',
+            printable(obj.task_path),
+            code(name),
+            printable(module),
+        )
+
     @admin.display(description=gettext_lazy("last error"))
     def last_error(self, obj: Run) -> str:
         return run_errors.summary(obj) or EMPTY
 
     @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Run) -> SafeString:
-        return format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
+        return format_html('<span class="tenantfair-scope" title="{0}">{0}</span>', scope_label(obj.scope_key))
 
     @admin.display(description=gettext_lazy("tenant"))
     def tenant_link(self, obj: Run) -> SafeString:

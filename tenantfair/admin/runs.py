@@ -36,16 +36,7 @@ UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "claim_token")
 class RunAdminMixin(RunColumns, BoundedAdminMixin[Run]):
     """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
 
-    list_display = (
-        "short_id",
-        "standing",
-        "scope",
-        "task",
-        "last_error",
-        "enqueued",
-        "due_or_finished",
-        "failed_attempts",
-    )
+    list_display = ("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts")
     list_display_links = ("short_id",)
     list_filter = run_sidebar.FILTERS
     list_parameters = run_filters.PARAMETERS | {run_sidebar.OLDER}

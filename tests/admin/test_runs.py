@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import uuid
 from typing import Any
 
@@ -65,11 +66,11 @@ class TestList:
         for name in STATES:
             run_in(name)
 
-        rows = page_of(reader.get(runs_url())).text
+        html = reader.get(runs_url()).content.decode()
 
-        assert all(f" {name} acme " in rows for name in set(STATES) - {"claimed", "waiting"})
-        assert " awaiting a signal acme " in rows
-        assert rows.count(" running on ") == 1
+        words = {"claimed": "running", "waiting": "awaiting a signal"}
+        badges = re.findall(r'class="tenantfair-state [^>]*>([^<]*)', html)
+        assert badges == [words.get(name, name) for name in reversed(STATES)]
 
     @pytest.mark.parametrize("scope", ["", "&scope=acme"])
     @pytest.mark.parametrize("name", STATES)

@@ -105,7 +105,9 @@ class RunColumns:
 
     @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Run) -> SafeString:
-        return format_html('<span class="tenantfair-scope" title="{0}">{0}</span>', scope_label(obj.scope_key))
+        return format_html(
+            '<span class="tenantfair-scope" title="{0}">{0}</span>', scope_label(obj.scope_key)
+        )
 
     @admin.display(description=gettext_lazy("tenant"))
     def tenant_link(self, obj: Run) -> SafeString:

@@ -88,7 +88,7 @@ FAILED, CANCELLED = (
 )
 
 
-class _OneOf(Lookup):  # type: ignore[type-arg]  # not subscriptable at run time
+class _OneOf(Lookup):
     """Equality, written so that the planner keeps the column in the ORDER BY and thus needs its index."""
 
     prepare_rhs = False

@@ -23,8 +23,8 @@ class Migration(migrations.Migration):
             ),
         )
         for name, prefix in [
-            ("tenantfair_run_failures", []),
-            ("tenantfair_run_task_failures", [Left("task_path", 255)]),
-            ("tenantfair_run_scope_failures", [models.F("scope_key")]),
+            ("tenantfair_run_failures", ()),
+            ("tenantfair_run_task_failures", (Left("task_path", 255),)),
+            ("tenantfair_run_scope_failures", (models.F("scope_key"),)),
         ]
     ]

@@ -48,6 +48,9 @@ listed = page_of(client.get(runs_url("?state=queued&scope=acme")))
 assert str(created["queued"].run_id)[-8:] in listed.text
 assert listed.fields["scope"][0] == "acme"
 assert "In the order they become due." in listed.text
+confirmation = runs_url("cancel-matching/?state=queued&scope=acme")
+assert confirmation in listed.links
+assert "1 run will be cancelled." in page_of(client.get(confirmation)).text
 assert "Cancel this run" in page_of(client.get(run_url(created["queued"].pk))).text
 partitions = page_of(client.get(partitions_url()))
 assert OVERVIEW_URL in partitions.links

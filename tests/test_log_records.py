@@ -82,6 +82,11 @@ def outcome_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     runs.finish([runs.Completed(claimed_lease(tenant_id=TENANT), 1)])
 
 
+def release_withheld(monkeypatch: pytest.MonkeyPatch) -> None:
+    policy_in_force(lease_recovery="manual")
+    runs.finish([runs.Released(claimed_lease(tenant_id=TENANT), started=True)])
+
+
 def run_poisoned(monkeypatch: pytest.MonkeyPatch) -> None:
     run_in("queued", tenant_id=TENANT, claim_attempts=5)
     run_until_idle(worker_id=WORKER)
@@ -134,6 +139,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         run_unaccounted,
         receiver_left,
         outcome_refused,
+        release_withheld,
         run_poisoned,
         launch_failed,
         executor_failed,

@@ -17,16 +17,19 @@ partitions and the policy change only through `tenantfair.runs` and `tenantfair.
 from django.contrib import admin
 
 from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
+from tenantfair.admin.leases import LeaseAdmin, LeaseAdminMixin
 from tenantfair.admin.partitions import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.runs import RunAdmin, RunAdminMixin
 from tenantfair.admin.workers import WorkerAdmin, WorkerAdminMixin
-from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
 
 __all__ = [
     "AuditEntryAdmin",
     "AuditEntryAdminMixin",
+    "LeaseAdmin",
+    "LeaseAdminMixin",
     "PartitionAdmin",
     "PartitionAdminMixin",
     "PeriodicTaskAdmin",
@@ -44,4 +47,5 @@ admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)
 admin.site.register(Run, RunAdmin)
 admin.site.register(WorkerStatus, WorkerAdmin)
+admin.site.register(Lease, LeaseAdmin)
 admin.site.register(PeriodicTask, PeriodicTaskAdmin)

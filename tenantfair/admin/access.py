@@ -50,6 +50,14 @@ class Access:
         """Whether `get_queryset()` hides some runs or tenants. Such staff see no figure of the domain."""
         return any(self._queryset(model).query.has_filters() for model in (Run, Partition))
 
+    def own(self, runs: QuerySet[M]) -> QuerySet[M]:
+        """Return those of `runs` that no `get_queryset()` hides, for a page with permissions of its own."""
+        if not self.is_limited:
+            return runs
+        return runs.filter(
+            pk__in=self._queryset(Run).values("pk"), scope_key__in=self._queryset(Partition).values("pk")
+        )
+
     def _queryset(self, model: type[M]) -> QuerySet[M]:
         if not self.site.is_registered(model):
             return model._default_manager.using(self.using)

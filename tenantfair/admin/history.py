@@ -33,6 +33,7 @@ _ACTIONS: Final = {
     "retry_many": _("retried runs"),
     "remove_tenant": _("removed the tenant"),
     "drain_worker": _("asked a worker to drain"),
+    "reap": _("reaped expired leases"),
 }
 # The models whose fields an action's `before` and `after` name.
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}

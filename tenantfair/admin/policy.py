@@ -40,6 +40,7 @@ FROM_SETTINGS = (
     "burst",
     "queue_caps",
     "lease_seconds",
+    "lease_recovery",
     "max_attempts",
 )
 STATE = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")

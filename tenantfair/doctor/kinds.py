@@ -252,7 +252,8 @@ KINDS: Final = {
             "claim_expired",
             Severity.WRONG,
             "Leases expired long ago, and no worker has recovered their runs.",
-            "Check that a worker runs for their queue; it recovers expired claims.",
+            "Check that a worker runs for their queue; it recovers expired claims. Where LEASE_RECOVERY is"
+            " manual, reap them with `tenantfair_leases`.",
         ),
         Kind(
             "task_unknown",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Final, Literal
+from typing import Any, Final, Literal
 from uuid import UUID
 
 from django.db.models import F, QuerySet
@@ -45,7 +45,7 @@ class StaleLease:
 
 
 def stale(
-    limit: int = DEFAULT_LIMIT, *, among: QuerySet[Run] | None = None, using: str | None = None
+    limit: int = DEFAULT_LIMIT, *, among: QuerySet[Any] | None = None, using: str | None = None
 ) -> list[StaleLease]:
     """Return up to `limit` expired leases, the oldest first. It takes no lock and needs no open gate.
 
@@ -57,7 +57,7 @@ def stale(
     return list(find(limit, among, get_default(using=alias), using=alias).values())
 
 
-def count_stale(limit: int = WINDOW, *, among: QuerySet[Run] | None = None, using: str | None = None) -> int:
+def count_stale(limit: int = WINDOW, *, among: QuerySet[Any] | None = None, using: str | None = None) -> int:
     """Return how many leases have expired. The count stops at `limit`."""
     validate_selection(limit, among)
     return _expired(among, database(using)).values("id")[:limit].count()
@@ -74,7 +74,7 @@ def validate_selection(limit: object, among: object) -> None:
 
 
 def find(
-    limit: int, among: QuerySet[Run] | None, policy: DefaultPolicy, *, using: str, lock: bool = False
+    limit: int, among: QuerySet[Any] | None, policy: DefaultPolicy, *, using: str, lock: bool = False
 ) -> dict[int, StaleLease]:
     """Return the oldest expired leases by the primary key of their run.
 
@@ -119,7 +119,7 @@ def find(
     }
 
 
-def _expired(among: QuerySet[Run] | None, using: str) -> QuerySet[Run]:
+def _expired(among: QuerySet[Any] | None, using: str) -> QuerySet[Run]:
     """Return the runs with an expired lease in the order of their index, so that a limit ends the scan."""
     runs = Run.objects.all() if among is None else among
     return runs.using(using).filter(lease_has_expired()).order_by("scope_key", "claimed_at", "id")

@@ -17,7 +17,7 @@ from django.db.models import QuerySet
 from tenantfair import audit, metrics, wakeups
 from tenantfair.claim import Poisoned
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, validate_selection
-from tenantfair.models import Policy, Run
+from tenantfair.models import Policy
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs._arguments import database
 from tenantfair.runs.log_facts import report_poisoned
@@ -71,7 +71,7 @@ def reap(
     actor: str | None = None,
     limit: int = DEFAULT_LIMIT,
     *,
-    among: QuerySet[Run] | None = None,
+    among: QuerySet[Any] | None = None,
     using: str | None = None,
 ) -> ReapResult:
     """End up to `limit` expired leases as `stale()` predicts, and record `actor` in each tenant's history.

@@ -38,6 +38,7 @@ def domain_lines(default: DefaultPolicy) -> list[str]:
         (default.share == "slots", "share: slots"),
         (default.rate, f"default rate: {default.rate}"),
         (default.burst, f"default burst: {default.burst}"),
+        (default.lease_recovery == "manual", "lease recovery: manual"),
         (caps, f"queue caps: {caps}"),
     ]
     return [line for is_used, line in lines if is_used]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 from uuid import UUID
 
@@ -18,6 +18,7 @@ from tenantfair.exceptions import InvalidPayload
 from tenantfair.failures import report_failure
 from tenantfair.logs import log_safely
 from tenantfair.runs import _arguments, _statements
+from tenantfair.runs._withholding import withheld
 from tenantfair.runs._writes import Write, write
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import Outcome
@@ -76,12 +77,14 @@ def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settleme
     if not outcomes:
         return _together([])
     alias = _arguments.database(using)
-    writes: dict[UUID, Write] = {}
+    first: dict[UUID, Outcome] = {}
     for outcome in outcomes:
-        if outcome.lease.run_id not in writes:
-            writes[outcome.lease.run_id] = write(outcome)
-    leases = {outcome.lease.run_id: outcome.lease for outcome in reversed(outcomes)}
-    return _settle(alias, list(writes.values()), leases)
+        first.setdefault(outcome.lease.run_id, outcome)
+    kept = withheld(first.values(), alias)
+    writes = [write(outcome) for run_id, outcome in first.items() if run_id not in kept]
+    leases = {run_id: outcome.lease for run_id, outcome in first.items()}
+    settled = _settle(alias, writes, leases) if writes else _together([])
+    return replace(settled, accepted=settled.accepted | kept) if kept else settled
 
 
 def _settle(alias: str, batch: Sequence[Write], leases: Mapping[UUID, Lease]) -> Settlement:

@@ -113,10 +113,15 @@ class Waiting:
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """The worker returns the run, which keeps its slot. The start is counted only if `started`."""
+    """The worker returns the run, which keeps its slot. The start is counted only if `started`.
+
+    `interrupted` says that the task may have begun although its start is not counted. Where leases are
+    recovered manually, a run that has begun is not returned: its lease is left to expire.
+    """
 
     lease: Lease
     started: bool
+    interrupted: bool = False
 
 
 @dataclass(frozen=True, slots=True)

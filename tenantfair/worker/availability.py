@@ -165,7 +165,7 @@ class Availability:
         log_safely(
             logger,
             logging.WARNING,
-            "Run %s failed because of the database (%s) and goes back; the attempt does not count",
+            "Run %s failed because of the database (%s); the attempt does not count as a failure",
             lease.run_id,
             type(signs[0]).__name__,
             extra=about("attempt_excused", lease, self._worker_id),

@@ -28,7 +28,7 @@ def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, 
     outcomes = [
         fail_attempt(lease, timeout_error(None), using=using, worker_id=worker_id)
         if lease.claim_token in overdue
-        else runs.Released(lease, started=False)
+        else runs.Released(lease, started=False, interrupted=True)
         for lease in map(_lease, found)
     ]
     runs.finish(outcomes, using=using)

@@ -148,7 +148,7 @@ class Limiter:
         if (record := held.monitor.control.reported_failure) is not None:
             return Failed(held.lease, record)  # its thread is held up in a log handler or a receiver
         if error is None:
-            return Released(held.lease, started=False)
+            return Released(held.lease, started=False, interrupted=True)
         outcome = fail_attempt(held.lease, error, using=self._config.using, worker_id=self._config.worker_id)
         if isinstance(outcome, Retry):
             delay = retry_backoff(held.lease.failures) if outcome.delay is None else outcome.delay

@@ -24,6 +24,7 @@ COMMANDS = {
     "tenantfair_doctor": [],
     "tenantfair_health": [],
     "tenantfair_inspect": [],
+    "tenantfair_leases": [],
     "tenantfair_prune": ["--older-than=1d"],
     "tenantfair_remove_tenant": ["acme"],
     "tenantfair_retry": ["--tenant=acme"],

@@ -157,7 +157,11 @@ _QUERIES: dict[str, LiteralString] = {
     # A bucket has a token one interval after it was empty. Admitted runs need neither a token nor a slot.
     "I26": """
         WITH policy AS (
-            SELECT *, now() - lease_seconds * interval '1 second' AS cutoff FROM tenantfair_policy
+            SELECT
+                *,
+                CASE lease_recovery WHEN 'automatic' THEN now() - lease_seconds * interval '1 second' END
+                    AS cutoff
+            FROM tenantfair_policy
             WHERE admission_mode = 'tenant_fair'
         ),
         lane AS (

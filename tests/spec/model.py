@@ -128,6 +128,7 @@ class Domain:
     share: str = "starts"
     budget: int = 32
     max_attempts: int = 5
+    lease_recovery: str = "automatic"
     cursors: dict[frozenset[str] | None, Cursor] = field(default_factory=dict)
 
     def turn_of(self, scope: str) -> str:
@@ -179,8 +180,12 @@ class Moment:
 
     def is_due(self, row: Row) -> bool:
         if row.claimed_at is not None:
-            return row.admitted and row.claimed_at < self.expired_before
+            return row.admitted and not self.is_live(row)
         return row.wake_at is not None and row.wake_at <= self.now
+
+    def is_live(self, row: Row) -> bool:
+        """Return whether a claimed run keeps its lease. With manual recovery it does until it is reaped."""
+        return self.domain.lease_recovery == "manual" or row.claimed_at >= self.expired_before
 
     def limit(self, row: Row) -> str | None:
         domain = self.domain
@@ -284,7 +289,7 @@ class Call(Moment):
             return 0
         members = self.domain.members(scope)
         claimed = (row for row in self.domain.rows if row.scope in members and row.claimed_at is not None)
-        return sum(row.claimed_at >= self.expired_before and self.serves(row.queue) for row in claimed)
+        return sum(self.is_live(row) and self.serves(row.queue) for row in claimed)
 
     # Turns
 

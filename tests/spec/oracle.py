@@ -192,7 +192,7 @@ class _Replay(Moment):
             return 0
         members = self.domain.members(place)
         claims = (row for row in self.domain.rows if row.claimed_at is not None and row.scope in members)
-        return sum(row.claimed_at >= self.expired_before and self.serves(row) for row in claims)
+        return sum(self.is_live(row) and self.serves(row) for row in claims)
 
     def is_borrower(self, place: str) -> bool:
         return self.running(place) >= self.domain.tenants[place].weight

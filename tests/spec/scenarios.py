@@ -22,6 +22,7 @@ _DOMAIN_OPTIONS = {
     "cap": (1, 3, 50, 50),
     "share": ("starts", "slots"),
     "budget": (32, 33, 64),
+    "lease_recovery": ("automatic", "automatic", "manual"),
     "interval": (None, None, None, SECOND),
     "burst": (None, 4),
     "queue_caps": ({}, {"imports": 1}, {"mail": 2}),

@@ -21,9 +21,11 @@ work AS (
         run.run_id,
         run.queue_name,
         own.turn,
-        make_interval(secs => policy.lease_seconds) AS lease,
+        CASE policy.lease_recovery WHEN 'automatic' THEN make_interval(secs => policy.lease_seconds) END
+            AS lease,
         CASE
             WHEN own.paused OR parent.paused OR policy.paused_queues ? run.queue_name THEN NULL
+            WHEN run.claim_token IS NOT NULL AND policy.lease_recovery = 'manual' THEN NULL
             WHEN run.claim_token IS NOT NULL THEN run.claimed_at + make_interval(secs => policy.lease_seconds)
             WHEN run.tenant_admitted_at IS NOT NULL THEN run.wake_at
             WHEN own.admitted >= coalesce(own.max_active, policy.max_active) THEN NULL

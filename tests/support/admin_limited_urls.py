@@ -9,12 +9,13 @@ from django.urls import path
 
 from tenantfair.admin import (
     AuditEntryAdmin,
+    LeaseAdmin,
     PartitionAdminMixin,
     PeriodicTaskAdminMixin,
     RunAdminMixin,
     WorkerAdmin,
 )
-from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Lease, Partition, PeriodicTask, Run, WorkerStatus
 
 site = admin.AdminSite(name="limited")
 
@@ -45,5 +46,6 @@ class AcmePeriodicTaskAdmin(PeriodicTaskAdminMixin, HouseAdmin):
 
 site.register(AuditEntry, AuditEntryAdmin)
 site.register(WorkerStatus, WorkerAdmin)
+site.register(Lease, LeaseAdmin)
 
 urlpatterns = [path("admin/", site.urls)]

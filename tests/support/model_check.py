@@ -174,10 +174,11 @@ class Checker:
     def check_who_waits(self, before: model.Domain, call: model.Call, found: Claimed) -> None:
         """Only borrowers wait after a call that has lent, and after an exhausted one only for the reserve."""
         waiting = {self.domain.turn_of(row.scope) for row in self.startable(self.history.now, call.queues)}
+        moment = model.Moment(before, self.history.now, self.history.cutoff)
         running = Counter(
             before.turn_of(row.scope)
             for row in self.domain.rows
-            if row.claimed_at and row.claimed_at >= self.history.cutoff and call.serves(row.queue)
+            if row.claimed_at and moment.is_live(row) and call.serves(row.queue)
         )
         spare = {scope: tenant.weight - running[scope] for scope, tenant in before.tenants.items()}
         has_lent = before.share == "slots" and any(
@@ -197,10 +198,12 @@ class Checker:
         for seconds in HORIZONS:
             now = self.history.now + timedelta(seconds=seconds)
             cutoff = now - timedelta(seconds=LEASE)
+            is_automatic = self.domain.lease_recovery == "automatic"
             due = {
                 alarm.ring_position
                 for alarm in alarms
-                if (alarm.due_at and alarm.due_at <= now) or (alarm.claimed_at and alarm.claimed_at < cutoff)
+                if (alarm.due_at and alarm.due_at <= now)
+                or (is_automatic and alarm.claimed_at and alarm.claimed_at < cutoff)
             }
             for row in model.Moment(self.domain, now, cutoff).startable():
                 at = self.domain.tenants[self.domain.turn_of(row.scope)].position

@@ -15,7 +15,18 @@ MAX_ATTEMPTS = 3
 DEMANDS = (1, 1, 1, 1, 2, 2, 3, 3, 4, 5, 8, 9, 17, 40, 300)
 # An enqueue goes by the real clock: in the past it writes a nudge, in the future an alarm.
 STARTS = (datetime(2020, 1, 1, tzinfo=UTC), datetime(2200, 1, 1, tzinfo=UTC))
-OPTIONS = ("weights", "slots", "groups", "rates", "pauses", "priorities", "queues", "poison", "locks")
+OPTIONS = (
+    "weights",
+    "slots",
+    "groups",
+    "rates",
+    "pauses",
+    "priorities",
+    "queues",
+    "poison",
+    "locks",
+    "recovery",
+)
 KINDS = ("queued", "ready", "live", "expired", "later", "waiting", "poisoned", "completed")
 MIXES = (
     (1, 0, 0, 0, 0, 0, 0, 0),
@@ -214,6 +225,7 @@ class History:
         return [
             {"max_active": self.chance.choice((1, 2, 3, 5, 10, 2**31 - 1, 2**31 - 1))},
             {"share": self.pick("slots", "starts", "slots", "slots", "slots")},
+            {"lease_recovery": self.pick("automatic", "manual")},
             self.rate(),
             {"paused": self.pick("pauses", *[False] * 9, True)},
             {"paused_queues": Jsonb(self.pick("pauses", [], [], [], ["mail"], ["default", "video"]))},

@@ -34,6 +34,7 @@ _DUE_ALARMS = """
     (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s ORDER BY due_at, ctid LIMIT %s)
     UNION ALL
     (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE claimed_at < %s
+        AND (SELECT lease_recovery = 'automatic' FROM tenantfair_policy)
         ORDER BY claimed_at, ctid LIMIT %s)
 """
 
@@ -59,6 +60,7 @@ def read_domain(
         share=policy.share,
         budget=policy.scan_budget,
         max_attempts=policy.max_attempts,
+        lease_recovery=policy.lease_recovery,
         cursors=cursors,
     )
 

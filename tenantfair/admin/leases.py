@@ -1,0 +1,219 @@
+"""The page of expired leases: what a reap would do, the reap itself, and its two gates."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Final
+from uuid import UUID
+
+from django import forms
+from django.contrib import messages
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
+from django.core.exceptions import BadRequest, PermissionDenied
+from django.db.models import QuerySet
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.template.response import TemplateResponse
+from django.urls import URLPattern, path
+from django.utils.html import format_html
+from django.utils.translation import gettext, ngettext
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair import audit, leases, policy
+from tenantfair.admin.access import Access, acting_user, database_of
+from tenantfair.admin.markup import code, duration
+from tenantfair.admin.mixins import BoundedAdminMixin
+from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
+from tenantfair.display import printable
+from tenantfair.exceptions import StaleVersion
+from tenantfair.leases.expired import WINDOW
+from tenantfair.leases.reaping import backoff, refusal
+from tenantfair.models import Lease, Policy, Run
+from tenantfair.policy.records import MAX_VERSION
+
+LISTED: Final = 100
+
+_COLUMNS: Final = (
+    _("run"),
+    _("tenant"),
+    _("task"),
+    _("worker"),
+    _("attempt"),
+    _("overdue"),
+    _("a reap would"),
+)
+_REFUSALS: Final = {
+    "domain_paused": _("Leases cannot be reaped while the domain is paused."),
+    "reaper_disabled": _("Leases cannot be reaped, because the reaper is not enabled."),
+    "dry_run_only": _("Leases cannot be reaped, because the reaper is limited to dry runs."),
+}
+
+
+class GatesForm(forms.Form):
+    """The arguments of `policy.put_reaper()`."""
+
+    enabled = forms.BooleanField(label=_("Reaper enabled"), required=False, widget=checkbox())
+    dry_run_only = forms.BooleanField(label=_("Dry runs only"), required=False, widget=checkbox())
+    expected_version = forms.IntegerField(min_value=0, max_value=MAX_VERSION, widget=forms.HiddenInput)
+
+
+class LeaseAdminMixin(BoundedAdminMixin[Lease]):
+    """One page with the oldest expired leases. Staff limited to some tenants see and reap only theirs."""
+
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/leases.css"]}
+
+    def get_urls(self) -> list[URLPattern]:
+        view = self.admin_site.admin_view(self.changelist_view)
+        return [path("", view, name=f"{self.opts.app_label}_{self.opts.model_name}_changelist")]
+
+    def get_queryset(self, request: HttpRequest) -> QuerySet[Lease]:
+        return Access(self.admin_site, request).own(super().get_queryset(request))
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return False
+
+    def has_change_permission(self, request: HttpRequest, obj: Lease | None = None) -> bool:
+        return False
+
+    def has_reap_permission(self, request: HttpRequest) -> bool:
+        """Return whether the user may reap the leases that the page shows."""
+        return bool(request.user.has_perm("tenantfair.reap_lease"))
+
+    def has_gates_permission(self, request: HttpRequest) -> bool:
+        """Return whether the user may change the policy on this site, and with it the gates."""
+        site = self.admin_site
+        return site.is_registered(Policy) and site.get_model_admin(Policy).has_change_permission(request)
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        visible = self.get_queryset(request)
+        if request.method != "POST":
+            return self._page(request, visible, extra_context or {})
+        if request.POST.get("action") == "gates":
+            return self._set_gates(request)
+        if request.POST.get("action") == "reap":
+            return self._reap(request, visible)
+        raise BadRequest("unknown action")
+
+    def _page(self, request: HttpRequest, visible: QuerySet[Lease], extra: dict[str, Any]) -> HttpResponse:
+        using = database_of(request)
+        stored = policy.get_default(using=using)
+        reason = refusal(stored)
+        count = leases.count_stale(WINDOW + 1, among=visible, using=using)
+        gates = {"enabled": stored.reaper_enabled, "dry_run_only": stored.reaper_dry_run_only}
+        request.current_app = self.admin_site.name
+        context = {
+            **self.admin_site.each_context(request),
+            "title": gettext("Leases"),
+            "opts": self.opts,
+            "media": self.media,
+            "policy": stored,
+            "refusal": reason and _REFUSALS[reason],
+            "columns": _COLUMNS,
+            "rows": self._rows(request, leases.stale(LISTED, among=visible, using=using)),
+            "count": min(count, WINDOW),
+            "is_count_exact": count <= WINDOW,
+            "checkbox_name": ACTION_CHECKBOX_NAME,
+            "can_reap": reason is None and self.has_reap_permission(request),
+            "gates": GatesForm(initial={**gates, "expected_version": stored.version}),
+            "can_set_gates": self.has_gates_permission(request),
+            **extra,
+        }
+        return TemplateResponse(request, "tenantfair/admin/leases.html", context)
+
+    def _rows(self, request: HttpRequest, expired: list[leases.StaleLease]) -> list[dict[str, Any]]:
+        run_list = self.link_to(request, Run, "tenantfair_run_changelist")
+        rows = []
+        for lease in expired:
+            run, pause = code(lease.run_id), backoff(lease)
+            cells = (
+                format_html('<a href="{}?q={}">{}</a>', run_list, lease.run_id, run) if run_list else run,
+                scope_label(lease.tenant_id or ""),
+                printable(lease.task_path),
+                printable(lease.owner or "-"),
+                gettext("%(attempt)d of %(most)d") % {"attempt": lease.attempts, "most": lease.max_attempts},
+                duration(lease.overdue),
+                gettext("poison it") if pause is None else gettext("retry it in %s") % duration(pause),
+            )
+            rows.append({"object_id": lease.run_id, "cells": cells})
+        return rows
+
+    def _reap(self, request: HttpRequest, visible: QuerySet[Lease]) -> HttpResponse:
+        """Ask for a confirmation, and then reap those of the confirmed leases that are still expired."""
+        if not self.has_reap_permission(request):
+            raise PermissionDenied
+        using = database_of(request)
+        is_confirmed = request.POST.get("post") == "yes"
+        is_whole_page = "listed" in request.POST and not is_confirmed
+        chosen = visible if is_whole_page else _ticked(request, visible)
+        if is_confirmed:
+            actor = audit.as_actor(request.user.get_username())
+            return self._report(request, leases.reap(actor, LISTED, among=chosen, using=using))
+        if not (expired := leases.stale(LISTED, among=chosen, using=using)):
+            return self._back(request, gettext("No expired lease is selected."), messages.WARNING)
+        question = ngettext("Reap %d expired lease?", "Reap %d expired leases?", len(expired))
+        return self.confirmation(
+            request,
+            action="reap",
+            title=gettext("Reap expired leases"),
+            question=question % len(expired),
+            explanation=gettext(
+                "A run that is retried starts again, even if its last attempt has already done its work. If"
+                " that attempt is still running, its result is refused."
+            ),
+            columns=_COLUMNS,
+            rows=self._rows(request, expired),
+            possible=True,
+        )
+
+    def _report(self, request: HttpRequest, result: leases.ReapResult) -> HttpResponse:
+        if result.reason is not None:
+            return self._back(request, str(_REFUSALS[result.reason]), messages.ERROR)
+        text = gettext("Reaped: %(retried)d to be retried, %(poisoned)d poisoned.") % {
+            "retried": result.retried,
+            "poisoned": result.dead_lettered,
+        }
+        if skipped := len(set(request.POST.getlist(ACTION_CHECKBOX_NAME))) - len(result.actions):
+            text += " " + gettext("Left alone, because locked or no longer expired: %d.") % skipped
+        return self._back(request, text, messages.WARNING if skipped else messages.SUCCESS)
+
+    def _set_gates(self, request: HttpRequest) -> HttpResponse:
+        if not self.has_gates_permission(request):
+            raise PermissionDenied
+        form = GatesForm(request.POST)
+        if not form.is_valid():
+            raise BadRequest("the policy's version is missing")
+        try:
+            with acting_user(request):
+                policy.put_reaper(**form.cleaned_data, using=database_of(request))
+        except StaleVersion:
+            text = gettext(
+                "The policy was changed in the meantime. Nothing was saved; check it and try again."
+            )
+            return self._back(request, text, messages.ERROR)
+        return self._back(request, gettext("The gates were saved."), messages.SUCCESS)
+
+    def _back(self, request: HttpRequest, text: str, level: int) -> HttpResponse:
+        self.message_user(request, text, level)
+        return HttpResponseRedirect(self.url("changelist"))
+
+
+class LeaseAdmin(LeaseAdminMixin, ThemedModelAdmin):
+    """`LeaseAdminMixin` on the base class of the installed theme."""
+
+
+def _ticked(request: HttpRequest, visible: QuerySet[Lease]) -> QuerySet[Lease]:
+    """Return the runs that the request names; 404 if one is malformed, missing or hidden."""
+    try:
+        run_ids = set(map(UUID, request.POST.getlist(ACTION_CHECKBOX_NAME)))
+    except ValueError:
+        raise Http404 from None
+    if len(run_ids) > LISTED:
+        raise BadRequest("more leases than the page lists")
+    ticked = visible.filter(run_id__in=run_ids)
+    if ticked.count() != len(run_ids):
+        raise Http404
+    return ticked

@@ -1,0 +1,172 @@
+"""`manage.py tenantfair_leases`: list expired leases, reap them, and set the reaper's gates."""
+
+from __future__ import annotations
+
+from argparse import BooleanOptionalAction
+from collections.abc import Mapping
+from dataclasses import asdict
+from datetime import datetime, timedelta
+from typing import Any, Final
+from uuid import UUID
+
+from django.core.management.base import CommandError, CommandParser
+from django.db.models import QuerySet
+
+from tenantfair import leases, policy
+from tenantfair.conf import MAX_CAP
+from tenantfair.display import scope_label
+from tenantfair.leases.expired import DEFAULT_LIMIT
+from tenantfair.leases.reaping import refusal
+from tenantfair.management.base import (
+    EXIT_USAGE,
+    DomainCommand,
+    acting,
+    add_common_arguments,
+    as_json,
+    as_table,
+    checked_alias,
+    exit_codes,
+)
+from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
+from tenantfair.management.values import integer
+from tenantfair.models import Run
+from tenantfair.runs._arguments import run_id
+
+_REMEDIES: Final = {
+    "actor_required": "name the person who decides with --actor",
+    "domain_paused": "resume the domain first",
+    "reaper_disabled": "open the gates with `tenantfair_leases gates --enabled --no-dry-run-only`",
+    "dry_run_only": "open the second gate with `tenantfair_leases gates --no-dry-run-only`",
+}
+_SELECTION: Final = ("limit", "tenant", "tenantless", "run")
+_GATES: Final = ("enabled", "dry_run_only")
+
+
+class Command(DomainCommand):
+    help = (
+        "List expired leases with what a reap would do, reap them, or show and set the two gates of the reap."
+        " Exit codes: 0, 1 for a refused reap or an error, 2 for wrong usage, 78 for settings or a schema"
+        " that do not fit."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument(
+            "action", nargs="?", choices=("list", "reap", "gates"), default="list", help="default: list"
+        )
+        parser.add_argument(
+            "--limit",
+            type=integer(1, MAX_CAP),
+            metavar="N",
+            help=f"at most this many leases (default: {DEFAULT_LIMIT})",
+        )
+        which = parser.add_mutually_exclusive_group()
+        which.add_argument("--tenant", help="only the leases of this tenant")
+        which.add_argument(
+            "--tenantless", action="store_true", default=None, help="only the leases of runs without a tenant"
+        )
+        parser.add_argument("--run", action="append", metavar="ID", help="only this run; can be repeated")
+        parser.add_argument("--actor", metavar="NAME", help="who the history names; a reap needs it")
+        parser.add_argument("--enabled", action=BooleanOptionalAction, help="gates: enable the reaper")
+        parser.add_argument(
+            "--dry-run-only", action=BooleanOptionalAction, help="gates: refuse reaps even when enabled"
+        )
+        add_common_arguments(parser)
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        action = options["action"]
+        for name in _SELECTION if action == "gates" else _GATES:
+            if options[name] is not None:
+                flag = name.replace("_", "-")
+                raise CommandError(f"--{flag} is not an option of {action}", returncode=EXIT_USAGE)
+        with exit_codes():
+            alias = checked_alias(options["database"])
+            {"list": self._list, "reap": self._reap, "gates": self._gates}[action](options, alias)
+
+    def _selection(self, options: Mapping[str, Any], alias: str) -> dict[str, Any]:
+        among: QuerySet[Run] = Run.objects.all()
+        if options["tenant"] is not None:
+            tenant_id = typed_tenant(options["tenant"])
+            self.warn(unknown_tenant_warning(tenant_id, alias))
+            among = among.filter(scope_key=tenant_id)
+        elif options["tenantless"]:
+            among = among.filter(scope_key="")
+        if (given := options["run"]) is not None:
+            among = among.filter(run_id__in=list(map(run_id, given if isinstance(given, list) else [given])))
+        limit = DEFAULT_LIMIT if options["limit"] is None else options["limit"]
+        return {"limit": limit, "among": among, "using": alias}
+
+    def _list(self, options: Mapping[str, Any], alias: str) -> None:
+        selection = self._selection(options, alias)
+        expired = leases.stale(**selection)
+        if options["format"] == "json":
+            self.stdout.write(as_json(list(map(_plain, expired))))
+            return
+        rows = [
+            (
+                each.run_id,
+                scope_label(each.tenant_id or ""),
+                each.task_path,
+                each.owner,
+                f"{each.attempts}/{each.max_attempts}",
+                timedelta(seconds=int(each.overdue.total_seconds())),
+                each.would_action,
+            )
+            for each in expired
+        ]
+        header = ("RUN", "TENANT", "TASK", "OWNER", "ATTEMPTS", "OVERDUE", "WOULD")
+        self.stdout.write(as_table(header, rows) if rows else "no lease has expired")
+        if len(expired) == selection["limit"]:
+            self.warn("There may be more; raise --limit to see them.")
+
+    def _reap(self, options: Mapping[str, Any], alias: str) -> None:
+        result = leases.reap(options["actor"], **self._selection(options, alias))
+        if options["format"] == "json":
+            facts = {
+                name: getattr(result, name) for name in ("refused", "reason", "retried", "dead_lettered")
+            }
+            self.stdout.write(as_json({**facts, "actions": list(map(_plain, result.actions))}))
+        elif not result.refused:
+            rows = [
+                (each.run_id, scope_label(each.tenant_id or ""), each.attempts, each.action, each.backoff)
+                for each in result.actions
+            ]
+            if rows:
+                self.stdout.write(as_table(("RUN", "TENANT", "ATTEMPTS", "ACTION", "BACK-OFF"), rows))
+            self.stdout.write(f"{result.retried} to be retried, {result.dead_lettered} poisoned")
+        if result.reason is not None:
+            raise CommandError(f"refused ({result.reason}): {_REMEDIES[result.reason]}")
+
+    def _gates(self, options: Mapping[str, Any], alias: str) -> None:
+        if gates := {name: options[name] for name in _GATES if options[name] is not None}:
+            with acting(options):
+                stored = policy.put_reaper(**gates, using=alias)
+        else:
+            stored = policy.get_default(using=alias)
+        facts = {
+            "lease_recovery": stored.lease_recovery,
+            "enabled": stored.reaper_enabled,
+            "dry_run_only": stored.reaper_dry_run_only,
+            "refusal": refusal(stored),
+        }
+        if options["format"] == "json":
+            self.stdout.write(as_json(facts))
+            return
+        self.stdout.write(f"lease recovery: {stored.lease_recovery}")
+        self.stdout.write(f"enabled: {'yes' if stored.reaper_enabled else 'no'}")
+        self.stdout.write(f"dry run only: {'yes' if stored.reaper_dry_run_only else 'no'}")
+        self.stdout.write(
+            f"a reap is refused ({facts['refusal']})" if facts["refusal"] else "a reap is allowed"
+        )
+
+
+def _plain(record: leases.StaleLease | leases.ReapedLease) -> dict[str, Any]:
+    """Return a record's fields as JSON values; a duration is in seconds."""
+    return {name: _json_value(value) for name, value in asdict(record).items()}
+
+
+def _json_value(value: object) -> object:
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, datetime):
+        return value.isoformat()
+    return str(value) if isinstance(value, UUID) else value

@@ -22,7 +22,6 @@ _DOMAIN_OPTIONS = {
     "cap": (1, 3, 50, 50),
     "share": ("starts", "slots"),
     "budget": (32, 33, 64),
-    "lease_recovery": ("automatic", "automatic", "manual"),
     "interval": (None, None, None, SECOND),
     "burst": (None, 4),
     "queue_caps": ({}, {"imports": 1}, {"mail": 2}),
@@ -41,6 +40,8 @@ def random_history(witness: Witness, seed: int, *, calls: int, locks: bool = Fal
     parents: dict[str, str | None] = {}
     seconds = 0
     for number in range(calls):
+        if seed % 4 == 3 and number % 10 == 0:
+            witness.configure(None, lease_recovery="automatic" if number % 30 == 20 else "manual")
         if random.random() < 0.025:
             wake = random.choice((-100, seconds + 2))
             for n in range(random.choice((5, 36, 70))):

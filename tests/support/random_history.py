@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from datetime import UTC, datetime, timedelta
+from itertools import cycle
 from typing import Any
 
 from psycopg.types.json import Jsonb
@@ -15,18 +16,7 @@ MAX_ATTEMPTS = 3
 DEMANDS = (1, 1, 1, 1, 2, 2, 3, 3, 4, 5, 8, 9, 17, 40, 300)
 # An enqueue goes by the real clock: in the past it writes a nudge, in the future an alarm.
 STARTS = (datetime(2020, 1, 1, tzinfo=UTC), datetime(2200, 1, 1, tzinfo=UTC))
-OPTIONS = (
-    "weights",
-    "slots",
-    "groups",
-    "rates",
-    "pauses",
-    "priorities",
-    "queues",
-    "poison",
-    "locks",
-    "recovery",
-)
+OPTIONS = ("weights", "slots", "groups", "rates", "pauses", "priorities", "queues", "poison", "locks")
 KINDS = ("queued", "ready", "live", "expired", "later", "waiting", "poisoned", "completed")
 MIXES = (
     (1, 0, 0, 0, 0, 0, 0, 0),
@@ -77,6 +67,8 @@ class History:
         self.now = chance.choice(STARTS)
         often = chance.choice((0, 0.3, 0.6, 0.6, 0.8, 1))
         self.options = {name for name in OPTIONS if chance.random() < often}
+        # One history in four switches between automatic and manual recovery at its writes.
+        self.recoveries = cycle(("manual", "manual", "automatic")) if seed % 4 == 3 else None
         self.mix = chance.choice(MIXES)
         self.scopes: list[str] = []
         self.groups: dict[str, str | None] = {}
@@ -95,6 +87,7 @@ class History:
             bench.options(max_attempts=MAX_ATTEMPTS, lease_seconds=LEASE)
             for edit in self.policy_edits():
                 bench.options(**edit)
+            self.switch_recovery()
             self.add_tenants(chance.choice((1, 1, 2, 2, 3, 3, 4, 5, 8, 12, 36)))
             for _ in range(min(len(self.scopes), 8)):
                 self.edit_tenant()
@@ -121,6 +114,7 @@ class History:
                 list(writes), list(writes.values()), k=self.chance.choice((1, 1, 3))
             ):
                 write()
+            self.switch_recovery()
 
     def wait(self) -> None:
         seconds = self.chance.choice((0.000001, 1, 1, 5, 10, 30, LEASE, LEASE + 1))
@@ -225,12 +219,17 @@ class History:
         return [
             {"max_active": self.chance.choice((1, 2, 3, 5, 10, 2**31 - 1, 2**31 - 1))},
             {"share": self.pick("slots", "starts", "slots", "slots", "slots")},
-            {"lease_recovery": self.pick("automatic", "manual")},
             self.rate(),
             {"paused": self.pick("pauses", *[False] * 9, True)},
             {"paused_queues": Jsonb(self.pick("pauses", [], [], [], ["mail"], ["default", "video"]))},
             {"queue_caps": Jsonb(self.pick("queues", {}, {"mail": 1}, {"default": 2, "video": 3}))},
         ]
+
+    def switch_recovery(self) -> None:
+        if self.recoveries is not None:
+            recovery = next(self.recoveries)
+            self.bench.options(lease_recovery=recovery)
+            self.log.append(f"{recovery} recovery")
 
     def edit_policy(self) -> None:
         edit = self.chance.choice(self.policy_edits())

@@ -77,6 +77,30 @@ def test_code_that_cannot_be_interrupted_ends_with_its_process(stage, how, optio
     assert worker.exit_code() == 0
 
 
+def test_with_manual_recovery_a_neighbour_of_a_stuck_task_starts_again_only_after_a_reap(make_stage):
+    stage = make_stage(STOP_GRACE=0.2, LEASE_SECONDS=2, HEARTBEAT_INTERVAL=0.2, LEASE_RECOVERY="manual")
+    worker, gate = stage.start_worker(), stage.gate()
+    (neighbour,) = stage.enqueue("hold", str(gate), tenant="other")
+    stage.until_started(neighbour)
+    stage.enqueue("limited_tasks.limited", "sleep")
+
+    worker.until_said(f"Run {neighbour} has begun and is not given back")
+    until(
+        lambda: stage.query("SELECT 1 FROM tenantfair_run WHERE claimed_at < now() - interval '2 s'"),
+        "expiry",
+    )
+    (later,) = stage.enqueue("quick", tenant="other")
+    until(lambda: stage.run(later)["status"] == "completed", "a later run of the tenant completes")
+    assert len(stage.until_started(neighbour)) == 1
+
+    stage.query(
+        "UPDATE tenantfair_policy SET reaper_enabled = true, reaper_dry_run_only = false RETURNING id"
+    )
+    assert "1 to be retried" in stage.manage("tenantfair_leases", "reap", "--actor=ann").stdout
+    stage.query("UPDATE tenantfair_run SET wake_at = now() WHERE run_id = %s RETURNING id", neighbour)
+    stage.until_started(neighbour, times=2)
+
+
 @either_way
 def test_cancelled_runs_that_hang_do_not_keep_another_tenant_waiting(stage, options):
     stage.start_worker("--concurrency=4", *options)

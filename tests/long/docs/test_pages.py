@@ -165,6 +165,7 @@ COMMAND_NAMES = [
     "tenantfair_cancel",
     "tenantfair_retry",
     "tenantfair_remove_tenant",
+    "tenantfair_leases",
     "tenantfair_prune",
     "tenantfair_doctor",
     "tenantfair_certify",

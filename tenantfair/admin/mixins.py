@@ -21,7 +21,8 @@ from django.urls import NoReverseMatch, reverse
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 
-from tenantfair.admin.access import acting_user, database_of
+from tenantfair.admin.access import Access, acting_user, database_of
+from tenantfair.admin.explanations import explanation_of
 from tenantfair.admin.paginator import BoundedPaginator
 from tenantfair.admin.pause_notes import pause_notes
 from tenantfair.admin.theme import STYLE_SHEETS
@@ -98,6 +99,9 @@ class BoundedAdminMixin(ModelAdmin[M]):
     ) -> HttpResponse:
         scope_key = getattr(context["adminform"].form.instance, "scope_key", None)
         context["pause_notes"] = pause_notes(None if context.get("object_id") is None else scope_key)
+        if context.get("object_id") is not None:
+            shown = context["adminform"].form.instance
+            context["explanation"] = explanation_of(Access(self.admin_site, request), shown)
         return super().render_change_form(request, context, *args, **kwargs)
 
     def has_module_permission(self, request: HttpRequest) -> bool:

@@ -8,6 +8,8 @@ With `using=None`, `tenantfair.databases` finds the database of the tenant or th
 from tenantfair.runs.batches import BulkResult
 from tenantfair.runs.bulk import cancel_many, retry_many
 from tenantfair.runs.enqueuing import enqueue, enqueue_many
+from tenantfair.runs.explaining import explain, explain_tenant, explain_tenants
+from tenantfair.runs.explanation import Explanation
 from tenantfair.runs.finishing import Settlement, finish, settle
 from tenantfair.runs.holder import checkpoint, heartbeat
 from tenantfair.runs.manage import cancel, interrupt, retry, signal
@@ -26,6 +28,7 @@ from tenantfair.runs.outcomes import (
     Yielded,
 )
 from tenantfair.runs.pruning import PruneResult, prune
+from tenantfair.runs.reasons import Reason
 from tenantfair.runs.removal import RemovalResult, remove_tenant
 from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, get, state_of
 from tenantfair.tenants import TENANTLESS
@@ -38,10 +41,12 @@ __all__ = [
     "Abandoned",
     "BulkResult",
     "Completed",
+    "Explanation",
     "Failed",
     "NewRun",
     "Outcome",
     "PruneResult",
+    "Reason",
     "Released",
     "RemovalResult",
     "Retry",
@@ -56,6 +61,9 @@ __all__ = [
     "checkpoint",
     "enqueue",
     "enqueue_many",
+    "explain",
+    "explain_tenant",
+    "explain_tenants",
     "finish",
     "get",
     "heartbeat",

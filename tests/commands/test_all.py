@@ -23,6 +23,7 @@ COMMANDS = {
     "tenantfair_certify": ["--seconds=0.1"],
     "tenantfair_doctor": [],
     "tenantfair_health": [],
+    "tenantfair_explain": ["--tenantless"],
     "tenantfair_inspect": [],
     "tenantfair_leases": [],
     "tenantfair_prune": ["--older-than=1d"],

@@ -436,6 +436,34 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 5a13cef3ff202ba78e38320521120af3
 
+-- FUNCTION tenantfair_explain(p_run_id uuid, p_now timestamp with time zone, p_queues text[], p_limit integer)
+--     RETURNS TABLE(reason text,
+--         run_id uuid,
+--         tenant_id text,
+--         queue text,
+--         status text,
+--         due_at timestamp with time zone,
+--         lease_expired boolean,
+--         will_be_poisoned boolean,
+--         is_legacy boolean,
+--         limited_by text,
+--         parent text,
+--         running integer,
+--         idle_slots integer,
+--         cap integer,
+--         next_token_at timestamp with time zone,
+--         ahead integer)
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_bitmapscan=off
+--     SET enable_hashjoin=off
+--     SET enable_memoize=off
+--     SET enable_mergejoin=off
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 0c8e234845f9d345af130e8707bcbef9
+
 -- FUNCTION tenantfair_find_lost(p_now timestamp with time zone,
 --         p_after bigint,
 --         p_limit integer,
@@ -499,6 +527,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 5af0a595c2e43193ef8b3f5cc4745e45
 
+-- FUNCTION tenantfair_holding_limit(p_run tenantfair_run,
+--         p_tenant tenantfair_partition,
+--         p_parent tenantfair_partition,
+--         p_policy tenantfair_policy,
+--         p_now timestamp with time zone)
+--     RETURNS TABLE(reason text, owner text, cap integer, opens_at timestamp with time zone)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 d20a46b3d8b3ef205c81c867a49c5872
+
 -- FUNCTION tenantfair_lanes(p_scope text)
 --     RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -539,6 +576,16 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS record
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 3841b1ed989ebc97c9320eeac0174e58
+
+-- FUNCTION tenantfair_longest_waiting(p_scope text, p_now timestamp with time zone)
+--     RETURNS uuid
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 94fd3ee6e409cbcdbc14b9c2a3975b44
 
 -- FUNCTION tenantfair_members(p_parent text)
 --     RETURNS SETOF tenantfair_partition
@@ -783,6 +830,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 203aa4850ab64f35c20c6254ff24e9dc
 
+-- FUNCTION tenantfair_runs_ahead(p_run tenantfair_run,
+--         p_tenant tenantfair_partition,
+--         p_policy tenantfair_policy,
+--         p_request tenantfair_request,
+--         p_limit integer)
+--     RETURNS integer
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 4170df1ce5128193b002a6d5bc4c8af7
+
 -- FUNCTION tenantfair_save_cursor(p_cursor tenantfair_cursor, p_policy tid, p_now timestamp with time zone)
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -804,6 +860,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 243f46035f91337e118b4a458ba65074
 
+-- FUNCTION tenantfair_slots_used(p_run tenantfair_run,
+--         p_owner text,
+--         p_parent text,
+--         p_expired_before timestamp with time zone,
+--         p_limit bigint)
+--     RETURNS TABLE(used integer, idle integer)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 72714ba15b6b0b238a1feb1e064c3a81
+
 -- FUNCTION tenantfair_spend(p_tenant tenantfair_partition,
 --         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
@@ -811,6 +876,19 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS timestamp with time zone
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 67ecc983fceb6cc7125d3094455b0209
+
+-- FUNCTION tenantfair_starts_before(p_scope text, p_now timestamp with time zone, p_queues text[], p_limit integer)
+--     RETURNS bigint
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_bitmapscan=off
+--     SET enable_hashjoin=off
+--     SET enable_memoize=off
+--     SET enable_mergejoin=off
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 6e01b241220e6e42be5e0242fc89129c
 
 -- FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
 --         p_partition tid,

@@ -32,7 +32,7 @@ from tests.support.docs_pages import DOCS, ROOT, TUTORIAL, Block, blocks, pages
 from tests.support.tasks import add
 
 EXAMPLES = [page for page in pages() if page != TUTORIAL and blocks(page)]
-RUN_HERE = {"tenantfair_caps", "tenantfair_inspect", "tenantfair_prune"}
+RUN_HERE = {"tenantfair_caps", "tenantfair_explain", "tenantfair_inspect", "tenantfair_prune"}
 SHOWN_ONLY = {"text", "ini", "yaml"}
 
 # Settings that cannot change under a running process; what is added to DATABASES is looked up by alias only.

@@ -161,6 +161,7 @@ def djangos_own_options() -> set[str]:
 COMMAND_NAMES = [
     "tenantfair_worker",
     "tenantfair_inspect",
+    "tenantfair_explain",
     "tenantfair_caps",
     "tenantfair_cancel",
     "tenantfair_retry",
@@ -289,6 +290,9 @@ def test_the_states_and_operations_of_runs_are_shown() -> None:
         "enqueue",
         "enqueue_many",
         "get",
+        "explain",
+        "explain_tenant",
+        "explain_tenants",
         "cancel",
         "interrupt",
         "signal",

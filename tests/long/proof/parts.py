@@ -26,6 +26,7 @@ PARTS = {
         Part("certificate", "tests.long.proof.certificate", alone=False),
         Part("mutants", "tests.long.mutants.proof", alone=False, in_quick=False),
         Part("model", "tests.long.proof.model"),
+        Part("explain", "tests.long.proof.explain"),
         Part("leases", "tests.long.proof.leases"),
         Part("machine", "tests.long.proof.machine"),
         Part("soak", "tests.long.faults.soak"),

@@ -1,0 +1,102 @@
+"""`manage.py tenantfair_explain`: why a run or a tenant waits."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any
+from uuid import UUID
+
+from django.core.management.base import CommandError, CommandParser, no_translations
+
+from tenantfair import databases, runs
+from tenantfair.display import printable, scope_label
+from tenantfair.exceptions import InvalidRun, RunNotFound
+from tenantfair.management.base import (
+    EXIT_USAGE,
+    DomainCommand,
+    add_common_arguments,
+    alias_of,
+    as_json,
+    checked_alias,
+    exit_codes,
+)
+from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
+from tenantfair.tenants import TENANTLESS_SCOPE
+
+# The table leaves out what the sentence has said in words.
+_ROWS = (
+    "reason",
+    "run_id",
+    "tenant_id",
+    "queue",
+    "due_at",
+    "limited_by",
+    "parent",
+    "running",
+    "cap",
+    "next_token_at",
+    "ahead",
+    "max_other_starts",
+    "workers",
+    "threads",
+)
+
+
+class Command(DomainCommand):
+    help = (
+        "Say why a run or a tenant waits, and what would help. Changes nothing. Exit codes: 0, 1 for an"
+        " unknown run, 2 for wrong usage, 78 for settings or a schema that do not fit."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        add_common_arguments(parser)
+        parser.add_argument("run_id", nargs="?", metavar="RUN_ID", help="the run to explain")
+        parser.add_argument("--tenant", metavar="TENANT", help="explain this tenant's longest-waiting run")
+        parser.add_argument("--tenantless", action="store_true", help="the same for the tenantless scope")
+
+    @no_translations
+    def handle(self, *args: Any, **options: Any) -> None:
+        run_id, tenant = options["run_id"], options["tenant"]
+        if (run_id is not None) + (tenant is not None) + options["tenantless"] != 1:
+            raise CommandError("give exactly one of RUN_ID, --tenant and --tenantless", returncode=EXIT_USAGE)
+        with exit_codes():
+            using = options["database"] and alias_of(options["database"])
+            if run_id is not None:
+                found = _explain_run(run_id, using)
+            else:
+                tenant_id = None if tenant is None else typed_tenant(tenant)
+                alias = checked_alias(databases.for_tenant(tenant_id, using))
+                self.warn(unknown_tenant_warning(tenant_id, alias))
+                found = runs.explain_tenant(tenant_id, using=alias)
+        values = {name: _plain(value) for name, value in asdict(found).items()}
+        if options["format"] == "json":
+            self.stdout.write(as_json({**values, "sentence": found.sentence, "advice": found.advice}))
+        else:
+            self.stdout.write(f"{found}\n\n{_table(values)}")
+
+
+def _explain_run(text: str, using: str | None) -> runs.Explanation:
+    try:
+        return databases.search(lambda alias: runs.explain(text.strip(), using=checked_alias(alias)), using)
+    except InvalidRun as error:
+        raise CommandError(
+            f"{printable(str(error))}. For a tenant use --tenant.", returncode=EXIT_USAGE
+        ) from error
+    except RunNotFound as error:
+        raise CommandError(f"no run has the id {error.run_id}; it may have been pruned") from error
+
+
+def _plain(value: object) -> object:
+    if isinstance(value, datetime):
+        return value.isoformat()
+    return str(value) if isinstance(value, UUID) else value
+
+
+def _table(values: dict[str, Any]) -> str:
+    shown = values | {"tenant_id": scope_label(values["tenant_id"] or TENANTLESS_SCOPE)}
+    if not values["ahead_is_exact"]:
+        shown["ahead"] = f"{values['ahead']}+"
+    rows = [(name.replace("_", " "), shown[name]) for name in _ROWS if shown[name] is not None]
+    width = max(len(label) for label, _ in rows)
+    return "\n".join(f"{label:{width}}  {printable(str(value))}" for label, value in rows)

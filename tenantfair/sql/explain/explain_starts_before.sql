@@ -1,0 +1,4 @@
+-- The most starts of other tenants before the next start of this one.
+SELECT tenantfair_starts_before(
+    %(scope_key)s::text, coalesce(%(now)s::timestamptz, clock_timestamp()), %(queues)s::text[], %(limit)s::integer
+) AS starts

@@ -1,0 +1,72 @@
+"""`manage.py tenantfair_explain`."""
+
+import json
+from io import StringIO
+from uuid import uuid4
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.db.models.functions import Now
+
+from tenantfair import runs
+from tests.support.factories import policy_in_force, run_in
+from tests.support.tasks import echo
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+def explain(*arguments):
+    out, err = StringIO(), StringIO()
+    call_command("tenantfair_explain", *arguments, stdout=out, stderr=err)
+    return out.getvalue(), err.getvalue()
+
+
+@pytest.fixture
+def held():
+    policy_in_force(max_active=1)
+    run_in("claimed", tenant_id="acme", claimed_at=Now())
+    return run_in("queued", tenant_id="acme")
+
+
+def test_the_sentence_comes_first_and_then_the_numbers(held):
+    sentence, _, *table = explain(str(held.run_id))[0].splitlines()
+    assert sentence.startswith("The tenant is at its cap: 1 of 1 running. Raise the tenant's cap")
+    assert {"reason at_cap", "limited by tenant", "cap 1"} <= {" ".join(line.split()) for line in table}
+
+
+def test_json_has_the_fields_and_the_words(held):
+    found = json.loads(explain("--tenant", "acme", "--format", "json")[0])
+    assert (found["reason"], found["run_id"], found["running"]) == ("at_cap", str(held.run_id), 1)
+    assert found["due_at"].startswith("20")
+    assert found["advice"].startswith("Raise")
+
+
+def test_the_tenantless_scope_and_a_mistyped_tenant(held):
+    run_in("waiting", tenant_id=None)
+    assert "waits for a signal" in explain("--tenantless")[0]
+    out, err = explain("--tenant", "Acme")
+    assert "no unfinished runs" in out
+    assert 'Did you mean "acme"?' in err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "words"),
+    [
+        ([], 2, "exactly one"),
+        ([str(uuid4()), "--tenantless"], 2, "exactly one"),
+        (["acme"], 2, "use --tenant"),
+        (["--tenant", ""], 2, "not empty"),
+        (["00000000-0000-0000-0000-000000000001"], 1, "no run has the id"),
+    ],
+    ids=["nothing", "both", "not an id", "empty tenant", "unknown run"],
+)
+def test_what_cannot_be_explained_is_refused(arguments, code, words):
+    with pytest.raises(CommandError, match=words) as caught:
+        explain(*arguments)
+    assert caught.value.returncode == code
+
+
+def test_a_run_and_a_tenant_are_found_on_their_own_database(east):
+    run_id = str(runs.enqueue(echo, tenant_id="emca"))
+    assert run_id in explain(run_id)[0]
+    assert run_id in explain("--tenant", "emca")[0]

@@ -113,8 +113,7 @@ class Figures:
         _count_own_writes(self.using)
         with index_scans_only(self.using):
             [row] = rows_of("count_domain", {"count_limit": LIVE_ROWS}, self.using)
-        live = WorkerStatus.objects.using(self.using).live()
-        workers = list(live.values_list("threads", "busy", "is_listening", named=True))
+        workers = WorkerStatus.objects.using(self.using).live().only("threads", "busy", "is_listening")
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
         is_surveyed = any(count.kind == "surveyed" for count in counts.values())
         return Totals(

@@ -172,9 +172,11 @@ def _paragraphs(
         ],
     )
     if waits:
-        columns = slice(None if show_tenants else -1)
+        columns = 4 if show_tenants else 3
         rows = [
             (wait.cause, f"{wait.wait.total_seconds():.0f} s", wait.queue, scope_label(wait.scope_key))
             for wait in waits
         ]
-        yield as_table(("cause", "longest wait", "queue", "tenant")[columns], [row[columns] for row in rows])
+        yield as_table(
+            ("cause", "longest wait", "queue", "tenant")[:columns], [row[:columns] for row in rows]
+        )

@@ -178,6 +178,7 @@ def test_the_grants_are_enough_for_each_role() -> None:
         policy.configure("acme", weight=2, parent="holding")
         policy.pause_queue("imports")
         call_command("tenantfair_inspect", "--scope", "acme")
+        call_command("tenantfair_health", "--min-workers=0")
         call_command("tenantfair_prune", "--older-than", "0s")
         runs.retry_many(state="failed")
         assert runs.remove_tenant("acme").removed

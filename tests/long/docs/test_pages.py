@@ -168,6 +168,7 @@ COMMAND_NAMES = [
     "tenantfair_remove_tenant",
     "tenantfair_leases",
     "tenantfair_prune",
+    "tenantfair_health",
     "tenantfair_doctor",
     "tenantfair_certify",
 ]

@@ -11,7 +11,7 @@ from django.contrib import admin, messages
 from django.db.models import Case, F, QuerySet, Value, When
 from django.db.models.functions import Now
 from django.db.models.lookups import Exact
-from django.http import HttpRequest, HttpResponse
+from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, ngettext
@@ -77,8 +77,8 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
     )
     list_per_page = 50
     fields = readonly_fields = (
-        *("name", "state", "last_seen", "started", "host_name", "pid", "version"),
-        *("served_queues", "is_listening", "load", "all_runs"),
+        *("name", "state", "last_seen", "load", "all_runs", "served_queues"),
+        *("listener", "started", "host_name", "pid", "version"),
     )
 
     class Media:
@@ -171,6 +171,15 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
             for worker, (pk, _id, _by, task_path, scope_key, since, now) in held[:limit]
         ]
 
+    def response_action(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse | None:
+        try:
+            return super().response_action(request, *args, **kwargs)
+        except Http404:
+            # Rows go whenever workers stop, so a missing one is ordinary.
+            text = gettext("One of the chosen workers has stopped meanwhile. Nothing was changed.")
+            self.message_user(request, text, messages.WARNING)
+            return None
+
     @admin.action(description=_("Ask the chosen workers to drain"), permissions=["drain"])
     def drain_workers(self, request: HttpRequest, queryset: QuerySet[Any]) -> HttpResponse | None:
         if request.POST.get("post") != "yes":
@@ -231,6 +240,12 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
     @admin.display(description=_("started at"))
     def started(self, worker: WorkerStatus) -> str:
         return exact_time(worker.started_at)
+
+    @admin.display(description=_("notifications"))
+    def listener(self, worker: WorkerStatus) -> str:
+        if worker.is_listening is None:
+            return gettext("off; the worker polls")
+        return gettext("arriving") if worker.is_listening else gettext("not arriving; the worker polls")
 
     @admin.display(description=_("queues"))
     def served_queues(self, worker: WorkerStatus) -> str:

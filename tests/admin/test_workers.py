@@ -111,6 +111,12 @@ def test_a_drain_is_confirmed_first_and_asks_only_the_chosen_live_workers(busy):
     assert messages_of(drain(client, dead, post="yes")) == ["None of the chosen workers is alive."]
 
 
+def test_a_worker_that_stopped_before_the_confirmation_is_no_error(busy):
+    WorkerStatus.objects.all().delete()
+    (message,) = messages_of(drain(person("view_workerstatus", "drain_worker"), busy, post="yes"))
+    assert "has stopped meanwhile" in message
+
+
 @pytest.mark.urls("tests.support.admin_limited_urls")
 def test_limited_staff_see_their_own_runs_and_no_count_of_others(busy):
     client = person("view_workerstatus", "view_run", "drain_worker")

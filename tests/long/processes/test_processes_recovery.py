@@ -128,5 +128,7 @@ def test_a_primary_that_comes_back_as_a_standby_costs_no_attempt_and_is_used_onc
             stage.until_all("completed")
             assert results(stage) == {("completed", 0, 1)}
             assert [worker.process.poll() for worker in (first, second)] == [None, None]
+            reported = "SELECT 1 FROM tenantfair_workerstatus WHERE seen_at > pg_postmaster_start_time()"
+            until(lambda: len(stage.query(reported)) == 2, "both report to the new primary")
         finally:
             stage.close()

@@ -105,7 +105,7 @@ def add_arguments(parser: CommandParser) -> None:
         "--metrics-port",
         type=_address,
         metavar="[HOST:]PORT",
-        help="serve counters at /metrics, on 127.0.0.1 unless a host is given",
+        help="serve metrics at /metrics, on 127.0.0.1 unless a host is given",
     )
     parser.add_argument(
         "--reload",

@@ -9,6 +9,7 @@ from prometheus_client.registry import Collector
 
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import registry_of
+from tenantfair.monitoring.prometheus import DomainCollector
 
 
 class MetricsServer:
@@ -34,6 +35,6 @@ class MetricsServer:
         self._server.server_close()
 
 
-def open_server(address: tuple[str, int] | None, local: Collector) -> MetricsServer | None:
-    """Return a server of the `local` metrics, if there is an address."""
-    return None if address is None else MetricsServer(*address, local)
+def open_server(address: tuple[str, int] | None, local: Collector, using: str | None) -> MetricsServer | None:
+    """Return a server of the `local` metrics and of the gauges of `using`, if there is an address."""
+    return None if address is None else MetricsServer(*address, local, DomainCollector(using=using))

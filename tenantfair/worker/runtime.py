@@ -151,7 +151,7 @@ class Runtime:
             is_draining=lambda: self.dispatcher.stopping,
             on_drain_request=on_drain_request,
         )
-        self._metrics_server = open_server(config.metrics_address, LocalCollector())
+        self._metrics_server = open_server(config.metrics_address, LocalCollector(), config.using)
 
     def start(self) -> None:
         """Start all threads, and the watchdog process."""

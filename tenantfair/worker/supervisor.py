@@ -122,6 +122,7 @@ class Supervisor:
         until_idle: bool = False,
         health_file: Path | None = None,
         metrics_address: tuple[str, int] | None = None,
+        using: str | None = None,
     ) -> None:
         self._slots = [_Slot(number) for number in range(1, processes + 1)]
         self._command = command
@@ -131,6 +132,7 @@ class Supervisor:
         self._until_idle = until_idle
         self._health_file = health_file
         self._metrics_address = metrics_address
+        self._using = using
         self._requests = StopRequests()
         self._passed_on = 0
         self._kill_at = math.inf
@@ -145,7 +147,7 @@ class Supervisor:
 
         Raises `ConfigurationError` when the metrics port cannot be opened.
         """
-        server = open_server(self._metrics_address, LocalCollector(lambda: self._totals))
+        server = open_server(self._metrics_address, LocalCollector(lambda: self._totals), self._using)
         try:
             with self._requests:
                 self._log(

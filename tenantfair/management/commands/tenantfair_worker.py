@@ -126,6 +126,7 @@ class Command(BaseCommand):
                 until_idle=options["batch"],
                 health_file=options["health_file"],
                 metrics_address=options["metrics_port"],
+                using=options["database"],
             ).run()
         if code != EXIT_DRAINED:
             raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)

@@ -36,7 +36,9 @@ from tenantfair import (
 from tenantfair.execution import RunContext
 from tenantfair.management import base
 from tenantfair.management.bulk import EXIT_INTERRUPTED
+from tenantfair.metrics.families import HISTOGRAMS
 from tenantfair.models import Run
+from tenantfair.monitoring.gauges import GAUGES
 from tenantfair.policy import Inspection
 from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
@@ -265,6 +267,14 @@ def test_every_signal_and_metric_is_shown() -> None:
             family.help,
         ]
         for family in metrics.FAMILIES
+    ]
+
+
+def test_every_histogram_and_gauge_is_shown() -> None:
+    page = REFERENCE / "signals.md"
+    assert table(page, "Histograms") == [[f"`{each.name}`", each.help] for each in HISTOGRAMS]
+    assert table(page, "Gauges")[: len(GAUGES)] == [
+        [f"`{each.name}`", ", ".join(f"`{label}`" for label in each.labels), each.help] for each in GAUGES
     ]
 
 

@@ -105,6 +105,7 @@ def test_children_are_recycled_by_max_tasks_and_their_counters_stay(stage):
         lambda: counter(port, 'tenantfair_task_outcomes_total{outcome="completed"}') == 5, "all are counted"
     )
     assert counter(port, 'tenantfair_worker_events_total{event="recycled"}') == 2
+    assert counter(port, 'tenantfair_database_up{database="default"}') == 1
     assert counter(port, "tenantfair_task_wait_seconds_count") == 5
     assert counter(port, 'tenantfair_task_duration_seconds_bucket{le="+Inf"}') == 5
     assert len({stage.run(run_id)["result"] for run_id in ids}) == 3

@@ -54,6 +54,19 @@ FILES = {
         sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=SendsAtFlush)
         TENANTFAIR |= {"DEFAULT_TIMEOUT": 0.1, "STOP_GRACE": 0.1}
     """,
+    "traced_settings.py": """
+        from opentelemetry import trace
+        from opentelemetry.sdk.trace import TracerProvider, export
+        from settings import *
+
+        def line(span):
+            return f"span {span.name} {span.attributes.get('error.type')} {span.parent is not None}\\n"
+
+        trace.set_tracer_provider(provider := TracerProvider())
+        exporter = export.ConsoleSpanExporter(formatter=line)
+        provider.add_span_processor(export.BatchSpanProcessor(exporter, schedule_delay_millis=600_000))
+        TENANTFAIR |= {"DEFAULT_TIMEOUT": 0.1, "STOP_GRACE": 0.1}
+    """,
     "redis_settings.py": """
         import os
         from settings import *
@@ -192,6 +205,17 @@ def test_sentry_sends_the_failure_of_a_task_that_ends_with_its_process(project, 
     done = project.manage(*WORKER, settings="queued_sentry_settings")
 
     assert done.stderr.count("sent TaskTimeout") == 1
+
+
+def test_the_span_of_a_task_that_ends_with_its_process_is_exported(project):
+    enqueue = """from scenes import *; from opentelemetry import trace
+with trace.get_tracer("shop").start_as_current_span("request"):
+    runs.enqueue(tasks.hang, args=["CDLL"], tenant_id=1)"""
+    project.manage("shell", "-c", enqueue, settings="traced_settings")
+
+    done = project.manage(*WORKER, settings="traced_settings")
+
+    assert done.stdout.count("span process default tenantfair.exceptions.TaskTimeout True") == 1
 
 
 def test_at_verbosity_zero_with_debug_only_the_failure_is_shown_and_once(project):

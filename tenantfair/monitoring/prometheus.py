@@ -1,0 +1,173 @@
+"""Serves the gauges of the domains to Prometheus, as a collector or as a view."""
+
+from __future__ import annotations
+
+import logging
+import math
+import threading
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future, wait
+from typing import Final
+
+from django.contrib.auth.decorators import login_not_required
+from django.db import Error, connections, transaction
+from django.http import HttpRequest, HttpResponse
+from django.utils.crypto import constant_time_compare
+from django.views.decorators.cache import never_cache
+from django.views.decorators.http import require_safe
+from prometheus_client import generate_latest
+from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from tenantfair import databases
+from tenantfair.db import dedicated
+from tenantfair.db.deadlines import Deadline
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.logs import log_safely
+from tenantfair.metrics import CONTENT_TYPE
+from tenantfair.metrics.exposition import registry_of
+from tenantfair.monitoring import gauges
+from tenantfair.monitoring.figures import read
+from tenantfair.monitoring.gauges import GAUGES, UP, Gauge, Sample
+from tenantfair.monitoring.survey import LEADERS
+from tenantfair.sql import statement
+
+__all__ = ["DomainCollector", "metrics_view"]
+
+logger = logging.getLogger("tenantfair.monitoring")
+
+_LONGEST_TIMEOUT: Final = 600
+
+
+class DomainCollector(Collector):
+    """Reads the gauges of each database at a scrape. Creating or registering it opens no connection.
+
+    `using` is an alias or several; by default, all databases of tenantfair. `top_tenants` adds the waits of
+    that many tenants of each database, with their ids as labels. A database that fails, or has not answered
+    after `timeout` seconds, has only `tenantfair_database_up`, at 0.
+    """
+
+    def __init__(
+        self, *, using: str | Iterable[str] | None = None, top_tenants: int = 0, timeout: float = 5.0
+    ) -> None:
+        if type(top_tenants) is not int or not 0 <= top_tenants <= LEADERS:
+            raise ConfigurationError(f"top_tenants must be an integer in 0..{LEADERS}, not {top_tenants!r}")
+        if type(timeout) not in (int, float) or not 0 < timeout <= _LONGEST_TIMEOUT:
+            raise ConfigurationError(
+                f"timeout must be more than 0 and at most {_LONGEST_TIMEOUT} seconds, not {timeout!r}"
+            )
+        self._aliases = None if using is None else [using] if isinstance(using, str) else list(using)
+        for alias in self._aliases or ():
+            if alias not in connections:
+                raise ConfigurationError(f"using must name keys of DATABASES, not {alias!r}")
+        self._top_tenants = top_tenants
+        self._timeout = timeout
+        self._lock = threading.Lock()
+        self._readings: dict[str, Future[list[Sample]]] = {}
+        self._down: set[str] = set()
+
+    def describe(self) -> list[Metric]:
+        """Return the gauges without values. A registry would otherwise collect them to learn their names."""
+        return [_family(gauge) for gauge in GAUGES]
+
+    def collect(self) -> list[Metric]:
+        """Read all databases at once, and return their gauges."""
+        readings = {alias: self._reading(alias) for alias in self._aliases or databases.aliases()}
+        wait(readings.values(), self._timeout)
+        families = {gauge: _family(gauge) for gauge in GAUGES}
+        for alias, reading in readings.items():
+            for gauge, value, labels in self._samples(alias, reading):
+                families[gauge].add_metric([alias, *labels], float(value))
+        return [family for family in families.values() if family.samples]
+
+    def _reading(self, alias: str) -> Future[list[Sample]]:
+        """Return the reading of `alias` that is under way, or start one: scrapes share one connection."""
+        with self._lock:
+            reading = self._readings.get(alias)
+            if reading is None or reading.done():
+                reading = self._readings[alias] = Future()
+                # Not an executor's thread, which would hold up the exit of the process.
+                thread = threading.Thread(
+                    target=self._fulfil, args=[reading, alias], name="tenantfair-gauges", daemon=True
+                )
+                try:
+                    thread.start()
+                except RuntimeError as error:  # the system has no thread
+                    reading.set_exception(error)
+            return reading
+
+    def _fulfil(self, reading: Future[list[Sample]], alias: str) -> None:
+        try:
+            reading.set_result(self._read(alias))
+        except BaseException as error:  # the host's backend and receivers run here too
+            reading.set_exception(error)
+
+    def _read(self, alias: str) -> list[Sample]:
+        """Read the gauges on a connection of their own, outside the project's pool and transaction."""
+        options = {**connections.settings[alias]["OPTIONS"], "connect_timeout": math.ceil(self._timeout)}
+        connection = dedicated.create(alias, options)
+        try:
+            with (
+                dedicated.installed(connection),
+                Deadline(lambda: connection.connection, self._timeout),
+                transaction.atomic(using=alias),
+                connection.cursor() as cursor,
+            ):
+                limit = {"milliseconds": math.ceil(self._timeout * 1000)}
+                cursor.execute(statement("bound_statements"), limit)
+                return list(gauges.samples(read(using=alias), self._top_tenants))
+        finally:
+            connection.close()
+
+    def _samples(self, alias: str, reading: Future[list[Sample]]) -> list[Sample]:
+        """Return what was read. A failure is logged when it begins, and not at every scrape."""
+        error = reading.exception() if reading.done() else TimeoutError(f"no answer in {self._timeout:g} s")
+        if error is None:
+            self._down.discard(alias)
+            return reading.result()
+        if alias not in self._down:
+            self._down.add(alias)
+            log_safely(
+                logger,
+                logging.WARNING,
+                "The gauges of the database %r cannot be read: %s",
+                alias,
+                error,
+                exc_info=None if isinstance(error, (Error, TimeoutError)) else error,
+                extra={"event": "gauges_failed"},
+            )
+        return [Sample(UP, 0)]
+
+
+def _family(gauge: Gauge) -> GaugeMetricFamily:
+    return GaugeMetricFamily(gauge.name, gauge.help, labels=["database", *gauge.labels])
+
+
+def metrics_view(
+    *, token: str | None = None, public: bool = False, collector: Collector | None = None
+) -> Callable[[HttpRequest], HttpResponse]:
+    """Return a view that serves `collector`, by default a `DomainCollector`, to requests that bear `token`.
+
+    Without a token it raises `ConfigurationError`, unless `public` says that something else protects the URL.
+    """
+    if not (token is None if public is True else isinstance(token, str) and token.strip()):
+        raise ConfigurationError("metrics_view() needs either a token that is not empty, or public=True")
+    registry = registry_of(collector or DomainCollector())
+
+    @login_not_required
+    @never_cache
+    @require_safe
+    def view(request: HttpRequest) -> HttpResponse:
+        if token is not None and not _bears(request, token):
+            return HttpResponse(status=401, headers={"WWW-Authenticate": "Bearer"})
+        return HttpResponse(generate_latest(registry), content_type=CONTENT_TYPE)
+
+    # ATOMIC_REQUESTS would connect before the view runs, and fail the scrape while a database is down.
+    for alias in connections:
+        view = transaction.non_atomic_requests(alias)(view)
+    return view
+
+
+def _bears(request: HttpRequest, token: str) -> bool:
+    scheme, _, given = request.headers.get("Authorization", "").partition(" ")
+    return scheme.lower() == "bearer" and constant_time_compare(given.strip(), token.strip())

@@ -8,6 +8,7 @@ from typing import Any
 
 from django.utils import timezone
 
+from example_project.demo import sample_activity
 from example_project.demo.sample_tasks import call_webhook, pay_out, rebuild_ledger, render_report, sync_bank
 from tenantfair import runs
 from tenantfair.models import Run
@@ -20,7 +21,7 @@ TENANTS = [
 ]
 # The task, its problem, how many runs failed of it, and within how many hours.
 FAILURES = [
-    (sync_bank, "timeout", 96, 1),
+    (sync_bank, "timeout", 96, 0.4),
     (call_webhook, "refused", 41, 20),
     (sync_bank, "consent", 22, 20),
     (render_report, "currency", 11, 6),
@@ -33,7 +34,8 @@ WAITING = 3
 def create(flood: int) -> None:
     """Store the runs of the past day, then enqueue `flood` runs of one tenant and a few of the others."""
     chance = random.Random(0)
-    Run.objects.bulk_create(sorted(_past(chance), key=lambda run: run.enqueued_at))
+    past = Run.objects.bulk_create(sorted(_past(chance), key=lambda run: run.enqueued_at))
+    sample_activity.record(run for run in past if run.status != "completed")
     runs.enqueue_many(
         [
             runs.NewRun(task=rebuild_ledger, args=[1_800], tenant_id=TENANTS[0]),
@@ -65,7 +67,7 @@ def _past(chance: random.Random) -> Iterator[Run]:
     yield poisoned
 
 
-def _ended(chance: random.Random, task: Any, hours: int, **columns: Any) -> Run:
+def _ended(chance: random.Random, task: Any, hours: float, **columns: Any) -> Run:
     finished = timezone.now() - timedelta(hours=chance.uniform(0, hours))
     started = finished - timedelta(seconds=chance.uniform(0.2, 4))
     return Run(

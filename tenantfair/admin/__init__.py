@@ -1,4 +1,4 @@
-"""The admin's pages: partitions with their overrides, runs, periodic tasks, the policy, an overview.
+"""The admin's pages: the dashboard, tenants, runs, workers, leases, periodic tasks, the policy, the history.
 
 They are registered with Django's default site. For another base class, put the mixin in front of it:
 
@@ -16,6 +16,7 @@ partitions and the policy change only through `tenantfair.runs` and `tenantfair.
 
 from django.contrib import admin
 
+from tenantfair.admin.dashboard import DashboardAdmin, DashboardAdminMixin
 from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
 from tenantfair.admin.leases import LeaseAdmin, LeaseAdminMixin
 from tenantfair.admin.partitions import PartitionAdmin, PartitionAdminMixin
@@ -23,11 +24,13 @@ from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.runs import RunAdmin, RunAdminMixin
 from tenantfair.admin.workers import WorkerAdmin, WorkerAdminMixin
-from tenantfair.models import AuditEntry, Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Dashboard, Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
 
 __all__ = [
     "AuditEntryAdmin",
     "AuditEntryAdminMixin",
+    "DashboardAdmin",
+    "DashboardAdminMixin",
     "LeaseAdmin",
     "LeaseAdminMixin",
     "PartitionAdmin",
@@ -42,6 +45,7 @@ __all__ = [
     "WorkerAdminMixin",
 ]
 
+admin.site.register(Dashboard, DashboardAdmin)
 admin.site.register(AuditEntry, AuditEntryAdmin)
 admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from typing import TypeVar
 
 from django.contrib.admin import AdminSite
+from django.db import ProgrammingError, transaction
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest
+from psycopg.errors import InsufficientPrivilege
 
 from tenantfair import audit
 from tenantfair.conf import get_settings
@@ -25,6 +28,17 @@ def database_of(request: HttpRequest) -> str:
 def acting_user(request: HttpRequest) -> AbstractContextManager[None]:
     """Record the changes made inside the block as those of the request's user."""
     return audit.acting_as(audit.as_actor(request.user.get_username()))
+
+
+@contextmanager
+def unless_denied(using: str) -> Iterator[None]:
+    """Skip the rest of the block if the database role lacks a right, such as one that 0.1.0 did not need."""
+    try:
+        with transaction.atomic(using=using):
+            yield
+    except ProgrammingError as error:
+        if not isinstance(error.__cause__, InsufficientPrivilege):
+            raise
 
 
 class Access:

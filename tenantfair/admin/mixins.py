@@ -53,7 +53,8 @@ def _has_tables() -> bool:
     return connections[get_settings().database].vendor == "postgresql"
 
 
-def _require_tables() -> None:
+def require_tables() -> None:
+    """Raise `Http404` on a database where the app has no tables."""
     if not _has_tables():
         raise Http404("tenantfair has no tables on this database, which is not PostgreSQL.")
 
@@ -61,7 +62,7 @@ def _require_tables() -> None:
 class BoundedAdminMixin(ModelAdmin[M]):
     """Lists that cost the same on ten rows and on ten million, on the database that the settings name.
 
-    Override `get_queryset` to limit staff to some tenants: lists, searches, pages, actions and the overview
+    Override `get_queryset` to limit staff to some tenants: lists, searches, pages, actions and the dashboard
     see nothing else.
     """
 
@@ -77,11 +78,11 @@ class BoundedAdminMixin(ModelAdmin[M]):
         css: ClassVar = {"all": STYLE_SHEETS}
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
-        _require_tables()
+        require_tables()
         return super().get_queryset(request).using(database_of(request))
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
-        _require_tables()
+        require_tables()
         return super().get_changelist_instance(request)
 
     def changelist_view(

@@ -1,4 +1,4 @@
-"""What a partition's row and page show, all of it from its inspection."""
+"""What a tenant's row and page show, from the figures that are attached to it."""
 
 from __future__ import annotations
 
@@ -12,22 +12,21 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair.admin.figures import cause_badge, link, number
 from tenantfair.admin.markup import duration, moment
 from tenantfair.admin.object_ids import scope_label, to_object_id
-from tenantfair.admin.partition_list import inspection_of, queued_text
+from tenantfair.admin.partition_list import backlog_of, inspection_of, load_of, queued_text
 from tenantfair.models import Partition
+from tenantfair.monitoring import Count
 
-COLUMNS: Final = (
-    "scope",
-    "cap",
+COLUMNS: Final = ("scope", "running", "backlog", "oldest_wait", "cause", "cap", "scheduling")
+TECHNICAL: Final = (
     "queued",
     "admitted_ready",
     "admitted_claimed",
     "debt",
     "unfinished",
-    "oldest_wait",
-    "held_by",
-    "scheduling",
+    "parked",
     "ring_position",
     "grants",
 )
@@ -39,8 +38,14 @@ _LIMITS: Final = {
 }
 
 
+def _linked(tenant: Partition, count: Count | int, state: str) -> SafeString:
+    links = vars(tenant).get("links")
+    url = links.runs(tenant=tenant.scope_key, state=state) if links and count else ""
+    return link(number(count), url)
+
+
 class PartitionColumns:
-    """The columns of the list, which are the read-only fields of the page too."""
+    """The columns of the list and the read-only fields of the page."""
 
     @admin.display(description=gettext_lazy("select"))
     def action_checkbox(self, obj: Partition) -> SafeString:
@@ -63,6 +68,24 @@ class PartitionColumns:
         value = "-" if found.cap is None else found.cap
         return format_html('<span class="tenantfair-cap">{} <small>{}</small></span>', value, source)
 
+    @admin.display(description=gettext_lazy("running"), ordering="pk")
+    def running(self, obj: Partition) -> SafeString:
+        found = inspection_of(obj)
+        count = _linked(obj, found.admitted_claimed, "running")
+        if not found.debt:
+            return count
+        return format_html('{} <strong class="tenantfair-alert">{}</strong>', count, _("over the cap"))
+
+    @admin.display(description=gettext_lazy("waiting"), ordering="pk")
+    def backlog(self, obj: Partition) -> SafeString:
+        return _linked(obj, backlog_of(inspection_of(obj)), "waiting")
+
+    @admin.display(description=gettext_lazy("cause"))
+    def cause(self, obj: Partition) -> str | SafeString:
+        load = load_of(obj)
+        cause = inspection_of(obj).held_by if load is None else load.cause
+        return "-" if cause is None else cause_badge(cause)
+
     @admin.display(description=gettext_lazy("queued"))
     def queued(self, obj: Partition) -> str:
         return queued_text(inspection_of(obj))
@@ -71,7 +94,7 @@ class PartitionColumns:
     def admitted_ready(self, obj: Partition) -> int:
         return inspection_of(obj).admitted_ready
 
-    @admin.display(description=gettext_lazy("claimed"))
+    @admin.display(description=gettext_lazy("running"))
     def admitted_claimed(self, obj: Partition) -> int:
         return inspection_of(obj).admitted_claimed
 
@@ -84,7 +107,7 @@ class PartitionColumns:
     def unfinished(self, obj: Partition) -> int:
         return inspection_of(obj).unfinished
 
-    @admin.display(description=gettext_lazy("oldest wait"))
+    @admin.display(description=gettext_lazy("oldest wait"), ordering="pk")
     def oldest_wait(self, obj: Partition) -> str:
         return duration(inspection_of(obj).oldest_due_wait)
 

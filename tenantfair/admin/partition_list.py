@@ -1,27 +1,35 @@
-"""The list of partitions: one page of scopes, counted by one statement, and the filter by load."""
+"""The list of tenants: the figures of one page, its order, and the filters."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Final
 
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
-from django.contrib.admin.views.main import ChangeList
+from django.contrib.admin.views.main import ORDER_VAR, ChangeList
 from django.db import connections
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.formats import localize
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair import policy
+from tenantfair import monitoring, policy
+from tenantfair.admin.access import Access, unless_denied
+from tenantfair.admin.figures import Links
 from tenantfair.admin.object_ids import quoted_id
 from tenantfair.conf import get_settings
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition
+from tenantfair.monitoring import Count, TenantLoad
+from tenantfair.monitoring.figures import LIVE_ROWS
+from tenantfair.monitoring.records import Measure
 from tenantfair.policy import Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.sql import load
+
+# The sortable columns. Django sees them as ordered by the key; `PartitionChangeList` replaces that order.
+MEASURES: Final[dict[str, Measure]] = {"running": "running", "backlog": "backlog", "oldest_wait": "wait"}
 
 
 def attach_inspections(partitions: Iterable[Partition]) -> None:
@@ -35,6 +43,28 @@ def inspection_of(partition: Partition) -> Inspection:
     """Return what `attach_inspections` gave this partition."""
     inspection: Inspection = vars(partition)["inspection"]
     return inspection
+
+
+def attach_figures(partitions: Iterable[Partition], access: Access) -> None:
+    """Give every tenant its inspection, its load and the links for this user."""
+    attach_inspections(partitions)
+    among = Partition.objects.filter(pk__in=[partition.scope_key for partition in partitions])
+    loads = {}
+    with unless_denied(access.using):
+        loads = {one.scope_key: one for one in monitoring.read(among=among, using=access.using).tenants}
+    links = Links(access)
+    for partition in partitions:
+        vars(partition).update(load=loads.get(partition.scope_key), links=links)
+
+
+def load_of(partition: Partition) -> TenantLoad | None:
+    """Return the load from `attach_figures`; None without unfinished runs, or if it could not be read."""
+    return vars(partition).get("load")
+
+
+def backlog_of(found: Inspection) -> Count:
+    """Return the number of runs that are due and have not started."""
+    return Count(found.queued + found.admitted_ready, "exact" if found.queued_is_exact else "at_least")
 
 
 def queued_text(found: Inspection) -> str:
@@ -55,12 +85,33 @@ def full_scopes() -> dict[str, bool]:
 
 
 class PartitionChangeList(ChangeList):
-    """A page of partitions with their inspections and the domain's default."""
+    """A page of tenants with their figures and the domain's default. It sorts by one measure at a time."""
+
+    measure: Measure | None = None
+
+    def get_ordering_field_columns(self) -> dict[int, str]:
+        chosen = super().get_ordering_field_columns() if ORDER_VAR in self.params else {}
+        return dict(list(chosen.items())[:1])
+
+    def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> QuerySet[Partition]:
+        tenants: QuerySet[Partition] = super().get_queryset(request, exclude_parameters)
+        for position, direction in self.get_ordering_field_columns().items():
+            self.measure = MEASURES.get(str(dict(enumerate(self.list_display)).get(position)))
+            if self.measure is not None:
+                with unless_denied(tenants.db):
+                    # The first click asks for an ascending rank, which puts the highest value first.
+                    is_highest_first = direction == "asc"
+                    return monitoring.order_tenants(
+                        tenants, self.measure, descending=is_highest_first, using=tenants.db
+                    )
+        return tenants
 
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
-        attach_inspections(self.result_list)
-        self.default = policy.get_default()
+        access = Access(self.model_admin.admin_site, request)
+        attach_figures(self.result_list, access)
+        self.default = policy.get_default(using=access.using)
+        self.is_cut_short = self.measure is not None and self.result_count >= LIVE_ROWS
 
     def url_for_result(self, result: Any) -> str:
         page: Any = self.model_admin
@@ -68,7 +119,7 @@ class PartitionChangeList(ChangeList):
 
 
 class LoadFilter(admin.SimpleListFilter):
-    """Scopes by how full they are; none of the choices counts runs that are not admitted."""
+    """Tenants by how full they are; none of the choices counts runs that are not admitted."""
 
     title = _("load")
     parameter_name = "load"
@@ -99,7 +150,7 @@ class LoadFilter(admin.SimpleListFilter):
 
 
 class CapFilter(admin.SimpleListFilter):
-    """Scopes by where their cap comes from."""
+    """Tenants by where their cap comes from."""
 
     title = _("cap")
     parameter_name = "cap"

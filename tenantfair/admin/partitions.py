@@ -15,26 +15,29 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.access import Access
+from tenantfair.admin.dashboard import render_dashboard
 from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.history import tenant_history
 from tenantfair.admin.mixins import CompareAndSetMixin
 from tenantfair.admin.object_ids import Named, quoted_id, scope_label, to_scope_key
 from tenantfair.admin.option_forms import OPTIONS
-from tenantfair.admin.overview import overview
-from tenantfair.admin.partition_columns import COLUMNS, PartitionColumns
+from tenantfair.admin.partition_columns import COLUMNS, TECHNICAL, PartitionColumns
 from tenantfair.admin.partition_forms import NewOverrideForm, OverrideForm
 from tenantfair.admin.partition_list import (
+    MEASURES,
     CapFilter,
     LoadFilter,
     PartitionChangeList,
     attach_inspections,
+    inspection_of,
 )
 from tenantfair.admin.partition_saving import PartitionSaving
+from tenantfair.admin.partition_summary import summary
 from tenantfair.admin.pauses import set_paused
 from tenantfair.admin.resets import confirm_reset, reset_scopes
 from tenantfair.admin.tenant_removal import removal_pattern, removal_url
 from tenantfair.admin.theme import ThemedModelAdmin
-from tenantfair.models import Partition, Run
+from tenantfair.models import Partition
 from tenantfair.policy.similar import similar_tenants
 
 MEMBERS_SHOWN: Final = 50
@@ -59,7 +62,8 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
     actions = ("reset_overrides", "pause_scopes", "resume_scopes")
     change_list_template = "tenantfair/admin/partition_list.html"
     change_form_template = "tenantfair/admin/partition_form.html"
-    readonly_fields = (*COLUMNS, "parked")
+    sortable_by = tuple(MEASURES)
+    readonly_fields = ("scope", "cap", "scheduling", "oldest_wait", "held_by", *TECHNICAL)
 
     # Permissions
 
@@ -108,10 +112,10 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         ]
 
     def overview_view(self, request: HttpRequest) -> HttpResponse:
-        """Show the domain at a glance, within what `get_queryset` lets this person see."""
+        """Show the dashboard at the address that the overview had in 0.1.0."""
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
-        return overview(self, request)
+        return render_dashboard(self, request)
 
     # Forms
 
@@ -124,9 +128,8 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         ]
         return [
             (None, {"fields": ("scope", "cap", *editable)}),
-            (_("Scheduling"), {"fields": (*options, "scheduling", "held_by", "parked")}),
-            (_("Admission"), {"fields": ("queued", "admitted_ready", "admitted_claimed", "debt")}),
-            (_("Work"), {"fields": ("unfinished", "oldest_wait", "ring_position", "grants")}),
+            (_("Scheduling"), {"fields": (*options, "scheduling", "held_by")}),
+            (_("Technical details"), {"fields": TECHNICAL, "classes": ("collapse",)}),
         ]
 
     def _sees_group(self, request: HttpRequest, obj: Partition) -> bool:
@@ -147,9 +150,16 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         elif obj.group_key is not None and self._sees_group(request, obj):
             context["group_parent"] = self._link(obj.group_key)
         if context.get("object_id") is not None:
+            context["summary"] = summary(Access(self.admin_site, request), obj)
+            context["pause_action"] = self._pause_action(request, obj)
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(Access(self.admin_site, request), obj.scope_key)
         return super().render_change_form(request, context, *args, **kwargs)
+
+    def _pause_action(self, request: HttpRequest, obj: Partition) -> str:
+        """Return the action that pauses or resumes the tenant; empty if this user has no such action."""
+        action = "resume_scopes" if inspection_of(obj).paused else "pause_scopes"
+        return action if action in self.get_actions(request) else ""
 
     def _link(self, scope_key: str) -> dict[str, str]:
         return {"label": scope_label(scope_key), "url": self.url("change", quoted_id(scope_key))}
@@ -173,8 +183,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
         named = self._named(object_id)
-        runs_url = self.link_to(request, Run, "tenantfair_run_changelist")
-        context = {"original": named, "subtitle": str(named), "runs_url": runs_url}
+        context = {"original": named, "subtitle": str(named)}
         return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
 
     def add_view(
@@ -204,12 +213,12 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         return None
 
     @admin.action(permissions=["override"], description=gettext_lazy("Pause the chosen tenants"))
-    def pause_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
-        set_paused(self, request, queryset, paused=True)
+    def pause_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
+        return set_paused(self, request, queryset, paused=True)
 
     @admin.action(permissions=["override"], description=gettext_lazy("Resume the chosen tenants"))
-    def resume_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> None:
-        set_paused(self, request, queryset, paused=False)
+    def resume_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
+        return set_paused(self, request, queryset, paused=False)
 
 
 class PartitionAdmin(PartitionAdminMixin, ThemedModelAdmin):

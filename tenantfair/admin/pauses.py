@@ -5,20 +5,30 @@ from __future__ import annotations
 from django.contrib import messages
 from django.core.exceptions import ValidationError
 from django.db.models import QuerySet
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import ngettext
 
 from tenantfair import policy
 from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import to_tenant
+from tenantfair.admin.object_ids import quoted_id, to_tenant
 from tenantfair.admin.option_forms import require_options_hold
 from tenantfair.models import Partition
 
 
 def set_paused(
     page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
+) -> HttpResponse | None:
+    """Pause or resume the chosen tenants. The button on a tenant's page leads back to that page."""
+    _write(page, request, queryset, paused=paused)
+    if "_continue" in request.POST and (tenant := queryset.first()):
+        return HttpResponseRedirect(page.url("change", quoted_id(tenant.scope_key)))
+    return None
+
+
+def _write(
+    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
 ) -> None:
-    """Pause or resume each chosen tenant that is not in that state yet, and say how many that were."""
+    """Change each tenant that is not in that state yet, and say how many that were."""
     try:
         require_options_hold()
     except ValidationError as error:

@@ -146,6 +146,17 @@ class Migration(migrations.Migration):
             },
         ),
         migrations.CreateModel(
+            name="Dashboard",
+            fields=[],
+            options={
+                "verbose_name": "dashboard",
+                "verbose_name_plural": "dashboard",
+                "proxy": True,
+                "default_permissions": ("view",),
+            },
+            bases=("tenantfair.policy",),
+        ),
+        migrations.CreateModel(
             name="Lease",
             fields=[],
             options={

@@ -1,4 +1,4 @@
-"""Builds the indexes of failed runs without blocking enqueues. It can be run again if it is interrupted."""
+"""Indexes failed runs and paused tenants without blocking enqueues. It can be run again if interrupted."""
 
 from django.db import migrations, models
 from django.db.models.functions import Coalesce, Left
@@ -13,18 +13,26 @@ class Migration(migrations.Migration):
 
     operations = [
         ReplaceIndexConcurrently(
-            model_name="run",
+            model_name="partition",
             index=models.Index(
-                *prefix,
-                Coalesce("finished_at", "poisoned_at"),
-                models.F("id"),
-                name=name,
-                condition=models.Q(status="failed") | models.Q(poisoned_at__isnull=False),
+                name="tenantfair_partition_paused", fields=["scope_key"], condition=models.Q(paused=True)
             ),
-        )
-        for name, prefix in [
-            ("tenantfair_run_failures", ()),
-            ("tenantfair_run_task_failures", (Left("task_path", 255),)),
-            ("tenantfair_run_scope_failures", (models.F("scope_key"),)),
-        ]
+        ),
+        *(
+            ReplaceIndexConcurrently(
+                model_name="run",
+                index=models.Index(
+                    *prefix,
+                    Coalesce("finished_at", "poisoned_at"),
+                    models.F("id"),
+                    name=name,
+                    condition=models.Q(status="failed") | models.Q(poisoned_at__isnull=False),
+                ),
+            )
+            for name, prefix in [
+                ("tenantfair_run_failures", ()),
+                ("tenantfair_run_task_failures", (Left("task_path", 255),)),
+                ("tenantfair_run_scope_failures", (models.F("scope_key"),)),
+            ]
+        ),
     ]

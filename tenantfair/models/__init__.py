@@ -10,6 +10,7 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 from tenantfair.models import _base  # noqa: F401
 from tenantfair.models.activity import ActivityBucket, FailureBucket
 from tenantfair.models.audit import AuditEntry
+from tenantfair.models.dashboard import Dashboard
 from tenantfair.models.leases import Lease
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
@@ -22,6 +23,7 @@ __all__ = [
     "MIN_SCAN_BUDGET",
     "ActivityBucket",
     "AuditEntry",
+    "Dashboard",
     "FailureBucket",
     "Lease",
     "Partition",

@@ -129,6 +129,7 @@ class Partition(models.Model):
                 fields=["scope_key"],
                 condition=Q(max_active__isnull=False),
             ),
+            models.Index(name="tenantfair_partition_paused", fields=["scope_key"], condition=Q(paused=True)),
             models.Index(
                 name="tenantfair_partition_members",
                 fields=["group_key", "member_turn", "scope_key"],

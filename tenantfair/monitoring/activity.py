@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 
 from django.db import connections
 
-from tenantfair.exceptions import InvalidOption
+from tenantfair.exceptions import InvalidOption, RunPoisoned
 from tenantfair.monitoring._reports import send
 from tenantfair.runs._arguments import database
 from tenantfair.sql import statement
@@ -20,6 +20,8 @@ Period = Literal["hour", "day"]
 BUCKETS: Final = {"hour": (60, 60), "day": (1800, 48)}
 # The pairs of task and error that a bucket names. Further ones are counted together.
 MAX_GROUPS: Final = 50
+# The error class under which poisoned runs are counted.
+POISONED: Final = f"{RunPoisoned.__module__}.{RunPoisoned.__qualname__}"
 _OTHER: Final = ("", "")
 # Two such names fit into an index entry, whatever their characters.
 _LONGEST_NAME: Final = 300

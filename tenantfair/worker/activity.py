@@ -9,11 +9,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from tenantfair.claim.base import Lease, Poisoned
-from tenantfair.exceptions import RunPoisoned
-from tenantfair.monitoring.activity import Tally
+from tenantfair.monitoring.activity import POISONED, Tally
 from tenantfair.runs import Failed, Outcome, Retry
 
-_POISONED: Final = f"{RunPoisoned.__module__}.{RunPoisoned.__qualname__}"
 # While nothing can be stored, one tally is kept for each minute of the last hour.
 _BACKLOG_SECONDS: Final = 60.0
 _LONGEST_BACKLOG: Final = 60
@@ -54,7 +52,7 @@ class ActivityLog:
     def poisoned(self, run: Poisoned) -> None:
         """Count a poisoned run as a failure."""
         with self._lock:
-            self._tally.add_failure(run.task_path, _POISONED)
+            self._tally.add_failure(run.task_path, POISONED)
 
     def seal(self, *, is_last: bool = False) -> None:
         """Move what has been counted to `sealed`; behind a backlog only once a minute, or if `is_last`."""

@@ -25,6 +25,7 @@ from tenantfair import policy
 from tenantfair.admin import PartitionAdmin, PolicyAdmin, RunAdmin
 from tenantfair.models import Partition, Policy, Run
 from tests.support.admin_pages import (
+    DASHBOARD_URL,
     EVERYTHING,
     OVERVIEW_URL,
     POLICY_URL,
@@ -79,7 +80,8 @@ def every_page(client: Client) -> Iterator[str]:
         partition_url("acme", "history"),
         "/admin/tenantfair/partition/add/",
         OVERVIEW_URL,
-        OVERVIEW_URL + "?refresh",
+        DASHBOARD_URL + "?refresh&period=day",
+        partitions_url("?o=4"),
         POLICY_URL,
     ):
         response = client.get(url)
@@ -110,7 +112,7 @@ def test_colours_come_from_the_admins_variables_alone() -> None:
 
     colours = re.findall(r"(?:color|background|border)[a-z-]*:\s*([^;]+);", without_comments)
     assert len(colours) > 10
-    assert [value for value in colours if re.search(r"#|rgb|hsl|white|black", value)] == []
+    assert [value for value in colours if re.search(r"#|\brgb|hsl|white|black", value)] == []
     assert "url(" not in css
     assert "@import" not in css
 
@@ -151,7 +153,7 @@ def test_every_text_of_the_admin_is_in_the_catalog() -> None:
     known = catalog()
     used = {
         text
-        for path in (PACKAGE / "admin").glob("*.py")
+        for path in (PACKAGE / "admin").rglob("*.py")
         for text in texts_of(ast.parse(path.read_text(encoding="utf-8")))
     }
     for template in (PACKAGE / "templates").rglob("*.html"):
@@ -322,7 +324,6 @@ class TestStaffLimitedToTenants:
         for query in ("?load=full", "?load=debt"):
             shown = staff.get("/admin/tenantfair/partition/" + query).context["cl"].result_list
             assert [partition.scope_key for partition in shown] == ["acme"]
-        assert staff.get(OVERVIEW_URL).context["full"] == 1
 
     def test_a_scope_of_theirs_is_changed_as_everywhere(self, staff: Client) -> None:
         staff.post("/admin/tenantfair/partition/acme/change/", {"max_active": 9, "expected_version": 1})

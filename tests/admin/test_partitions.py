@@ -88,7 +88,7 @@ def post(client: Client, url: str, **fields: Any) -> Any:
 
 
 class TestList:
-    def test_a_scope_shows_its_cap_its_counts_and_its_place(self, reader: Client) -> None:
+    def test_a_scope_shows_its_counts_and_its_cap(self, reader: Client) -> None:
         for state in ("queued", "queued", "ready", "claimed", "claimed", "claimed", "waiting", "completed"):
             run_in(state, tenant_id="acme")
         count_runs()
@@ -98,18 +98,18 @@ class TestList:
 
         assert "(tenantless)" not in page_of(response).text
         row = page_of(response).text.split("acme")[-1]
-        assert row.startswith(" 2 override 2 1 3 2 7 ")
+        assert row.startswith(" 3 over the cap 3 1 min ")
+        assert " 2 override " in row
 
-    def test_counts_come_from_one_statement_about_the_scopes_of_the_page(self, reader: Client) -> None:
+    def test_counts_come_from_statements_about_the_scopes_of_the_page(self, reader: Client) -> None:
         for number in range(60):
             policy.put_override(f"t{number:02}", 1)
 
         _, statements = ask(reader, partitions_url("?p=2"))
 
         counting = [statement for statement in statements if "tenantfair_run" in statement]
-        assert len(counting) == 1
-        assert "t50" in counting[0]
-        assert "t49" not in counting[0]
+        assert len(counting) == 2
+        assert all("t50" in statement and "t49" not in statement for statement in counting)
 
     def test_search_finds_the_beginning_of_a_scope_and_takes_no_wildcards(self, reader: Client) -> None:
         for tenant in ("acme", "acme-2", "macme", "Acme", "100%", "100x"):
@@ -199,7 +199,7 @@ class TestAddresses:
         count_runs()
 
         page = page_of(staff.get(partition_url(to_object_id(scope_key))))
-        (link,) = [link for link in page.links if "/run/" in link and "scope=" in link]
+        (link,) = [link for link in page.links if "/run/?scope=" in link]
 
         assert [run.scope_key for run in staff.get(link).context["cl"].result_list] == [scope_key]
 
@@ -551,36 +551,3 @@ class TestPermissions:
 
         assert client.post(partition_url("acme"), {"max_active": 4, "expected_version": 1}).status_code == 403
         assert overrides() == {"acme": (5, 1)}
-
-
-class TestOverview:
-    def test_it_totals_the_scopes_and_names_the_full_and_the_next(self, reader: Client) -> None:
-        for state in ("claimed", "claimed", "queued", "queued"):
-            run_in(state, tenant_id="busy")
-        run_in("queued", tenant_id="quiet")
-        run_in("queued", tenant_id=None)
-        count_runs()
-        policy.put_override("busy", 1)
-
-        response = reader.get(OVERVIEW_URL)
-
-        text = page_of(response).text
-        assert "unfinished runs 6 scopes with unfinished runs 3 at or over their cap 1 in debt 1" in text
-        assert "2 of 1" in text
-        assert "Refresh" not in response.headers
-        assert reader.get(OVERVIEW_URL + "?refresh").headers["Refresh"] == "15"
-
-    def test_the_ring_is_shown_from_the_cursor_on_and_wraps(self, reader: Client) -> None:
-        for tenant in ("a", "b", "c"):
-            run_in("queued", tenant_id=tenant)
-            count_runs()
-        position = policy.inspect("b").ring_position
-        policy_in_force(scan_ring_position=position)
-
-        response = reader.get(OVERVIEW_URL)
-
-        _, rows = response.context["tables"][-1]
-        assert [row["label"] for row in rows] == ["c", "a", "b"]
-
-    def test_an_empty_domain_has_one_too(self, reader: Client) -> None:
-        assert page_of(reader.get(OVERVIEW_URL)).text.count("None.") == 3

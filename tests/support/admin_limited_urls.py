@@ -9,13 +9,14 @@ from django.urls import path
 
 from tenantfair.admin import (
     AuditEntryAdmin,
+    DashboardAdmin,
     LeaseAdmin,
     PartitionAdminMixin,
     PeriodicTaskAdminMixin,
     RunAdminMixin,
     WorkerAdmin,
 )
-from tenantfair.models import AuditEntry, Lease, Partition, PeriodicTask, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Dashboard, Lease, Partition, PeriodicTask, Run, WorkerStatus
 
 site = admin.AdminSite(name="limited")
 
@@ -47,5 +48,7 @@ class AcmePeriodicTaskAdmin(PeriodicTaskAdminMixin, HouseAdmin):
 site.register(AuditEntry, AuditEntryAdmin)
 site.register(WorkerStatus, WorkerAdmin)
 site.register(Lease, LeaseAdmin)
+
+site.register(Dashboard, DashboardAdmin)
 
 urlpatterns = [path("admin/", site.urls)]

@@ -53,6 +53,7 @@ def partition_url(object_id: str, view: str = "change") -> str:
 
 
 POLICY_URL = "/admin/tenantfair/policy/1/change/"
+DASHBOARD_URL = "/admin/tenantfair/dashboard/"
 OVERVIEW_URL = "/admin/tenantfair/partition/overview/"
 
 

@@ -93,6 +93,7 @@ def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
         OVERVIEW_URL,
         partitions_url(),
         partitions_url("?load=full"),
+        partitions_url("?o=4"),
         partitions_url("?q=Acme"),
         partition_url("acme"),
         partition_url("globex"),

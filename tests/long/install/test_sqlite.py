@@ -62,7 +62,9 @@ class Admin(TestCase):
     def test_the_admin_leaves_the_app_out(self):
         self.client.force_login(User.objects.create_superuser("root"))
         self.assertNotContains(self.client.get("/admin/"), "tenantfair")
-        for page in ("run", "run/1/change", "partition", "partition/add", "partition/overview", "policy"):
+        for page in (
+            "run", "run/1/change", "partition", "partition/add", "partition/overview", "dashboard", "policy"
+        ):
             self.assertEqual(self.client.get(f"/admin/tenantfair/{page}/").status_code, 404, page)
 """
 

@@ -1,0 +1,134 @@
+"""The banner: what is wrong now, each with a link to the page where it is mended."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Final, Literal, NamedTuple
+
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
+from tenantfair import monitoring, policy
+from tenantfair.admin.access import Access
+from tenantfair.admin.figures import Links, number
+from tenantfair.admin.markup import duration
+from tenantfair.admin.object_ids import quoted_id, scope_label
+from tenantfair.display import quoted
+from tenantfair.models import Lease, Partition, Policy, WorkerStatus
+from tenantfair.monitoring import Count, Figures, Problem
+from tenantfair.monitoring.findings import RECENT_MINUTES
+
+_MOST_PAUSED: Final = 100
+
+
+class Alert(NamedTuple):
+    """One line of the banner. An error needs action; a warning is a state that somebody chose."""
+
+    kind: str
+    level: Literal["error", "warning"]
+    headline: str
+    detail: str
+    remedy: str
+    url: str
+
+
+def of_domain(figures: Figures, links: Links) -> list[Alert]:
+    """Return an alert for each problem of the domain."""
+    found = (_alert(problem, figures, links) for problem in monitoring.problems(figures=figures))
+    return [alert for alert in found if alert is not None]
+
+
+def of_tenants(figures: Figures, links: Links) -> list[Alert]:
+    """Return the alerts for staff who see only some tenants."""
+    found = []
+    if wait := figures.worst_waits().get("no_worker"):
+        detail = _("A run has waited for %s.") % duration(wait.wait)
+        url = links.runs(state="waiting", tenant=wait.scope_key)
+        headline = _("No worker serves some of your runs.")
+        found.append(Alert("no_worker", "error", headline, detail, _("Show waiting runs"), url))
+    if expired := sum(int(tenant.counts["expired"]) for tenant in figures.tenants):
+        found.append(_expired_leases(Count(expired), links))
+    return found
+
+
+def of_policy(access: Access, links: Links) -> list[Alert]:
+    """Return the alerts for pauses, and for a domain in which caps do not hold."""
+    default = policy.get_default(using=access.using)
+    notes = [
+        (
+            default.mode == "legacy" and default.cap is not None,
+            "legacy",
+            _("This domain runs in legacy mode: caps do not hold here."),
+        ),
+        (
+            default.cap is None,
+            "not_initialized",
+            _("The policy is not initialised yet: start a worker once."),
+        ),
+        (default.paused, "domain_paused", _("The domain is paused: no run starts.")),
+        (
+            default.paused_queues,
+            "queues_paused",
+            _("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)),
+        ),
+    ]
+    remedy, url = _("Open the policy"), links.page(Policy)
+    found = [Alert(kind, "warning", text, "", remedy, url) for applies, kind, text in notes if applies]
+    return found + _paused_tenants(access, links)
+
+
+def _paused_tenants(access: Access, links: Links) -> list[Alert]:
+    paused = access.tenants.filter(paused=True).order_by("pk").values_list("pk", flat=True)
+    keys = list(paused[:_MOST_PAUSED])
+    if not keys:
+        return []
+    if len(keys) == 1:
+        headline = _("The tenant %s is paused.") % scope_label(keys[0])
+        remedy, url = _("Open the tenant"), links.page(Partition, "change", quoted_id(keys[0]))
+    else:
+        count = Count(len(keys), "exact" if len(keys) < _MOST_PAUSED else "at_least")
+        headline = ngettext("%s tenant is paused.", "%s tenants are paused.", len(keys)) % number(count)
+        remedy, url = _("Show paused tenants"), links.page(Partition, query="load=paused")
+    return [Alert("tenants_paused", "warning", headline, "", remedy, url)]
+
+
+def _alert(problem: Problem, figures: Figures, links: Links) -> Alert | None:
+    totals, wait = figures.totals, problem.wait
+    remedy, url = _("Show workers"), links.page(WorkerStatus)
+    if problem.kind == "expired_leases":
+        return _expired_leases(totals.expired_leases, links)
+    if problem.kind == "no_worker":
+        headline = _("No worker is running.")
+        detail = _("Nothing starts until you start one with “manage.py tenantfair_worker”.")
+    elif problem.kind == "failures_rising":
+        headline = _("Failures are rising.")
+        detail = ngettext(
+            "%(runs)s run failed in the last %(minutes)d minutes.",
+            "%(runs)s runs failed in the last %(minutes)d minutes.",
+            int(problem.value),
+        ) % {"runs": number(int(problem.value)), "minutes": RECENT_MINUTES}
+        remedy, url = _("Show failed runs"), links.runs(state="failed", period="hour")
+    elif wait is None or not totals.live_workers:
+        # The default thresholds yield no other kind, and without a worker that is the one thing to mend.
+        return None
+    elif problem.kind == "queue_unserved":
+        headline = _("No worker serves the queue %s.") % quoted(wait.queue or "")
+        detail = _("A run has waited for %s.") % duration(wait.wait)
+    else:
+        headline = _("Work is stalled.")
+        text = (
+            _("All threads are busy, and a tenant has not been served for %s.")
+            if wait.cause == "workers_full"
+            else _(
+                "A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”."
+            )
+        )
+        detail = text % duration(timedelta(seconds=problem.value))
+    return Alert(problem.kind, "error", headline, detail, remedy, url)
+
+
+def _expired_leases(count: Count, links: Links) -> Alert:
+    headline = ngettext("%s lease has expired.", "%s leases have expired.", int(count)) % number(count)
+    detail = _("The worker has died or lost the database, and the run still holds its tenant's slot.")
+    url = links.page(Lease) or links.runs(state="running")
+    return Alert("expired_leases", "error", headline, detail, _("Show expired leases"), url)

@@ -1,0 +1,123 @@
+"""The dashboard's entry in the admin, and the view that puts its parts together."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from django import forms
+from django.core.exceptions import PermissionDenied
+from django.http import HttpRequest, HttpResponse
+from django.template.response import TemplateResponse
+from django.urls import URLPattern, path
+from django.utils.translation import gettext as _
+
+from tenantfair import monitoring
+from tenantfair.admin.access import Access, unless_denied
+from tenantfair.admin.dashboard import alerts, charts, tables, tiles
+from tenantfair.admin.figures import Links
+from tenantfair.admin.mixins import BoundedAdminMixin, require_tables
+from tenantfair.admin.run_filters import PERIOD_LABELS
+from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.db.plans import index_scans_only
+from tenantfair.models import Dashboard, Partition, Run
+from tenantfair.monitoring.activity import Period
+
+# Seconds between two reloads, where a person asks for them.
+REFRESH_SECONDS: Final = 15
+
+
+class DashboardAdminMixin(BoundedAdminMixin[Dashboard]):
+    """The dashboard, for staff who have `view_dashboard` or may view tenants.
+
+    It shows tenants and runs only as far as the site's admin classes of those models do.
+    """
+
+    def has_view_permission(self, request: HttpRequest, obj: Dashboard | None = None) -> bool:
+        sees_tenants = Links(Access(self.admin_site, request)).admin_of(Partition) is not None
+        return sees_tenants or bool(request.user.has_perm("tenantfair.view_dashboard"))
+
+    def has_module_permission(self, request: HttpRequest) -> bool:
+        return super().has_module_permission(request) and self.has_view_permission(request)
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return False
+
+    def has_change_permission(self, request: HttpRequest, obj: Dashboard | None = None) -> bool:
+        return False
+
+    def get_urls(self) -> list[URLPattern]:
+        view = self.admin_site.admin_view(self.changelist_view)
+        return [path("", view, name=f"{self.opts.app_label}_{self.opts.model_name}_changelist")]
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        return render_dashboard(self, request, extra_context)
+
+
+class DashboardAdmin(DashboardAdminMixin, ThemedModelAdmin):
+    """The dashboard on the default admin site."""
+
+
+def render_dashboard(
+    page: BoundedAdminMixin[Any], request: HttpRequest, extra_context: dict[str, Any] | None = None
+) -> TemplateResponse:
+    """Return the dashboard. The caller has checked the permission."""
+    require_tables()
+    period: Period = "day" if request.GET.get("period") == "day" else "hour"
+    refreshing = "refresh" in request.GET
+    request.current_app = page.admin_site.name
+    context = {
+        **page.admin_site.each_context(request),
+        "title": _("Dashboard"),
+        "opts": page.opts,
+        "media": page.media + forms.Media(css={"all": ["tenantfair/dashboard.css"]}),
+        "period": period,
+        "periods": PERIOD_LABELS,
+        "period_label": PERIOD_LABELS[period],
+        "refreshing": refreshing,
+        "refresh_seconds": REFRESH_SECONDS,
+        **_parts(Access(page.admin_site, request), period),
+        **(extra_context or {}),
+    }
+    response = TemplateResponse(request, "tenantfair/admin/dashboard.html", context)
+    if refreshing:
+        response.headers["Refresh"] = str(REFRESH_SECONDS)
+    return response
+
+
+def _parts(access: Access, period: Period) -> dict[str, Any]:
+    """Read the parts that this user may see."""
+    links = Links(access)
+    with index_scans_only(access.using):
+        parts: dict[str, Any] = {"alerts": alerts.of_policy(access, links), "is_denied": True}
+        if links.admin_of(Run):
+            parts["longest_runs"] = tables.longest_runs(access, links)
+        with unless_denied(access.using):
+            monitored = _monitored_parts(access, links, period)
+            parts |= monitored | {"alerts": monitored["alerts"] + parts["alerts"], "is_denied": False}
+    return parts
+
+
+def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, Any]:
+    figures = monitoring.read(among=access.tenants if access.is_limited else None, using=access.using)
+    parts: dict[str, Any]
+    if access.is_limited:
+        parts = {"alerts": alerts.of_tenants(figures, links), "tiles": tiles.of_tenants(figures, access)}
+    else:
+        parts = {
+            "alerts": alerts.of_domain(figures, links),
+            "tiles": tiles.of_domain(figures, links),
+            "activity": charts.activity(period, links, using=access.using),
+        }
+    if links.admin_of(Partition):
+        parts |= {
+            "waits": tables.waits(figures, links),
+            "shares": tables.shares(figures, links),
+            "is_sampled": not figures.is_complete,
+        }
+    if links.admin_of(Run):
+        parts["failures"] = tables.failures(access, links, period)
+    return parts

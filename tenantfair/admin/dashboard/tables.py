@@ -1,0 +1,143 @@
+"""The dashboard's tables: the longest waits, the shares of the workers, failures and the longest runs."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any, Final
+
+from django.db.models import BooleanField, ExpressionWrapper, F
+from django.db.models.functions import Coalesce, Now
+from django.utils import timezone
+from django.utils.html import format_html
+from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+
+from tenantfair.admin import run_slices
+from tenantfair.admin.access import Access
+from tenantfair.admin.figures import Links, cause_badge, link, number
+from tenantfair.admin.markup import duration, moment
+from tenantfair.admin.run_filters import ERROR_CLASS, PERIODS, SHORT_ID_DIGITS, RunFilters
+from tenantfair.display import printable
+from tenantfair.models import Run
+from tenantfair.models.leases import lease_has_expired
+from tenantfair.models.runs import FAILED_AT
+from tenantfair.monitoring import Figures
+from tenantfair.monitoring.activity import POISONED, FailureGroup, Period, failure_groups
+from tenantfair.monitoring.figures import LIVE_ROWS
+
+SHOWN: Final = 8
+SHOWN_PER_CAUSE: Final = 4
+RUNS_SHOWN: Final = 5
+
+Table = dict[str, Any]
+
+
+def waits(figures: Figures, links: Links) -> Table:
+    """Return the tenants that wait longest for each cause; the cause with the longest wait comes first."""
+    rows = []
+    for worst in sorted(figures.worst_waits().values(), key=lambda wait: wait.since):
+        rows += [
+            {
+                "tenant": links.tenant(tenant.scope_key),
+                "cause": cause_badge(worst.cause),
+                "wait": duration(tenant.wait),
+                "backlog": link(number(tenant.backlog), links.runs(state="waiting", tenant=tenant.scope_key)),
+            }
+            for tenant in figures.rank("wait", cause=worst.cause, limit=SHOWN_PER_CAUSE)
+        ]
+    return {"rows": rows, "url": links.tenants_by("oldest_wait")}
+
+
+def shares(figures: Figures, links: Links) -> Table:
+    """Return the tenants with the most running runs, each with its part of the workers' threads.
+
+    Limited staff do not learn the number of threads: the parts are those of their own running runs.
+    """
+    ranked = figures.rank("running", limit=SHOWN)
+    running = sum(tenant.running for tenant in figures.tenants)
+    threads = 0
+    if figures.among is None:
+        running, threads = max(running, int(figures.totals.running)), figures.totals.threads
+    whole = max(running, threads)
+
+    def row(label: str, count: int, url: str = "", *, is_idle: bool = False) -> dict[str, Any]:
+        percent = round(100 * count / whole)
+        return {"label": label, "count": link(number(count), url), "percent": percent, "is_idle": is_idle}
+
+    rows = [
+        row(links.tenant(one.scope_key), one.running, links.runs(state="running", tenant=one.scope_key))
+        for one in ranked
+    ]
+    if others := running - sum(tenant.running for tenant in ranked):
+        rows.append(row(_("other tenants"), others, links.runs(state="running")))
+    if rows and threads > running:
+        rows.append(row(_("idle threads"), threads - running, is_idle=True))
+    return {"rows": rows, "url": links.tenants_by("running"), "is_of_threads": figures.among is None}
+
+
+def failures(access: Access, links: Links, period: Period) -> Table:
+    """Return the most frequent pairs of task and error among the period's failures."""
+    if access.is_limited:
+        groups = _visible_failures(access, period)
+    else:
+        groups = failure_groups(period, limit=SHOWN, using=access.using)
+    rows = []
+    for group in groups:
+        task, error = group.task_path, group.error_class
+        state, error_filter = ("poisoned", None) if error == POISONED else ("failed", error)
+        url = links.runs(state=state, task=task, error=error_filter, period=period)
+        rows.append(
+            {
+                "task": _task(task) if task else "",
+                "task_url": links.runs(state="failed", task=task),
+                "error": printable(error.removeprefix("builtins.")),
+                "count": link(number(group.count), url),
+                "last": moment(group.last_at),
+                "retry_url": "" if group.is_other else links.bulk("retry", state="failed", task=task),
+            }
+        )
+    return {"rows": rows, "url": links.runs(state="failed")}
+
+
+def _task(path: str) -> SafeString:
+    """Return a task's path with its name stressed, and a place to break the line before it."""
+    module, dot, name = printable(path).rpartition(".")
+    return format_html('<span class="tenantfair-quiet">{}{}</span><wbr>{}', module, dot, name)
+
+
+def _visible_failures(access: Access, period: Period) -> list[FailureGroup]:
+    """Group the newest failed runs that this user may see, because the roll-ups name no tenant."""
+    newest = run_slices.failures(access.runs, RunFilters(since=timezone.now() - PERIODS[period]))
+    times = defaultdict(list)
+    columns = newest.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)
+    for task, error, poisoned_at, at in columns[:LIVE_ROWS]:
+        times[task, POISONED if poisoned_at else error or ""].append(at)
+    groups = [FailureGroup(*pair, len(each), max(each)) for pair, each in times.items()]
+    return sorted(groups, key=lambda group: -group.count)[:SHOWN]
+
+
+def longest_runs(access: Access, links: Links) -> Table:
+    """Return the running runs whose attempts began first."""
+    running = run_slices.CLAIMED.of(access.runs, None).values(
+        "pk",
+        "run_id",
+        "scope_key",
+        "task_path",
+        "claimed_by",
+        age=Now() - Coalesce(F("last_attempted_at"), F("claimed_at")),
+        has_expired=ExpressionWrapper(lease_has_expired(), BooleanField()),
+    )
+    found = list(running[:LIVE_ROWS])
+    rows = [
+        {
+            "run": link(run["run_id"].hex[-SHORT_ID_DIGITS:], links.page(Run, "change", run["pk"])),
+            "tenant": links.tenant(run["scope_key"]),
+            "task": _task(run["task_path"]),
+            "worker": printable(run["claimed_by"] or "-"),
+            "age": duration(run["age"]),
+            "has_expired": run["has_expired"],
+        }
+        for run in sorted(found, key=lambda run: run["age"], reverse=True)[:RUNS_SHOWN]
+    ]
+    among = number(LIVE_ROWS) if len(found) == LIVE_ROWS else ""
+    return {"rows": rows, "url": links.runs(state="running"), "among": among}

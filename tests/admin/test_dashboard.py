@@ -1,0 +1,344 @@
+"""The dashboard says what is wrong, who waits and what failed, and each number leads to its runs."""
+
+from __future__ import annotations
+
+import html
+import re
+from datetime import timedelta
+
+import pytest
+from django.db import connection
+from django.test import Client
+from django.utils import timezone, translation
+
+from tenantfair import policy
+from tenantfair.models import Run
+from tenantfair.monitoring import activity
+from tests.support.admin_pages import (
+    DASHBOARD_URL,
+    EVERYTHING,
+    OVERVIEW_URL,
+    Page,
+    page_of,
+    partition_url,
+    partitions_url,
+    person,
+)
+from tests.support.factories import policy_in_force, run_in, worker_status
+
+pytestmark = pytest.mark.django_db
+
+TIMEOUT = [{"exception_class_path": "builtins.TimeoutError", "traceback": "secret"}]
+
+
+@pytest.fixture(autouse=True)
+def in_force() -> None:
+    policy_in_force()
+
+
+@pytest.fixture
+def staff() -> Client:
+    return person(*EVERYTHING, "view_workerstatus", "view_lease")
+
+
+def ago(**span: float):
+    return timezone.now() - timedelta(**span)
+
+
+def running(tenant: str, minutes: int = 0, **columns) -> Run:
+    now = timezone.now()
+    return run_in(
+        "claimed", tenant_id=tenant, claimed_at=now, last_attempted_at=ago(minutes=minutes), **columns
+    )
+
+
+def due(tenant: str, **span: float) -> Run:
+    return run_in("queued", tenant_id=tenant, wake_at=ago(**span or {"seconds": 1}))
+
+
+def failed(tenant: str, task: str, number: int = 1, *, minutes: int = 1) -> None:
+    """Store failed runs, and count them as a worker does."""
+    tally = activity.Tally()
+    for _ in range(number):
+        run_in("failed", tenant_id=tenant, task_path=task, errors=TIMEOUT, finished_at=ago(minutes=minutes))
+        tally.add_failure(task, "builtins.TimeoutError")
+    activity.record(tally, age=timedelta(minutes=minutes))
+
+
+def dashboard(client: Client, query: str = ""):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT tenantfair_fold()")
+    response = client.get(DASHBOARD_URL + query)
+    assert response.status_code == 200
+    return response
+
+
+def section(response, name: str) -> Page:
+    return Page(re.search(rf'id="tenantfair-{name}".*?>(.*?)</section>', response.content.decode(), re.S)[1])
+
+
+def alerts(client: Client) -> dict:
+    return {alert.kind: alert for alert in dashboard(client).context["alerts"]}
+
+
+def tiles(response) -> dict:
+    return {tile.label: tile for tile in response.context["tiles"]}
+
+
+def listed(client: Client, url: str) -> list:
+    return list(client.get(url).context["cl"].result_list)
+
+
+class TestPlace:
+    def test_it_is_first_in_the_index_and_keeps_the_overviews_address(self, admin_client: Client) -> None:
+        (app,) = admin_client.get("/admin/tenantfair/").context["app_list"]
+
+        assert app["models"][0]["admin_url"] == DASHBOARD_URL
+        assert admin_client.get(OVERVIEW_URL).context["tiles"] == dashboard(admin_client).context["tiles"]
+
+    @pytest.mark.parametrize("permission", ["view_dashboard", "view_partition", "override_cap"])
+    def test_each_of_these_permissions_opens_it(self, permission: str) -> None:
+        client = person(permission)
+
+        assert DASHBOARD_URL in page_of(client.get("/admin/")).links
+        assert "No worker is running." in page_of(dashboard(client)).text
+
+    def test_other_permissions_do_not(self) -> None:
+        client = person("view_run", "view_policy", "change_partition")
+
+        assert DASHBOARD_URL not in page_of(client.get("/admin/")).links
+        assert client.get(DASHBOARD_URL).status_code == 403
+
+    def test_its_own_permission_shows_no_tenant_or_task_and_no_dead_link(self) -> None:
+        running("acme", task_path="shop.secret")
+        due("acme")
+        failed("acme", "shop.secret")
+        policy.pause("acme")
+
+        response = dashboard(person("view_dashboard"))
+
+        assert not re.search("acme|secret", response.content.decode())
+        assert {link for link in page_of(response).links if "/tenantfair/" in link} <= {
+            "/admin/tenantfair/",
+            DASHBOARD_URL,
+        }
+        assert tiles(response)["failed"].value == "1"
+
+    def test_it_reloads_on_request(self, staff: Client) -> None:
+        assert "Refresh" not in dashboard(staff).headers
+        assert dashboard(staff, "?refresh").headers["Refresh"] == "15"
+
+
+class TestBanner:
+    def test_a_healthy_domain_has_no_alert(self, staff: Client) -> None:
+        worker_status()
+
+        assert "No problems were found." in page_of(dashboard(staff)).text
+
+    def test_dead_workers_are_reported_once_with_their_leases(self, staff: Client) -> None:
+        worker_status(seen_at=ago(seconds=90))
+        run_in("claimed")
+        due("globex", minutes=5)
+
+        found = alerts(staff)
+
+        assert {kind: alert.url for kind, alert in found.items()} == {
+            "no_worker": "/admin/tenantfair/workerstatus/",
+            "expired_leases": "/admin/tenantfair/lease/",
+        }
+
+    @pytest.mark.parametrize(
+        ("worker", "kind", "words"),
+        [
+            ({"busy": 4}, "stalled", "All threads are busy"),
+            ({"busy": 0}, "stalled", "despite free threads"),
+            ({"queues": ["mail"]}, "queue_unserved", 'No worker serves the queue "default"'),
+        ],
+    )
+    def test_unserved_work_is_reported(self, staff: Client, worker: dict, kind: str, words: str) -> None:
+        worker_status(**worker)
+        due("acme", minutes=5)
+
+        assert alerts(staff).keys() == {kind}
+        assert words in page_of(dashboard(staff)).text
+
+    def test_rising_failures_lead_to_the_failed_runs(self, staff: Client) -> None:
+        worker_status()
+        failed("acme", "shop.sync", 6)
+
+        alert = alerts(staff)["failures_rising"]
+
+        assert alert.detail == "6 runs failed in the last 5 minutes."
+        assert len(listed(staff, alert.url)) == 6
+
+    def test_a_pause_leads_to_where_it_is_lifted(self, staff: Client) -> None:
+        policy.pause_domain()
+        policy.pause("acme")
+        assert alerts(staff)["domain_paused"].url == "/admin/tenantfair/policy/"
+        assert alerts(staff)["tenants_paused"].url == partition_url("acme")
+
+        policy.pause("globex")
+        alert = alerts(staff)["tenants_paused"]
+        assert (alert.headline, len(listed(staff, alert.url))) == ("2 tenants are paused.", 2)
+
+    def test_a_role_without_the_monitoring_tables_still_gets_its_pages(self, staff: Client) -> None:
+        running("acme")
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT tenantfair_fold()")
+            cursor.execute("CREATE ROLE dashboard_reader")
+            cursor.execute("GRANT ALL ON ALL TABLES IN SCHEMA public TO dashboard_reader")
+            cursor.execute("REVOKE ALL ON tenantfair_workerstatus FROM dashboard_reader")
+            cursor.execute("SET LOCAL ROLE dashboard_reader")
+
+        assert "The figures cannot be read." in page_of(staff.get(OVERVIEW_URL)).text
+        assert [tenant.pk for tenant in listed(staff, partitions_url("?o=4"))] == ["acme"]
+
+
+class TestFigures:
+    def test_each_tile_leads_to_as_many_rows_as_it_counts(self, staff: Client) -> None:
+        worker_status()
+        for tenant in ("acme", "globex", None):
+            running(tenant)
+        for state in ("queued", "queued", "queued", "ready", "scheduled", "waiting", "failed", "poisoned"):
+            run_in(state)
+
+        found = tiles(dashboard(staff))
+
+        expected = {"tenants": 3, "running": 3, "waiting": 4, "failed": 2, "workers": 1}
+        assert {label: int(tile.value) for label, tile in found.items()} == expected
+        assert {label: len(listed(staff, tile.url)) for label, tile in found.items()} == expected
+
+    def test_waits_are_split_by_cause_with_the_longest_first(self, staff: Client) -> None:
+        worker_status(busy=4)
+        for tenant, hours in (("patient", 1), ("held", 2), ("capped", 3), ("older", 4)):
+            due(tenant, hours=hours)
+        run_in("scheduled", tenant_id="later")
+        running("capped")
+        policy.put_override("capped", 1)
+        policy.pause("held")
+
+        waits = section(dashboard(staff), "waits")
+
+        assert waits.text.endswith(
+            "older workers full 4 h 0 min 1 patient workers full 1 h 0 min 1"
+            " capped at its cap 3 h 0 min 1 held paused 2 h 0 min 1"
+        )
+        assert [tenant.pk for tenant in listed(staff, waits.links[0])][:2] == ["older", "capped"]
+
+    def test_shares_are_parts_of_all_threads(self, staff: Client) -> None:
+        worker_status(threads=10)
+        for tenant in ("acme", "acme", "acme", "globex"):
+            running(tenant)
+
+        assert section(dashboard(staff), "shares").text.endswith(
+            "acme 30 % 3 globex 10 % 1 idle threads 60 % 6"
+        )
+
+    def test_failures_are_grouped_and_lead_to_their_runs_and_to_a_retry(self, staff: Client) -> None:
+        failed("acme", "shop.sync", 3)
+        failed("acme", "shop.mail", 4, minutes=180)
+
+        hour, day = (section(dashboard(staff, f"?period={name}"), "failures") for name in ("hour", "day"))
+
+        assert re.findall(r"(\w+) TimeoutError (\d)", hour.text) == [("sync", "3")]
+        assert re.findall(r"(\w+) TimeoutError (\d)", day.text) == [("mail", "4"), ("sync", "3")]
+        *_, runs, retry = hour.links
+        assert len(listed(staff, runs)) == 3
+        assert "3 runs" in page_of(staff.get(retry)).text
+        assert retry not in page_of(dashboard(person("view_partition", "view_run", name="reader"))).links
+
+    def test_poisoned_runs_are_found_from_their_group(self, staff: Client) -> None:
+        run = run_in("poisoned", poisoned_at=ago(minutes=1))
+        tally = activity.Tally()
+        tally.add_failure(run.task_path, activity.POISONED)
+        activity.record(tally)
+
+        assert listed(staff, section(dashboard(staff), "failures").links[-2]) == [run]
+
+    def test_the_run_that_started_first_is_on_top(self, staff: Client) -> None:
+        running("acme", 1)
+        oldest = running("globex", 90)
+
+        longest = section(dashboard(staff), "longest")
+
+        assert re.findall("acme|globex|1 h 30 min", longest.text) == ["globex", "1 h 30 min", "acme"]
+        assert staff.get(longest.links[1]).context["original"] == oldest
+
+    def test_names_stay_text(self, staff: Client) -> None:
+        name = "<img src=x>"
+        running(name, task_path=f"{name}.{name}", claimed_by=name)
+        due(name)
+        failed(name, name)
+        policy.pause(name)
+
+        page = dashboard(staff).content.decode()
+
+        assert name not in page
+        assert page.count(html.escape(name)) >= 7
+
+
+class TestCharts:
+    def test_they_sum_up_the_period_and_have_a_table(self, staff: Client) -> None:
+        activity.record(activity.Tally(starts=1200, completed=3, total_wait=300, max_wait=90))
+        activity.record(activity.Tally(starts=300, total_wait=2700, max_wait=9), age=timedelta(hours=5))
+        failed("acme", "shop.sync", minutes=0)
+
+        hour, day = (dashboard(staff, f"?period={name}") for name in ("hour", "day"))
+
+        assert [(chart.value, chart.note) for chart in hour.context["activity"]["charts"]] == [
+            ("1,200", "20 a minute on average"),
+            ("1", "25.00 % of finished runs"),
+            ("250 ms", "on average, at most 1.5 min"),
+        ]
+        assert [chart.value for chart in day.context["activity"]["charts"]] == ["1,500", "1", "2 s"]
+        assert re.search(r"\d\d:\d\d 1,200 [01] 250 ms 1.5 min", section(hour, "activity").text)
+
+    def test_a_bar_is_as_high_as_its_axis_says(self, staff: Client) -> None:
+        activity.record(activity.Tally(starts=30), age=timedelta(minutes=10))
+
+        plot = dashboard(staff).context["activity"]["charts"][0].plot
+
+        assert [tick.label for tick in plot.y_ticks] == ["0", "20", "40"]
+        assert max(float(bar.height) for bar in plot.bars) == plot.height * 30 / 40
+        assert (len(plot.bars), len(plot.x_ticks)) == (60, 4)
+
+    def test_coordinates_are_not_localized(self, staff: Client, settings) -> None:
+        settings.USE_THOUSAND_SEPARATOR = True
+        activity.record(activity.Tally(starts=7, total_wait=1, max_wait=1))
+
+        with translation.override("de"):
+            page = dashboard(staff).content.decode()
+
+        assert not re.search(r' (x|y|x1|y1|width|height)="[^"]*,', page)
+
+    @pytest.mark.parametrize("query", ["", "?period=day", "?period=%00"])
+    def test_they_are_drawn_without_any_activity(self, staff: Client, query: str) -> None:
+        assert dashboard(staff, query).content.count(b'role="img" aria-label="') == 3
+
+    def test_they_work_without_time_zones(self, staff: Client, settings) -> None:
+        settings.USE_TZ = False
+        failed("acme", "shop.sync")
+
+        assert "TimeoutError 1" in section(dashboard(staff), "failures").text
+
+
+@pytest.mark.urls("tests.support.admin_limited_urls")
+def test_limited_staff_see_their_own_figures_and_none_of_the_domain(admin_client: Client) -> None:
+    worker_status(threads=77, busy=77)
+    for tenant, number in (("acme", 1), ("rival", 6)):
+        for _ in range(number):
+            running(tenant, task_path=f"{tenant}.work")
+            due(tenant, minutes=5)
+        failed(tenant, f"{tenant}.sync", number)
+    run_in("claimed", tenant_id="rival")
+    policy.pause("rival")
+
+    response = dashboard(admin_client)
+
+    assert not re.search(r"rival|\b77\b|<figure", response.content.decode().split('id="content-main"')[1])
+    assert {label: tile.value for label, tile in tiles(response).items()} == dict.fromkeys(
+        ("tenants", "running", "waiting", "failed"), "1"
+    )
+    assert response.context["alerts"] == []
+    assert section(response, "shares").text.endswith("acme 100 % 1")
+    assert "acme. sync TimeoutError 1" in section(response, "failures").text

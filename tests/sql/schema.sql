@@ -89,6 +89,7 @@ CREATE TABLE tenantfair_partition (
 ) WITH (autovacuum_vacuum_scale_factor=0.02, fillfactor=50);
 CREATE INDEX tenantfair_partition_members ON tenantfair_partition USING btree (group_key, member_turn, scope_key) WHERE (group_key IS NOT NULL);
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);
+CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (scope_key) WHERE paused;
 CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
 CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
 CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();

@@ -73,6 +73,11 @@ class StateFilter(_Filter):
     title = _("state")
     parameter_name = run_filters.STATE
 
+    def __init__(self, request: HttpRequest, *args: Any) -> None:
+        super().__init__(request, *args)
+        # django-jazzmin shows this filter as a field of its search form, and must not add a hidden one too.
+        self.used_parameters = {key: value for key, value in self.query.items() if key == self.parameter_name}
+
     def labels(self, changelist: Any) -> dict[str, Any]:
         return dict(run_filters.STATE_CHOICES)
 

@@ -31,6 +31,7 @@ for name in ("Run", "Partition", "PeriodicTask", "Policy"):
 """
 
 VISIT = """
+from django.conf import settings
 from tenantfair import policy
 from tests.admin.test_pages import every_page
 from tests.support.admin_pages import *
@@ -51,6 +52,9 @@ assert "In the order they become due." in listed.text
 confirmation = runs_url("cancel-matching/?state=queued&scope=acme")
 assert confirmation in listed.links
 assert "1 run will be cancelled." in page_of(client.get(confirmation)).text
+if "jazzmin" in settings.INSTALLED_APPS:
+    search_form = client.get(runs_url("?state=queued&scope=acme")).content.split(b'id="changelist-search"')[1]
+    assert Page(search_form.split(b"</form>")[0].decode()).fields == {"q": [""], "scope": ["acme"]}
 assert "Cancel this run" in page_of(client.get(run_url(created["queued"].pk))).text
 partitions = page_of(client.get(partitions_url()))
 assert OVERVIEW_URL in partitions.links

@@ -120,7 +120,7 @@ class _TextFilter(_Filter):
         return sorted([value for value in found if value][:MOST_SUGGESTIONS])
 
     def labels(self, changelist: Any) -> dict[str, Any]:
-        return {value: printable(value) for value in (*self.values(changelist), self.typed) if value}
+        return {value: printable(value) for value in self.values(changelist)}
 
 
 class ScopeFilter(_TextFilter):
@@ -136,7 +136,7 @@ class ScopeFilter(_TextFilter):
         return "" if super().typed == TENANTLESS_ID else super().typed
 
     def labels(self, changelist: Any) -> dict[str, Any]:
-        keys = filter(None, (*self.values(changelist), changelist.filters.scope_key))
+        keys = self.values(changelist)
         return {**{to_object_id(key): scope_label(key) for key in keys}, TENANTLESS_ID: TENANTLESS_LABEL}
 
 

@@ -132,7 +132,7 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
         changelist = super().get_changelist_instance(request)
         changelist.title = gettext("Workers")
         self._attach_runs(request, changelist.result_list)
-        recent = self.get_queryset(request).order_by("-seen_at")[:_SEARCHED_WORKERS]
+        recent: Iterable[Any] = self.get_queryset(request).order_by("-seen_at")[:_SEARCHED_WORKERS]
         changelist.longest = self._running(request, recent, limit=LONGEST_RUNS)
         changelist.has_live_worker = any(worker.condition != "dead" for worker in recent)
         return changelist

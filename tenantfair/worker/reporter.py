@@ -170,9 +170,8 @@ class Reporter:
             if state == sqlstates.INSUFFICIENT_PRIVILEGE:
                 self._denied(job)
             elif not self._failing:
-                self._warn(
-                    "report_failed", "The worker's report failed and will be repeated: %s", bounded(error)
-                )
+                message = "The worker's report failed and will be repeated: %s"
+                self._warn("report_failed", message, bounded(error))
             self._failing.add(job)
             # After a failover, a new connection may lead to the new primary.
             if state != sqlstates.LOCK_NOT_AVAILABLE:

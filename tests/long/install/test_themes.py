@@ -65,6 +65,14 @@ client.post(runs_url(), {"action": "cancel_runs", "_selected_action": created["q
 client.post(partition_url("acme"), {"max_active": 4, "expected_version": 1})
 assert (policy.inspect("acme").queued, policy.inspect("acme").cap) == (0, 4)
 
+from tests.support.factories import worker_status
+
+held = created["claimed"]
+worker = worker_status(worker_id=held.claimed_by, run_ids=[str(held.run_id)])
+client = person("view_workerstatus", "view_run", name="on call")
+assert "Running longest" in page_of(client.get("/admin/tenantfair/workerstatus/")).text
+assert run_url(held.pk) in page_of(client.get(f"/admin/tenantfair/workerstatus/{worker.pk}/change/")).links
+
 from tests.admin.test_periodic import ALL, TYPED, url
 
 client = person(*ALL, name="planner")

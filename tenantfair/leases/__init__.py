@@ -1,7 +1,7 @@
 """Lists expired leases, and ends them when a person says so.
 
-`using` names a database alias, `TENANTFAIR["DATABASE"]` by default. `among` is a queryset of runs that limits
-a call, for example to some tenants.
+`using` names a database alias; without it a call covers every database. `among` is a queryset of runs that
+limits a call, for example to some tenants.
 """
 
 from tenantfair.leases.expired import StaleLease, count_stale, stale

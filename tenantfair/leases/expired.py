@@ -11,6 +11,8 @@ from django.db.models import F, QuerySet
 from django.db.models.functions import Now
 
 from tenantfair.conf import MAX_CAP
+from tenantfair.databases import on_each
+from tenantfair.db.plans import index_scans_only, pk_in
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.models.leases import expired_before, lease_has_expired
@@ -53,14 +55,21 @@ def stale(
     Raises `InvalidOption` for a bad `limit` or `among`.
     """
     validate_selection(limit, among)
-    alias = database(using)
-    return list(find(limit, among, get_default(using=alias), using=alias).values())
+    return [lease for _, lease in oldest(limit, among, using)]
 
 
 def count_stale(limit: int = WINDOW, *, among: QuerySet[Any] | None = None, using: str | None = None) -> int:
     """Return how many leases have expired. The count stops at `limit`."""
     validate_selection(limit, among)
-    return _expired(among, database(using)).values("id")[:limit].count()
+    counts = on_each(lambda alias: len(_expired_keys(limit, among, database(alias))), using)
+    return min(sum(counts.values()), limit)
+
+
+def oldest(limit: int, among: QuerySet[Any] | None, using: str | None) -> list[tuple[str, StaleLease]]:
+    """Return the leases that are the most overdue on any database, each with its alias."""
+    found = on_each(lambda alias: find(limit, among, get_default(using=database(alias)), using=alias), using)
+    merged = [(alias, lease) for alias, by_key in found.items() for lease in by_key.values()]
+    return sorted(merged, key=lambda pair: -pair[1].overdue)[:limit]
 
 
 def validate_selection(limit: object, among: object) -> None:
@@ -80,11 +89,11 @@ def find(
 
     With `lock`, their rows are locked, and those that another session has locked are skipped.
     """
-    window = list(_expired(among, using).values_list("id", flat=True)[: max(limit, WINDOW)])
+    window = _expired_keys(max(limit, WINDOW), among, using)
     # The rule is checked again, on the locked version of each row: a heartbeat, an outcome or a claim that
     # committed in the meantime has changed claimed_at. Naming the token too could let the planner read the
     # whole index of claimed runs.
-    found = Run.objects.using(using).filter(id__in=window, claimed_at__lt=expired_before())
+    found = Run.objects.using(using).filter(pk_in(window), claimed_at__lt=expired_before())
     found = found.order_by("claimed_at", "id")
     if lock:
         found = found.select_for_update(no_key=True, skip_locked=True)
@@ -100,6 +109,8 @@ def find(
         "age",
         named=True,
     )
+    with index_scans_only(using):
+        first = list(rows[:limit])
     lease = timedelta(seconds=policy.lease_seconds)
     return {
         row.id: StaleLease(
@@ -115,11 +126,13 @@ def find(
             # The claim counts a start when it grants it, so the count includes the expired attempt.
             would_action="dead_letter" if row.claim_attempts >= policy.max_attempts else "retry",
         )
-        for row in rows[:limit]
+        for row in first
     }
 
 
-def _expired(among: QuerySet[Any] | None, using: str) -> QuerySet[Run]:
-    """Return the runs with an expired lease in the order of their index, so that a limit ends the scan."""
+def _expired_keys(limit: int, among: QuerySet[Any] | None, using: str) -> list[int]:
+    """Return runs with an expired lease in the order of their index, so that `limit` ends the scan."""
     runs = Run.objects.all() if among is None else among
-    return runs.using(using).filter(lease_has_expired()).order_by("scope_key", "claimed_at", "id")
+    ordered = runs.using(using).filter(lease_has_expired()).order_by("scope_key", "claimed_at", "id")
+    with index_scans_only(using):
+        return list(ordered.values_list("id", flat=True)[:limit])

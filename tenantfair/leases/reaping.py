@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -16,7 +16,8 @@ from django.db.models import QuerySet
 
 from tenantfair import audit, metrics, wakeups
 from tenantfair.claim import Poisoned
-from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, validate_selection
+from tenantfair.databases import on_each
+from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.models import Policy
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs._arguments import database
@@ -83,20 +84,30 @@ def reap(
     validate_selection(limit, among)
     if actor is None or (isinstance(actor, str) and not actor.strip()):
         return ReapResult(reason="actor_required")
-    alias = database(using)
     with audit.acting_as(actor):
         # Checked without a lock first, so that a refusal never makes a claim wait.
-        if reason := refusal(get_default(using=alias)):
+        reasons = on_each(lambda alias: refusal(get_default(using=database(alias))), using)
+        if reason := next(filter(None, reasons.values()), None):
             return ReapResult(reason=reason)
-        with transaction.atomic(using=alias):
-            # With the lock, no reap commits after a pause or the closing of a gate has returned.
-            with connections[alias].cursor() as cursor:
-                cursor.execute(statement("share_policy"))
-            policy = get_default(using=alias)
-            if reason := refusal(policy):
-                return ReapResult(reason=reason)
-            expired = find(limit, among, policy, using=alias, lock=True)
-            return ReapResult(actions=_end(expired, policy, alias) if expired else ())
+        limits = dict.fromkeys(reasons, limit)
+        if len(limits) > 1:
+            limits = Counter(alias for alias, _ in oldest(limit, among, using))
+        results = [_reap_one(share, among, alias) for alias, share in limits.items()]
+    actions = tuple(action for result in results for action in result.actions)
+    return ReapResult(actions=actions) if actions else next((r for r in results if r.refused), ReapResult())
+
+
+def _reap_one(limit: int, among: QuerySet[Any] | None, alias: str) -> ReapResult:
+    """Reap on one database, in one transaction."""
+    with transaction.atomic(using=alias):
+        # With the lock, no reap commits after a pause or the closing of a gate has returned.
+        with connections[alias].cursor() as cursor:
+            cursor.execute(statement("share_policy"))
+        policy = get_default(using=alias)
+        if reason := refusal(policy):
+            return ReapResult(reason=reason)
+        expired = find(limit, among, policy, using=alias, lock=True)
+        return ReapResult(actions=_end(expired, policy, alias) if expired else ())
 
 
 def refusal(policy: DefaultPolicy) -> Refusal | None:

@@ -83,8 +83,8 @@ def test_a_bad_selection_is_an_error(call):
             call(among=among)
 
 
-@pytest.mark.parametrize("is_analyzed", [False, True])
-def test_the_rows_read_do_not_grow_with_the_expired_leases(is_analyzed):
+@pytest.mark.parametrize("analyzed", ["before", "after"])
+def test_the_rows_read_do_not_grow_with_the_expired_leases(analyzed):
     def rows_read():
         cursor.execute(
             "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables"
@@ -93,15 +93,15 @@ def test_the_rows_read_do_not_grow_with_the_expired_leases(is_analyzed):
         return cursor.fetchone()[0]
 
     with connection.cursor() as cursor:
+        run_in("queued")
+        cursor.execute("ANALYZE tenantfair_run")
         cursor.execute(
             "INSERT INTO tenantfair_run (tenant_id, task_path, claim_token, claimed_at, tenant_admitted_at)"
             " SELECT 't' || n %% 50, 'task', gen_random_uuid(), %s, now()"
             " FROM generate_series(1, 20000) AS n",
             [LONG_AGO],
         )
-        # Stands for a large table, where the planner would not scan by itself.
-        cursor.execute("SET LOCAL enable_seqscan = off")
-        if is_analyzed:
+        if analyzed == "after":
             cursor.execute("ANALYZE tenantfair_run")
         before = rows_read()
         assert (len(leases.stale(10)), leases.count_stale(100)) == (10, 100)

@@ -24,7 +24,7 @@ MUTANTS = (
     Mutant(
         "reap-gates",
         "A reap checks the gates again once it holds the policy row.",
-        PythonFunction("tenantfair.leases.reaping.reap", "reason := refusal(policy)", "reason := None"),
+        PythonFunction("tenantfair.leases.reaping._reap_one", "reason := refusal(policy)", "reason := None"),
         "leases/test_races.py::test_a_reap_waits_for_a_change_of_the_policy_and_obeys_it",
     ),
     Mutant(

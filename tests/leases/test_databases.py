@@ -1,0 +1,30 @@
+"""Without `using=`, the functions for leases cover every database."""
+
+from datetime import timedelta
+
+import pytest
+
+from tenantfair import leases, policy
+from tenantfair.models import AuditEntry
+from tests.support.factories import LONG_AGO, RunFactory
+from tests.support.many_databases import east  # noqa: F401 - a fixture
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+def test_one_limit_and_all_gates_hold_for_the_databases_together(east):  # noqa: F811
+    ids = []
+    for day, alias in enumerate([east, "default", east, "default"]):
+        run = RunFactory.build(claimed=True, claimed_at=LONG_AGO + timedelta(days=day))
+        run.save(using=alias)
+        ids.append(run.run_id)
+    assert [each.run_id for each in leases.stale(3)] == ids[:3]
+    assert (leases.count_stale(), leases.count_stale(3), leases.count_stale(using=east)) == (4, 3, 2)
+
+    policy.put_reaper(enabled=True, dry_run_only=False, using="default")
+    assert leases.reap("ann").reason == "reaper_disabled"
+    policy.put_reaper(enabled=True, dry_run_only=False)
+
+    assert {each.run_id for each in leases.reap("ann", 3).actions} == set(ids[:3])
+    assert [each.run_id for each in leases.stale()] == ids[3:]
+    assert AuditEntry.objects.using(east).get(action="reap").before == {"expired": 2}

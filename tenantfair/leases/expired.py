@@ -110,7 +110,7 @@ def find(
         named=True,
     )
     with index_scans_only(using):
-        first = list(rows[:limit])
+        first: list[Any] = list(rows[:limit])
     lease = timedelta(seconds=policy.lease_seconds)
     return {
         row.id: StaleLease(

@@ -18,11 +18,10 @@ from tenantfair import audit, metrics, wakeups
 from tenantfair.claim import Poisoned
 from tenantfair.databases import on_each
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
-from tenantfair.models import Policy
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs._arguments import database
 from tenantfair.runs.log_facts import report_poisoned
-from tenantfair.sql import statement
+from tenantfair.sql import load
 
 logger = logging.getLogger("tenantfair.leases")
 
@@ -86,10 +85,11 @@ def reap(
         return ReapResult(reason="actor_required")
     with audit.acting_as(actor):
         # Checked without a lock first, so that a refusal never makes a claim wait.
-        reasons = on_each(lambda alias: refusal(get_default(using=database(alias))), using)
-        if reason := next(filter(None, reasons.values()), None):
-            return ReapResult(reason=reason)
-        limits = dict.fromkeys(reasons, limit)
+        policies = on_each(lambda alias: get_default(using=database(alias)), using)
+        for policy in policies.values():
+            if reason := refusal(policy):
+                return ReapResult(reason=reason)
+        limits = dict.fromkeys(policies, limit)
         if len(limits) > 1:
             limits = Counter(alias for alias, _ in oldest(limit, among, using))
         results = [_reap_one(share, among, alias) for alias, share in limits.items()]
@@ -102,7 +102,7 @@ def _reap_one(limit: int, among: QuerySet[Any] | None, alias: str) -> ReapResult
     with transaction.atomic(using=alias):
         # With the lock, no reap commits after a pause or the closing of a gate has returned.
         with connections[alias].cursor() as cursor:
-            cursor.execute(statement("share_policy"))
+            cursor.execute(load("share_policy"))
         policy = get_default(using=alias)
         if reason := refusal(policy):
             return ReapResult(reason=reason)
@@ -131,7 +131,7 @@ def _end(expired: Mapping[int, StaleLease], policy: DefaultPolicy, alias: str) -
     """Write the end of the locked leases and its record, and arrange what follows the commit."""
     with connections[alias].cursor() as cursor:
         backoffs = list(map(backoff, expired.values()))
-        cursor.execute(statement("reap_leases"), {"ids": list(expired), "backoffs": backoffs})
+        cursor.execute(load("reap_leases"), {"ids": list(expired), "backoffs": backoffs})
         written = {row[0]: row[1:] for row in cursor.fetchall()}
     actions, poisoned = [], []
     for (key, lease), pause in zip(expired.items(), backoffs, strict=True):
@@ -178,5 +178,5 @@ def _record(actions: Sequence[ReapedLease], alias: str) -> None:
 def _report(poisoned: Sequence[Poisoned], policy: DefaultPolicy) -> None:
     for run in poisoned:
         report_poisoned(logger, run, None)
-        if policy.mode == Policy.Mode.TENANT_FAIR:
+        if policy.mode == "tenant_fair":
             metrics.increment("tenantfair_admission_releases_total", reason="poison")

@@ -18,7 +18,9 @@ from tests.support.factories import STATES, claim, policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-MODELS = [model._meta.label for model in apps.get_app_config("tenantfair").get_models()]
+MODELS = [
+    model._meta.label for model in apps.get_app_config("tenantfair").get_models() if not model._meta.proxy
+]
 COUNTS = {"acme": 6, "globex": 2, "": 1}
 # What the doctor says about the runs themselves, also before they are dumped.
 OF_THE_RUNS = {"stalled", "claim_expired"}

@@ -5,6 +5,12 @@ from django.db.models.functions import Coalesce, Left
 
 from tenantfair.migrations._operations import ReplaceIndexConcurrently
 
+PREFIXES: dict[str, list[models.F | models.Func]] = {
+    "tenantfair_run_failures": [],
+    "tenantfair_run_task_failures": [Left("task_path", 255)],
+    "tenantfair_run_scope_failures": [models.F("scope_key")],
+}
+
 
 class Migration(migrations.Migration):
     atomic = False
@@ -29,10 +35,6 @@ class Migration(migrations.Migration):
                     condition=models.Q(status="failed") | models.Q(poisoned_at__isnull=False),
                 ),
             )
-            for name, prefix in [
-                ("tenantfair_run_failures", ()),
-                ("tenantfair_run_task_failures", (Left("task_path", 255),)),
-                ("tenantfair_run_scope_failures", (models.F("scope_key"),)),
-            ]
+            for name, prefix in PREFIXES.items()
         ),
     ]

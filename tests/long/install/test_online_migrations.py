@@ -100,9 +100,9 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     with connection.execute_wrapper(watch):
         migrate(alias)
 
-    assert [read >= RUNS for read in builds] == [True, True, False, False, True, True, True, True]
+    assert [read >= RUNS for read in builds] == [True, True, False, False, True, False, True, True, True]
     assert sum(others) < 1000
-    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(8))})
+    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(9))})
 
 
 class Interrupted(Exception):

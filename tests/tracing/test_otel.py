@@ -19,9 +19,10 @@ from tenantfair.models import Run
 from tenantfair.runs import Completed
 from tenantfair.testing import drain
 from tenantfair.tracing import otel
+from tenantfair.worker import Worker
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force
-from tests.support.worker_parts import run_until_idle
+from tests.support.worker_parts import running, until
 from tests.tracing import tasks
 
 pytestmark = pytest.mark.django_db
@@ -173,9 +174,8 @@ def test_nothing_reaches_the_next_task_of_a_thread_or_a_periodic_run(spans, sett
         runs.enqueue(tasks.leaves_a_span_current, tenant_id="acme")
     runs.enqueue(tasks.traced, tenant_id="acme")
 
-    with request():
-        while len(spans()) < 3:
-            run_until_idle(concurrency=1)
+    with running(Worker(concurrency=1, listen=False, interval=0.05)):
+        until(lambda: len(spans()) >= 3, "a periodic run has run too")
 
     first, *others = spans()
     assert first.parent is not None

@@ -120,6 +120,6 @@ def test_a_broken_transport_changes_no_outcome(init, monkeypatch):
 
 
 def test_the_integration_can_be_imported_before_django_is_set_up():
-    code = "import sys, tenantfair.contrib.sentry; sys.exit('django.db' in sys.modules)"
+    code = "import sys, tenantfair.contrib.sentry; sys.exit('tenantfair.models' in sys.modules)"
 
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -54,8 +54,8 @@ MUTANTS = (
         "A task does not see its caller's context variables.",
         PythonFunction(
             "tenantfair.execution.execute:_execute",
-            "Context().run(_Execution(task, attempt, worker_id).outcome, caches, failure)",
-            "_Execution(task, attempt, worker_id).outcome(caches, failure)",
+            "Context().run(traced(outcome, lease, worker_id))",
+            "traced(outcome, lease, worker_id)()",
         ),
         "execution/test_execute.py::TestCalling::test_the_tenant_of_the_caller_does_not_reach_the_task",
     ),

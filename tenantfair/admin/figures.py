@@ -18,6 +18,7 @@ from tenantfair.admin.access import Access
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.run_filters import RunFilters
 from tenantfair.admin.run_links import Filters, bulk_url, runs_url
+from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
@@ -68,7 +69,8 @@ def cause_badge(cause: Cause) -> SafeString:
 def count_failures(access: Access, scope_key: str | None = None) -> Count:
     """Count the visible failed and poisoned runs, of one tenant or of all, up to a limit."""
     failures = run_slices.failures(access.runs, RunFilters(scope_key=scope_key))
-    found = failures.values("pk")[:LIVE_ROWS].count()
+    with index_scans_only(access.using):
+        found = failures.values("pk")[:LIVE_ROWS].count()
     return Count(found, "exact" if found < LIVE_ROWS else "at_least")
 
 

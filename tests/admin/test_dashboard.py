@@ -181,6 +181,13 @@ class TestBanner:
         alert = alerts(staff)["tenants_paused"]
         assert (alert.headline, len(listed(staff, alert.url))) == ("2 tenants are paused.", 2)
 
+    def test_a_new_domain_is_told_from_a_legacy_one(self, staff: Client) -> None:
+        policy_in_force(admission_mode="legacy")
+        assert alerts(staff).keys() == {"no_worker", "legacy"}
+
+        policy_in_force(admission_mode="legacy", max_active=None, policy_version=0, initialized_at=None)
+        assert alerts(staff).keys() == {"no_worker", "not_initialized"}
+
     def test_a_role_without_the_monitoring_tables_still_gets_its_pages(self, staff: Client) -> None:
         running("acme")
         with connection.cursor() as cursor:

@@ -38,6 +38,8 @@ pytestmark = pytest.mark.django_db
 RUNS = 200_000
 # Five of them set the planner up and restore it, and a page may do that twice.
 MOST_QUERIES = 23
+# The pages that measure tenants set the planner up more often.
+MOST_QUERIES_ABOUT_TENANTS = 50
 
 # Every state is there in a share like that of a busy system; one tenant owns two fifths of the table.
 SEED = """
@@ -145,6 +147,7 @@ LISTS = {
     "partitions, in debt": partitions_url("?load=debt"),
     "partitions, overridden": partitions_url("?cap=override"),
     "partitions, default": partitions_url("?cap=default"),
+    "partitions, by wait": partitions_url("?o=4"),
     "partition": partition_url("noisy"),
     "partition, tenantless": partition_url(" tenantless"),
     "partition, history": partition_url("noisy", "history"),
@@ -199,7 +202,8 @@ def judge(url: str, name: str = "staff") -> None:
     response, statements = ask(person(*EVERYTHING, name=name), url)
 
     assert page_of(response).forbidden == []
-    assert len(statements) <= MOST_QUERIES, "\n".join(statements)
+    most = MOST_QUERIES_ABOUT_TENANTS if "/partition/" in url else MOST_QUERIES
+    assert len(statements) <= most, "\n".join(statements)
     for statement in statements:
         if "tenantfair_run" in statement:
             assert sequential_scans(statement) == [], statement

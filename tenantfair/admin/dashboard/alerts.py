@@ -13,6 +13,7 @@ from tenantfair.admin.access import Access
 from tenantfair.admin.figures import Links, number
 from tenantfair.admin.markup import duration
 from tenantfair.admin.object_ids import quoted_id, scope_label
+from tenantfair.conf import get_settings
 from tenantfair.display import quoted
 from tenantfair.models import Lease, Partition, Policy, WorkerStatus
 from tenantfair.monitoring import Count, Figures, Problem
@@ -22,7 +23,7 @@ _MOST_PAUSED: Final = 100
 
 
 class Alert(NamedTuple):
-    """One line of the banner. An error needs action; a warning is a state that somebody chose."""
+    """One line of the banner. An error needs action; a warning is a state that an operator may have chosen."""
 
     kind: str
     level: Literal["error", "warning"]
@@ -54,14 +55,16 @@ def of_tenants(figures: Figures, links: Links) -> list[Alert]:
 def of_policy(access: Access, links: Links) -> list[Alert]:
     """Return the alerts for pauses, and for a domain in which caps do not hold."""
     default = policy.get_default(using=access.using)
+    # A new domain is in legacy mode too, until its first worker starts.
+    is_legacy = default.mode == "legacy" and (default.cap is not None or get_settings().engine == "legacy")
     notes = [
         (
-            default.mode == "legacy" and default.cap is not None,
+            is_legacy,
             "legacy",
             _("This domain runs in legacy mode: caps do not hold here."),
         ),
         (
-            default.cap is None,
+            default.cap is None and not is_legacy,
             "not_initialized",
             _("The policy is not initialised yet: start a worker once."),
         ),

@@ -38,8 +38,8 @@ MEGABYTE = 2**20
 ROWS_READ = """
 SELECT sum(pg_stat_get_xact_tuples_returned(oid))
 FROM pg_class
-WHERE oid = 'tenantfair_run'::regclass
-    OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = 'tenantfair_run'::regclass)
+WHERE oid = ANY(%(tables)s::regclass[])
+    OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = ANY(%(tables)s::regclass[]))
 """
 
 
@@ -54,13 +54,14 @@ def add(number: int, state: str, tenant: str = "acme") -> None:
         )
 
 
-def rows_read(action: Callable[[], Any]) -> int:
+def rows_read(action: Callable[[], Any], tables: tuple[str, ...] = ("tenantfair_run",)) -> int:
+    names = {"tables": list(tables)}
     with transaction.atomic(), connection.cursor() as cursor:
         # Parallel workers count their rows for themselves.
         cursor.execute("SET LOCAL max_parallel_workers_per_gather = 0")
-        before = cursor.execute(ROWS_READ).fetchone()[0]
+        before = cursor.execute(ROWS_READ, names).fetchone()[0]
         action()
-        return int(cursor.execute(ROWS_READ).fetchone()[0] - before)
+        return int(cursor.execute(ROWS_READ, names).fetchone()[0] - before)
 
 
 def peak_memory(action: Callable[[], Any]) -> int:
@@ -118,6 +119,25 @@ def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
     assert {name: rows for name, rows in read.items() if rows >= BACKLOG // 2} == {}
     assert read[partition_url("acme")] < 2 * COUNT_LIMIT
     assert rows_read(lambda: policy.inspect("acme")) > BACKLOG
+
+
+def test_the_dashboard_and_the_sorted_list_read_no_more_of_three_times_the_tenants() -> None:
+    policy_in_force()
+    client = person(*EVERYTHING)
+    tables = ("tenantfair_run", "tenantfair_partition", "tenantfair_schedule")
+    read = []
+    for first, last in ((1, 3_000), (3_001, 9_000)):
+        with connection.cursor() as cursor:
+            cursor.execute(
+                "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at)"
+                " SELECT 't' || n, 'shop.sync', now() FROM generate_series(%s::int, %s::int) AS n",
+                [first, last],
+            )
+            cursor.execute(f"ANALYZE {', '.join(tables)}")
+        urls = (OVERVIEW_URL, partitions_url(), partitions_url("?o=4"))
+        read.append([rows_read(lambda url=url: page_of(client.get(url)), tables) for url in urls])
+
+    assert all(many <= 1.2 * few for few, many in zip(*read, strict=True)), read
 
 
 @pytest.mark.parametrize("queued", [0, 4, 5, 6, 40])

@@ -16,6 +16,8 @@ EACH_SECOND = 2
 # A tenant with this many unfinished runs gets no more, so the backlog is bounded without a worker too.
 MOST_UNFINISHED = 10
 FAILING = 0.02
+# More each second than the rate that `manage.py limits` gives this tenant.
+OVER_THE_RATE = [runs.NewRun(task=call_webhook, args=[0.1], tenant_id="noisy")] * 3
 KEPT = timedelta(days=1)
 
 
@@ -29,8 +31,9 @@ class Command(BaseCommand):
         chance = random.Random(0)
         full = Schedule.objects.filter(unfinished_count__gte=MOST_UNFINISHED)
         while True:
-            chosen = set(chance.sample(TENANTS, EACH_SECOND)) - set(full.values_list("pk", flat=True))
-            runs.enqueue_many([_run(chance, tenant) for tenant in sorted(chosen)])
+            new = [_run(chance, tenant) for tenant in chance.sample(TENANTS, EACH_SECOND)] + OVER_THE_RATE
+            skipped = set(full.values_list("pk", flat=True))
+            runs.enqueue_many([run for run in new if run.tenant_id not in skipped])
             runs.prune(older_than=KEPT)
             time.sleep(1)
 

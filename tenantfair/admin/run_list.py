@@ -17,6 +17,7 @@ from django.utils.translation import gettext_lazy as _
 from tenantfair.admin import paginator, run_slices
 from tenantfair.admin.run_filters import DUE, SCOPE, STATE, UNSUCCESSFUL, RunFilters
 from tenantfair.admin.run_slices import NEWEST_FIRST
+from tenantfair.db.plans import without_sorts
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
 
@@ -84,7 +85,10 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
         failed = [run_slices.failures(queryset, filters)]
         note = gettext("The latest failure first.")
-        return _sift(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
+        # A partial index has no statistics for its expression. So PostgreSQL expects few runs in any period,
+        # and would sort all failures of that period to find the latest of one tenant or task.
+        with without_sorts(queryset.db):
+            return _sift(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
     if not state:
         return _sift(queryset, _newest_of_each_state(queryset, filters), filters, F("id").desc())
     rows = _source(queryset, state, filters)

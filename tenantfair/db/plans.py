@@ -29,6 +29,16 @@ def index_scans_only(alias: str) -> Iterator[None]:
         cursor.execute(_SET, before)
 
 
+@contextmanager
+def without_sorts(alias: str) -> Iterator[None]:
+    """Make queries in the block use the index that has their order. Use it inside `index_scans_only`."""
+    with connections[alias].cursor() as cursor:
+        cursor.execute("SELECT current_setting('enable_sort'), set_config('enable_sort', 'off', true)")
+        before, _ = cursor.fetchone()
+        yield
+        cursor.execute("SELECT set_config('enable_sort', %s::text, true)", [before])
+
+
 def pk_in(keys: Iterable[int]) -> Func:
     """Return `pk__in=keys` as one array parameter, which Django compiles far faster than a long list."""
     array = Func(Value(f"{{{','.join(map(str, keys))}}}"), template="ANY(%(expressions)s::bigint[])")

@@ -15,7 +15,7 @@ from django.utils.formats import localize
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair import monitoring, policy
-from tenantfair.admin.access import Access, unless_denied
+from tenantfair.admin.access import Access, database_of, unless_denied
 from tenantfair.admin.figures import Links
 from tenantfair.admin.object_ids import quoted_id
 from tenantfair.conf import get_settings
@@ -88,6 +88,10 @@ class PartitionChangeList(ChangeList):
     """A page of tenants with their figures and the domain's default. It sorts by one measure at a time."""
 
     measure: Measure | None = None
+
+    def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
+        with index_scans_only(database_of(request)):
+            super().__init__(request, *args, **kwargs)
 
     def get_ordering_field_columns(self) -> dict[int, str]:
         chosen = super().get_ordering_field_columns() if ORDER_VAR in self.params else {}

@@ -7,11 +7,11 @@ import unicodedata
 from typing import Final
 
 from django.db.models import F, OuterRef, Q, QuerySet, Subquery
-from django.db.models.lookups import IsNull
+from django.db.models.lookups import GreaterThan, IsNull
 
 from tenantfair import databases
 from tenantfair.display import is_visible
-from tenantfair.models import Partition, Run
+from tenantfair.models import Partition, Run, Schedule
 from tenantfair.tenants import validate_scope, validate_tenant
 
 # How many scope keys are read on each side of each spelling. Smaller domains are searched whole.
@@ -57,12 +57,14 @@ def _known(alias: str) -> QuerySet[Partition]:
     key = OuterRef("scope_key")
     finished = Run.objects.filter(scope_key__gte=key, scope_key__lte=key, finished_at__isnull=False)
     first_finished = Subquery(finished.order_by("scope_key", "id").values("id")[:1])
+    # A join may be planned as a scan of all tenants.
+    unfinished = Subquery(Schedule.objects.filter(pk=key).values("unfinished_count"))
     # A partition that nobody has edited (version 0) can only have been created by a run.
     return Partition.objects.using(alias).filter(
         Q(partition_version=0)
         | Q(group_key=F("scope_key"))
         | Q(admission_epoch__gt=0)
-        | Q(schedule__unfinished_count__gt=0)
+        | GreaterThan(unfinished, 0)
         | IsNull(first_finished, False)
     )
 

@@ -22,7 +22,8 @@ SELECT
     scope_key,
     admitted.runs > coalesce(partition.max_active, policy.max_active) AS in_debt
 FROM admitted
-JOIN tenantfair_partition AS partition USING (scope_key)
+-- The LIMIT makes this one lookup for each scope. A merge join would read all partitions.
+CROSS JOIN LATERAL (SELECT max_active FROM tenantfair_partition WHERE scope_key = admitted.scope_key LIMIT 1) AS partition
 JOIN tenantfair_policy AS policy
     ON policy.id = 1
 WHERE admitted.runs >= coalesce(partition.max_active, policy.max_active)

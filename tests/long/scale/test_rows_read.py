@@ -12,6 +12,7 @@ from django.contrib import admin
 from tenantfair.admin import paginator, run_list
 from tenantfair.models import Run
 from tenantfair.monitoring import figures
+from tenantfair.policy import similar
 from tenantfair.runs import explaining
 from tests.long.scale.domain import GrowingDomain, rows_read
 from tests.long.scale.readers import readers
@@ -28,6 +29,7 @@ def bounds(monkeypatch):
         monkeypatch.setattr(paginator, "DEPTH", 100)
         monkeypatch.setattr(run_list, "WINDOW", 200)
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
+        monkeypatch.setattr(similar, "NEIGHBOURS", 50)
         monkeypatch.setattr(explaining, "AHEAD_LIMIT", 200)
         for page in admin.site._registry.values():
             monkeypatch.setattr(page, "list_per_page", 10)

@@ -124,9 +124,10 @@ def most_rows_read(statement: str) -> int:
         cursor.execute("EXPLAIN (ANALYZE, FORMAT JSON) " + statement.replace("%", "%%"), [])
         (plan,) = cursor.fetchone()[0]
     scans = (node for node in _nodes(plan["Plan"]) if "Relation Name" in node)
-    return max(
-        (node["Actual Rows"] + node.get("Rows Removed by Filter", 0)) * node["Actual Loops"] for node in scans
-    )
+    rows = [
+        (one["Actual Rows"] + one.get("Rows Removed by Filter", 0)) * one["Actual Loops"] for one in scans
+    ]
+    return max(rows, default=0)
 
 
 def _reads_whole(node: dict[str, Any], table: str) -> bool:

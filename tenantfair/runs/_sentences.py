@@ -143,7 +143,7 @@ def _turn(found: Explanation) -> list[str]:
     if found.max_other_starts == 0:
         parts.append(_("No other tenant is ahead of it."))
     elif found.max_other_starts is not None:
-        text = _("At most %s runs of other tenants start before this tenant's next run.")
+        text = _("The queue's workers start at most %s runs of other tenants before this tenant's next.")
         parts.append(text % _number(found.max_other_starts))
     return parts
 

@@ -32,7 +32,7 @@ def texts(client, run):
 def test_both_pages_give_the_reason_and_what_would_help(run):
     client = person(*EVERYTHING)
     for text in texts(client, run):
-        assert "are busy. They have 13 threads. At most 8 runs of other tenants" in text
+        assert "are busy. They have 13 threads. The queue's workers start at most 8 runs" in text
     policy.put_override("<b>holding", 7)
     for text in texts(client, run):
         assert """7 of 7 running. The group's parent is "<b>holding". Raise the cap""" in text

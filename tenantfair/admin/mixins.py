@@ -70,7 +70,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
     show_full_result_count = False
     list_max_show_all = 0
     show_facets = admin.ShowFacets.NEVER
-    sortable_by = ()
+    sortable_by: ClassVar[tuple[str, ...]] = ()
     # Parameters that a list's address may carry; every other lookup is refused, also those into payloads.
     list_parameters: ClassVar[frozenset[str]] = frozenset()
 

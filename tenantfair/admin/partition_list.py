@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
@@ -93,7 +93,7 @@ class PartitionChangeList(ChangeList):
         with index_scans_only(database_of(request)):
             super().__init__(request, *args, **kwargs)
 
-    def get_ordering_field_columns(self) -> dict[int, str]:
+    def get_ordering_field_columns(self) -> dict[int, Literal["desc", "asc"]]:
         chosen = super().get_ordering_field_columns() if ORDER_VAR in self.params else {}
         return dict(list(chosen.items())[:1])
 

@@ -23,7 +23,7 @@ _MOST_PAUSED: Final = 100
 
 
 class Alert(NamedTuple):
-    """One line of the banner. An error needs action; a warning is a state that an operator may have chosen."""
+    """One line of the banner. An error needs action; a warning is a state that may be intended."""
 
     kind: str
     level: Literal["error", "warning"]

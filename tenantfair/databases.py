@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar, cast
+from uuid import UUID
 
 from asgiref.sync import iscoroutinefunction
 from django.conf import settings as django_settings
@@ -17,12 +18,26 @@ from django.utils.module_loading import import_string
 
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable, RunNotFound, UnknownDatabase
+from tenantfair.exceptions import (
+    ConfigurationError,
+    DatabasesUnavailable,
+    RunBusy,
+    RunNotFound,
+    UnknownDatabase,
+)
 
 T = TypeVar("T")
 
 # When each alias last failed to answer a search for a run, by `time.monotonic()`.
 _failed_at: Final[dict[str, float]] = {}
+
+
+class InTransit(RunBusy):
+    """An action of `search()` met a run that a move has frozen. A reader passes what it `found` there."""
+
+    def __init__(self, run_id: UUID, found: Any = None) -> None:
+        self.found = found
+        super().__init__(run_id)
 
 
 def aliases(using: str | None = None) -> tuple[str, ...]:
@@ -79,28 +94,34 @@ def search(action: Callable[[str], T], using: str | None = None) -> T:
     """Return what `action` returns on the first database where it does not raise `RunNotFound`.
 
     A database that does not answer is passed over, and asked last in later searches. If no other has the run,
-    its error is raised, because the run may be there.
+    its error is raised, because the run may be there. A frozen copy counts only if no database has another:
+    it can be read, and a write to it raises `RunBusy`.
     """
     candidates = sorted(aliases(using), key=lambda alias: _failed_at.get(alias, 0.0))
-    if len(candidates) == 1:
-        return action(candidates[0])
     errors: dict[str, Exception] = {}
+    frozen: InTransit | None = None
     # Twice, because a run that is being moved can pass from a later database to an earlier one.
     for alias in [*candidates, *candidates[:-1]]:
         if isinstance(errors.get(alias), Error):
             continue
         try:
             found = action(alias)
+        except InTransit as error:
+            frozen = error
         except RunNotFound as error:
             errors[alias] = error
         except Error as error:
-            if not is_unreachable(error):
+            if len(candidates) == 1 or not is_unreachable(error):
                 raise
             errors[alias], _failed_at[alias] = error, time.monotonic()
         else:
             _failed_at.pop(alias, None)
             return found
-    raise max(errors.values(), key=lambda error: isinstance(error, Error))
+    if frozen is None or any(isinstance(error, Error) for error in errors.values()):
+        raise max(errors.values(), key=lambda error: isinstance(error, Error))
+    if frozen.found is None:
+        raise frozen
+    return cast(T, frozen.found)
 
 
 def on_each(action: Callable[[str], T], using: str | None = None) -> dict[str, T]:

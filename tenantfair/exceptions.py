@@ -11,8 +11,10 @@ TenantFairError
 ├── InvalidRun (ValueError)     any other argument that cannot describe a run
 ├── InvalidCap (ValueError)     a cap that is not an integer in 1..2147483647
 ├── InvalidOption (ValueError)  a weight, rate, burst, parent or queue name that cannot be set
+│   └── TenantMoved             the tenant's limits are on another database now
 ├── InvalidScanBudget (ValueError)
 ├── InvalidVersion (ValueError) an expected_version that is not an integer in 0..2**63-1
+├── MoveRefused                 something stands in the way of a tenant's move
 ├── NotInitialized              the policy has not been initialised by a worker start yet
 ├── InactiveEngine              the domain runs another admission mode
 ├── StaleVersion                compare-and-set lost; nothing changed
@@ -46,6 +48,7 @@ __all__ = [
     "InvalidScanBudget",
     "InvalidTenant",
     "InvalidVersion",
+    "MoveRefused",
     "NotInitialized",
     "RunBusy",
     "RunExists",
@@ -57,6 +60,7 @@ __all__ = [
     "StaleVersion",
     "TaskTimeout",
     "TenantFairError",
+    "TenantMoved",
     "TransactionLeftOpen",
     "UniqueKeyTaken",
     "UnknownDatabase",
@@ -150,6 +154,21 @@ class InvalidOption(TenantFairError, ValueError):
 
     def __str__(self) -> str:
         return str(self.args[1])
+
+
+class TenantMoved(InvalidOption):
+    """The tenant has left this database for the alias `moved_to`; nothing was changed."""
+
+    def __init__(self, moved_to: str) -> None:
+        self.moved_to = moved_to
+        super().__init__("tenant", f"the tenant has moved to the database {moved_to!r}; change it there")
+
+    def __reduce__(self) -> tuple[type[TenantMoved], tuple[str]]:
+        return type(self), (self.moved_to,)
+
+
+class MoveRefused(TenantFairError):
+    """A tenant cannot be moved as asked; the message says what to do first."""
 
 
 class InvalidScanBudget(TenantFairError, ValueError):

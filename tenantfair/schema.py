@@ -52,6 +52,7 @@ TRIGGERS: Final = {
     "tenantfair_partition.tenantfair_partition_audit": "",
     "tenantfair_partition.tenantfair_partition_audit_insert": "",
     "tenantfair_partition.tenantfair_partition_changed": "",
+    "tenantfair_partition.tenantfair_partition_held": "",
     "tenantfair_partition.tenantfair_partition_schedule": "",
     "tenantfair_pending.tenantfair_pending_fold": "deferred",
     "tenantfair_policy.tenantfair_policy_audit": "",

@@ -32,6 +32,8 @@ _ACTIONS: Final = {
     "cancel_many": _("cancelled runs"),
     "retry_many": _("retried runs"),
     "remove_tenant": _("removed the tenant"),
+    "move_started": _("began to move the tenant"),
+    "move_finished": _("moved the tenant"),
     "drain_worker": _("asked a worker to drain"),
     "reap": _("reaped expired leases"),
 }

@@ -116,6 +116,13 @@ class OptionFields(forms.Form):
             raise ValidationError(_("A tenant cannot be its own parent."), code="parent")
         if self.instance.group_key == self.instance.scope_key:
             raise ValidationError(_("This tenant has members, so it cannot have a parent."), code="parent")
+        if (
+            self.instance.is_held
+            or stored.filter(pk=parent).exclude(moved_to=None, moving_from=None).exists()
+        ):
+            raise ValidationError(
+                _("A tenant that is moving or has moved cannot join a group."), code="parent"
+            )
         if groups.get(parent) not in {None, parent}:
             raise ValidationError(_("That tenant has a parent, so it cannot be one."), code="parent")
         return parent

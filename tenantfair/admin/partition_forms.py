@@ -84,6 +84,7 @@ class OverrideForm(OptionFields, _PartitionForm):
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
         require_initialized()
+        _require_here(self.instance)
         if self.changed_options:
             require_options_hold()
         if cleaned.get("expected_version") != self.instance.partition_version and not self.errors:
@@ -140,6 +141,7 @@ class NewOverrideForm(_PartitionForm):
         stored = Partition.objects.using(get_settings().database).filter(scope_key=scope_key).first()
         if stored is not None and not self.visible.filter(pk=scope_key).exists():
             raise PermissionDenied
+        _require_here(stored)
         if stored is not None and stored.max_active is not None:
             text = _("%(tenant)s already has an override of %(cap)d. Nothing was saved.")
             raise ValidationError(
@@ -154,3 +156,9 @@ class NewOverrideForm(_PartitionForm):
         self.instance.scope_key = scope_key
         cleaned["expected_version"] = 0 if stored is None else stored.partition_version
         return cleaned
+
+
+def _require_here(partition: Partition | None) -> None:
+    if partition is not None and partition.moved_to is not None:
+        text = _("This tenant has moved to another database. Change its limits there.")
+        raise ValidationError(text, code="moved")

@@ -19,7 +19,10 @@ def pause_notes(scope_key: str | None = None) -> list[str]:
     if scope_key is not None:
         partitions = Partition.objects.using(get_settings().database)
         own = partitions.filter(pk=scope_key)
-        if own.filter(paused=True).exists():
+        paused = own.filter(paused=True).first()
+        if paused is not None and paused.is_held:
+            notes.append(_("This tenant is moving or has moved: none of its runs starts on this database."))
+        elif paused is not None:
             notes.append(_("This tenant is paused: none of its runs starts."))
         elif partitions.filter(pk__in=own.values("group_key"), paused=True).exists():
             notes.append(_("The parent of this tenant is paused: none of its runs starts."))

@@ -5,7 +5,9 @@ from __future__ import annotations
 from django.contrib import messages
 from django.core.exceptions import ValidationError
 from django.db.models import QuerySet
+from django.db.models.functions import Coalesce
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import policy
@@ -34,7 +36,13 @@ def _write(
     except ValidationError as error:
         page.message_user(request, error.messages[0], messages.ERROR)
         return
-    partitions = list(queryset.exclude(paused=paused).order_by("scope_key"))
+    if queryset.filter(moved_to__isnull=False).exists():
+        page.message_user(
+            request, _("Tenants that have moved to another database were left alone."), messages.WARNING
+        )
+    # While a move holds a tenant, the operator's pause is in own_pause.
+    here = queryset.filter(moved_to__isnull=True).alias(is_paused=Coalesce("own_pause", "paused"))
+    partitions = list(here.exclude(is_paused=paused).order_by("scope_key"))
     for partition in partitions:
         written = (policy.pause if paused else policy.resume)(to_tenant(partition.scope_key))
         page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")

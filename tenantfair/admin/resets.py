@@ -16,7 +16,7 @@ from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label, to_object_id, to_tenant
 from tenantfair.admin.partition_forms import change_text, override_text
 from tenantfair.admin.partition_list import attach_inspections, inspection_of
-from tenantfair.exceptions import NotInitialized, StaleVersion
+from tenantfair.exceptions import NotInitialized, StaleVersion, TenantMoved
 from tenantfair.models import Partition
 
 VERSION_NAME = "expected_version"
@@ -79,6 +79,8 @@ def reset_scopes(
             written = policy.reset_override(to_tenant(partition.scope_key), expected_version=expected)
         except StaleVersion:
             counted["stale"] += 1
+        except TenantMoved:
+            counted["moved"] += 1
         except NotInitialized:
             counted["not_initialized"] += 1
         else:
@@ -115,6 +117,14 @@ def _report(page: BoundedAdminMixin[Partition], request: HttpRequest, counted: C
                 "%d override was changed meanwhile and left alone.",
                 "%d overrides were changed meanwhile and left alone.",
                 counted["stale"],
+            ),
+        ),
+        "moved": (
+            messages.WARNING,
+            ngettext(
+                "%d tenant has moved to another database and was left alone.",
+                "%d tenants have moved to another database and were left alone.",
+                counted["moved"],
             ),
         ),
         "not_initialized": (

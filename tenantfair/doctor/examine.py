@@ -20,7 +20,7 @@ from tenantfair.sql import load
 
 # Prefixes of the schema problems that make the rows impossible to query.
 _HOPELESS: Final = ("column ", "table ", "found ")
-_STATEMENTS: Final = ("doctor_runs", "doctor_scopes", "doctor_policy", "doctor_sessions")
+_STATEMENTS: Final = ("doctor_runs", "doctor_scopes", "doctor_moves", "doctor_policy", "doctor_sessions")
 
 Found = tuple[str, int, Sequence[str]]
 

@@ -307,6 +307,18 @@ KINDS: Final = {
             "`manage.py tenantfair_certify --clean`.",
         ),
         Kind(
+            "move_unfinished",
+            Severity.LOOK,
+            "A tenant starts no runs here until its move from another database has finished.",
+            "Run `manage.py tenantfair_move` for it, without `--hold-only`.",
+        ),
+        Kind(
+            "left_behind",
+            Severity.LOOK,
+            "A tenant has moved to another database and still has unfinished runs here, where none starts.",
+            "Switch the map in every process. Run `manage.py tenantfair_move` again; it says why runs stay.",
+        ),
+        Kind(
             "paused",
             Severity.LOOK,
             "A pause of the tenant, its parent, the queue or the domain holds back runs that are due.",

@@ -149,6 +149,31 @@ class Migration(migrations.Migration):
             name="trace_context",
             field=models.TextField(null=True, verbose_name="trace context"),
         ),
+        migrations.AddField(
+            model_name="run",
+            name="moving_to",
+            field=models.TextField(null=True, verbose_name="moving to"),
+        ),
+        migrations.AddField(
+            model_name="partition",
+            name="moved_to",
+            field=models.TextField(null=True, verbose_name="moved to"),
+        ),
+        migrations.AddField(
+            model_name="partition",
+            name="moving_from",
+            field=models.TextField(null=True, verbose_name="moving from"),
+        ),
+        migrations.AddField(
+            model_name="partition",
+            name="own_pause",
+            field=models.BooleanField(null=True, verbose_name="paused after the move"),
+        ),
+        migrations.AddField(
+            model_name="partition",
+            name="move_state",
+            field=models.JSONField(null=True),
+        ),
         migrations.RunSQL(
             install("tenantfair_scheduler.v1"), load("lock_domain") + load("tenantfair_scheduler.v1.reverse")
         ),

@@ -38,6 +38,14 @@ class Migration(migrations.Migration):
                 name="tenantfair_partition_members",
             ),
         ),
+        ReplaceIndexConcurrently(
+            model_name="partition",
+            index=models.Index(
+                condition=models.Q(("moved_to__isnull", False)),
+                fields=["scope_key"],
+                name="tenantfair_partition_moved",
+            ),
+        ),
         migrations.SeparateDatabaseAndState(
             state_operations=[
                 migrations.AddConstraint(

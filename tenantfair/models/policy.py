@@ -113,6 +113,12 @@ class Partition(models.Model):
     member_turn = models.BigIntegerField(_("place in its group"), db_default=0)
     queue_turns = models.JSONField(_("places by set of queues"), null=True)
     joined_turn = models.BigIntegerField(_("place on joining"), db_default=0)
+    # Either alias holds the tenant here for a move (decision 0044). `paused` is then set, and the operator's
+    # pause is in `own_pause`.
+    moved_to = models.TextField(_("moved to"), null=True)  # noqa: DJ001 - null has not moved
+    moving_from = models.TextField(_("moving from"), null=True)  # noqa: DJ001
+    own_pause = models.BooleanField(_("paused after the move"), null=True)
+    move_state = models.JSONField(null=True)
     created_at = models.DateTimeField(_("created at"), db_default=Now())
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 
@@ -135,6 +141,9 @@ class Partition(models.Model):
                 fields=["group_key", "member_turn", "scope_key"],
                 condition=Q(group_key__isnull=False),
             ),
+            models.Index(
+                name="tenantfair_partition_moved", fields=["scope_key"], condition=Q(moved_to__isnull=False)
+            ),
         ]
         constraints: ClassVar = [
             # A null passes: no override.
@@ -149,6 +158,11 @@ class Partition(models.Model):
 
     def __str__(self) -> str:
         return self.scope_key
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a move keeps the tenant from starting runs on this database."""
+        return self.moved_to is not None or self.moving_from is not None
 
 
 class Schedule(DerivedState):

@@ -74,6 +74,8 @@ class Run(models.Model):
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
     # The W3C trace context of the enqueue; see `tenantfair.tracing.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
+    # Set while a move hands the run over. The target may have it already, so this copy must not change.
+    moving_to = models.TextField(_("moving to"), null=True)  # noqa: DJ001 - NULL takes no space
 
     args = models.JSONField(_("arguments"), default=list, db_default=Value([], models.JSONField()))
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))

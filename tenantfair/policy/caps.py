@@ -12,7 +12,7 @@ from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, wakeups
 from tenantfair.conf import LeaseRecovery, Share, get_settings
-from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion
+from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion, TenantMoved
 from tenantfair.models import Partition, Policy
 from tenantfair.policy.records import (
     DefaultPolicy,
@@ -162,6 +162,7 @@ def put_override(
             version = _update_override(alias, scope_key, cap, expected_version)
         else:
             version = _upsert_override(alias, scope_key, cap, expected_version)
+        _refuse_moved(alias, scope_key)
         announce(Partition, using=alias, scope_key=scope_key, cap=cap, version=version)
     return Override(scope_key=scope_key, cap=cap, version=version)
 
@@ -180,6 +181,7 @@ def reset_override(
     with audit.attributed(alias):
         _require_initialized(alias)
         version = _update_override(alias, scope_key, None, expected_version)
+        _refuse_moved(alias, scope_key)
         announce(Partition, using=alias, scope_key=scope_key, cap=None, version=version)
     return Override(scope_key=scope_key, cap=None, version=version)
 
@@ -200,6 +202,14 @@ def require_scheduler(alias: str) -> None:
 def _require_initialized(alias: str) -> None:
     if not Policy.objects.using(alias).filter(id=1, initialized_at__isnull=False).exists():
         raise NotInitialized
+
+
+def _refuse_moved(alias: str, scope_key: str) -> None:
+    """Raise `TenantMoved` if the tenant has left. Call it while the partition is locked."""
+    if len(databases.aliases()) > 1:
+        partition = Partition.objects.using(alias).filter(scope_key=scope_key)
+        if moved_to := partition.values_list("moved_to", flat=True).get():
+            raise TenantMoved(moved_to)
 
 
 def _update_override(alias: str, scope_key: str, cap: int | None, expected: int | None) -> int:

@@ -10,7 +10,7 @@ from django.db.models import BigIntegerField, F, Func, Q, QuerySet, Value
 from django.db.models.functions import Now
 
 from tenantfair import audit, databases, wakeups
-from tenantfair.exceptions import InvalidOption, StaleVersion
+from tenantfair.exceptions import InvalidOption, StaleVersion, TenantMoved
 from tenantfair.models import Partition
 from tenantfair.policy.caps import require_scheduler
 from tenantfair.policy.records import TenantOptions, validate_burst, validate_version, validate_weight
@@ -151,8 +151,10 @@ def _attempt(
     if parent is not UNCHANGED:
         keys |= {parent, None if seen is None else seen.group_key}
     # In the order of the keys, which is also the order in which a commit creates partitions.
-    locked = {key: _lock(partitions, key) for key in sorted(key for key in keys if key is not None)}
+    locked = {key: lock_partition(partitions, key) for key in sorted(key for key in keys if key is not None)}
     tenant = locked[scope_key]
+    if columns and tenant.moved_to is not None:
+        raise TenantMoved(tenant.moved_to)
     if expected is not None and expected != tenant.partition_version:
         raise StaleVersion(expected, tenant.partition_version)
     if parent is not UNCHANGED:
@@ -163,7 +165,7 @@ def _attempt(
     return options_of(own.get())
 
 
-def _lock(partitions: QuerySet[Partition], scope_key: str) -> Partition:
+def lock_partition(partitions: QuerySet[Partition], scope_key: str) -> Partition:
     """Lock a partition, creating it if need be."""
     while (row := partitions.select_for_update(no_key=True).filter(scope_key=scope_key).first()) is None:
         partitions.bulk_create([Partition(scope_key=scope_key)], ignore_conflicts=True)
@@ -179,6 +181,8 @@ def _regroup(partitions: QuerySet[Partition], tenant: Partition, parent: Partiti
     if parent is None:
         own.update(group_key=None, member_turn=0, joined_turn=0, queue_turns=None)
     else:
+        if tenant.is_held or parent.is_held:
+            raise InvalidOption("parent", "a tenant that is moving or has moved cannot join a group here")
         if tenant.group_key == tenant.scope_key:
             raise InvalidOption("parent", f"{tenant.scope_key!r} has members, so it cannot have a parent")
         if options_of(parent).parent is not None:

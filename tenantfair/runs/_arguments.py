@@ -48,6 +48,16 @@ def delay(value: object, *, what: str) -> timedelta:
     return value
 
 
+def seconds(value: object, *, what: str) -> float:
+    """Return a timedelta or a number of zero to 36,525 days as seconds; else `InvalidRun`."""
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    longest = MAX_DELAY.total_seconds()
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= longest:
+        raise InvalidRun(f"{what} is a timedelta or seconds, zero or more, not {value!r:.80}")
+    return value
+
+
 def moment(value: object, *, what: str) -> datetime:
     """Return `value` as a datetime in UTC; `InvalidRun` when it is naive under USE_TZ or not storable."""
     if not isinstance(value, datetime):

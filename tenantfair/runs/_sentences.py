@@ -37,6 +37,14 @@ def sentence(found: Explanation) -> str:
             parts.append(_("Leases are recovered manually, so no worker takes the run over."))
         case _:
             parts.append(_run_state(found) if found.subject == "run" else _tenant_state(found))
+    if found.moved_to is not None:
+        parts.append(
+            _("The tenant has moved to the database %s, and starts no runs here.") % quoted(found.moved_to)
+        )
+    elif found.moving_from is not None:
+        parts.append(
+            _("The tenant's move from the database %s has not finished.") % quoted(found.moving_from)
+        )
     if found.ahead:
         parts.append(_ahead(found.ahead, found.ahead_is_exact))
     if found.parent and found.parent != found.tenant_id:
@@ -82,6 +90,7 @@ def _pause(found: Explanation) -> str:
     return {
         "domain": _("All tenants are paused."),
         "tenant": _("The tenant is paused."),
+        "move": _("The tenant is held."),
         "parent": _("The tenant's group is paused."),
         "queue": _("The queue %s is paused.") % _queue(found),
     }[str(found.limited_by)]
@@ -156,6 +165,7 @@ def _remedy(found: Explanation) -> str:
         ("poisoned", None): _("Find out what stops its worker, then retry or cancel the run."),
         ("paused", "domain"): _("End the pause in the policy."),
         ("paused", "tenant"): _("Resume the tenant."),
+        ("paused", "move"): _("Finish the move with tenantfair_move, and switch the map in every process."),
         ("paused", "parent"): _("Resume the group's parent."),
         ("paused", "queue"): _("Resume the queue."),
         ("at_cap", "tenant"): _("Raise the tenant's cap, or wait for its runs to end."),

@@ -201,6 +201,8 @@ class _Action:
             return []
         runs = self.runs.filter(plans.pk_in(ids))
         if lock:
+            # A run that a move has frozen counts as locked.
+            runs = runs.filter(moving_to__isnull=True)
             runs = runs.select_for_update(skip_locked=True, no_key=True, of=("self",))
         with plans.index_scans_only(self.alias):
             return sorted(map(_Row._make, set(runs.values_list(*_Row._fields))))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final, Literal
@@ -13,7 +13,7 @@ from django.db import connections
 
 from tenantfair import databases
 from tenantfair.exceptions import InvalidTenant, RunNotFound
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
 from tenantfair.runs import _arguments
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
@@ -64,15 +64,19 @@ def explain_tenants(
 
 def explain_run_at(now: datetime | None, run_id: UUID, alias: str) -> Explanation:
     """Explain a run at `now`; None is the database's clock."""
-    queue = Run.objects.using(alias).filter(run_id=run_id).values_list("queue_name", flat=True).first()
-    if queue is None:
+    run = Run.objects.using(alias).filter(run_id=run_id).values_list("queue_name", "moving_to").first()
+    if run is None:
         raise RunNotFound(run_id)
+    queue, moving_to = run
     capacity = read_capacity(alias)
     queues = _competing_queues(capacity, queue)
     found = _rows(alias, "explain_run", run_id=run_id, now=now, queues=queues, limit=AHEAD_LIMIT)
     if not found:
         raise RunNotFound(run_id)
-    return _with_bound(now, _explanation(found[0], "run", capacity), capacity, alias)
+    (explained,) = _with_moves([_explanation(found[0], "run", capacity)], alias)
+    if moving_to is not None:
+        raise databases.InTransit(run_id, explained)
+    return _with_bound(now, explained, capacity, alias)
 
 
 def explain_tenant_at(now: datetime | None, scope_key: str, alias: str) -> Explanation:
@@ -92,7 +96,21 @@ def _of_tenants(
     found = _rows(alias, "explain_tenants", scope_keys=scope_keys, now=now)
     tenant_ids = [scope_key or None for scope_key in scope_keys]
     idle = {each: Explanation(reason="finished", subject="tenant", tenant_id=each) for each in tenant_ids}
-    return idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in found}
+    explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in found}
+    return {each.tenant_id: each for each in _with_moves(list(explained.values()), alias)}
+
+
+def _with_moves(found: list[Explanation], alias: str) -> Iterator[Explanation]:
+    """Name the move that holds a tenant. To the claim, its hold is a pause of the tenant."""
+    partitions = Partition.objects.using(alias).exclude(moved_to=None, moving_from=None)
+    held = partitions.in_bulk([each.tenant_id for each in found]) if len(databases.aliases()) > 1 else {}
+    for each in found:
+        row = held.get(each.tenant_id)
+        if row is None or (each.subject, each.reason) == ("run", "finished"):
+            yield each
+        else:
+            limited_by = "move" if (each.reason, each.limited_by) == ("paused", "tenant") else each.limited_by
+            yield replace(each, limited_by=limited_by, moved_to=row.moved_to, moving_from=row.moving_from)
 
 
 def _competing_queues(capacity: Capacity, queue: str) -> list[str] | None:

@@ -28,8 +28,11 @@ class Explanation:
     will_be_poisoned: bool = False
     is_legacy: bool = False
     # Whose pause, cap or rate holds the run back.
-    limited_by: Literal["tenant", "parent", "queue", "domain"] | None = None
+    limited_by: Literal["tenant", "parent", "queue", "domain", "move"] | None = None
     parent: str | None = None
+    # The database that the tenant has left this one for, or that it is arriving from.
+    moved_to: str | None = None
+    moving_from: str | None = None
     # The slots in use under the cap. `idle_slots` of them belong to runs that wait to start again.
     running: int | None = None
     idle_slots: int | None = None

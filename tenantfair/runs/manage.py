@@ -6,8 +6,10 @@ transaction of its own, or inside the caller's.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from contextlib import suppress
+from typing import Any, Final
 from uuid import UUID
 
 from django.db import IntegrityError, OperationalError, transaction
@@ -28,6 +30,9 @@ from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, view
 # database: without USE_TZ one that comes here and goes back can be an hour off while clocks are put back.
 Changes = Mapping[str, Any] | None
 Decision = Callable[[Run, State], Changes]
+
+# The pauses, in seconds, before each further search for a run that a move is handing over.
+_TRANSIT_PAUSES: Final = (0.05, 0.2)
 
 
 def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
@@ -109,7 +114,15 @@ def _pending(signals: Sequence[Any]) -> Cast:
 
 def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     wanted = _arguments.run_id(run_id)
-    return databases.search(lambda alias: _change_on(_arguments.database(alias), wanted, decide), using)
+
+    def change(alias: str) -> RunView:
+        return _change_on(_arguments.database(alias), wanted, decide)
+
+    for pause in _TRANSIT_PAUSES:
+        with suppress(databases.InTransit):
+            return databases.search(change, using)
+        time.sleep(pause)
+    return databases.search(change, using)
 
 
 def _change_on(alias: str, wanted: UUID, decide: Decision) -> RunView:
@@ -153,5 +166,7 @@ def _locked(run_id: UUID, alias: str) -> tuple[Run, State]:
     run = Run.objects.using(alias).select_for_update(no_key=True).filter(run_id=run_id).first()
     if run is None:
         raise RunNotFound(run_id)
+    if run.moving_to is not None:
+        raise databases.InTransit(run_id)
     states = Run.objects.using(alias).filter(pk=run.pk).annotate(derived=STATE_EXPRESSION)
     return run, states.values_list("derived", flat=True).get()

@@ -17,10 +17,10 @@ from django.db import IntegrityError, OperationalError, connections, transaction
 from django.db.models import F, Q
 
 from tenantfair import audit, databases, policy
-from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidRun, NotInitialized
+from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.policy.options import leave_group
-from tenantfair.runs import _arguments, _selection, _statements, batches
+from tenantfair.runs import _arguments, _moved, _selection, _statements, batches
 from tenantfair.runs._transitions import CANCEL
 from tenantfair.runs.pruning import Deletion
 from tenantfair.runs.views import DatabaseClock
@@ -59,17 +59,17 @@ def remove_tenant(
 
     It waits up to `timeout` (a timedelta or seconds) for running work, and not at all inside the caller's
     transaction. Call it again if the result is not `removed`. Raises `InvalidOption` for a parent with
-    members, before it changes anything.
+    members, before it changes anything. A moved tenant is also removed from the databases it has left.
     """
-    deadline = time.monotonic() + _seconds(timeout)
+    deadline = time.monotonic() + _arguments.seconds(timeout, what="timeout")
     with audit.acting_as_given(actor):
-        removal = _Removal(tenant_id, using, _arguments.callback(progress, what="progress"))
+        removal = _Everywhere(tenant_id, using, _arguments.callback(progress, what="progress"))
         if dry_run:
             return removal.rehearse()
         while True:
             result = removal.advance(limit=None)
             left = deadline - time.monotonic()
-            if result.removed or result.protected or left <= 0 or _statements.in_transaction(removal.alias):
+            if result.removed or result.protected or left <= 0 or removal.is_in_transaction():
                 return result
             time.sleep(min(left, _POLL_SECONDS))
 
@@ -78,26 +78,57 @@ def removal_step(
     tenant_id: TenantKey | Tenantless, *, limit: int = 5_000, using: str | None = None
 ) -> RemovalResult:
     """Do what `remove_tenant()` can without waiting, cancelling and deleting at most `limit` runs each."""
-    return _Removal(tenant_id, using, None).advance(limit)
+    return _Everywhere(tenant_id, using, None).advance(limit)
 
 
-def _seconds(timeout: object) -> float:
-    if isinstance(timeout, timedelta):
-        timeout = timeout.total_seconds()
-    longest = _arguments.MAX_DELAY.total_seconds()
-    if isinstance(timeout, bool) or not isinstance(timeout, int | float) or not 0 <= timeout <= longest:
-        raise InvalidRun(f"timeout is a timedelta or seconds, zero or more, not {timeout!r:.80}")
-    return timeout
-
-
-class _Removal:
-    """One call's work on one tenant, and its audit entry."""
+class _Everywhere:
+    """One call's work on one tenant: on its database, and on those that its moves link to that."""
 
     def __init__(
         self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
     ) -> None:
-        self.scope_key = _selection.scope_key_of(tenant_id)
-        self.alias = _arguments.database(databases.for_tenant(self.scope_key, using))
+        scope_key = _selection.scope_key_of(tenant_id)
+        first = _arguments.database(databases.for_tenant(scope_key, using))
+        aliases = _moved.databases_of(scope_key, first, follow=using is None)
+        self.progress = progress
+        # A partition goes after those that it links to, so that a resumed call still finds them.
+        self.parts = [_Removal(scope_key, alias, self._report) for alias in reversed(aliases)]
+
+    def is_in_transaction(self) -> bool:
+        """Return whether the caller has a transaction open on one of the databases."""
+        return any(_statements.in_transaction(part.alias) for part in self.parts)
+
+    def rehearse(self) -> RemovalResult:
+        """Count what would be cancelled, waited for and deleted."""
+        return _total([part.rehearse() for part in self.parts])
+
+    def advance(self, limit: int | None) -> RemovalResult:
+        """Go as far as is possible without waiting. No hold or pause ends while a database has runs."""
+        if len(self.parts) > 1:
+            for part in self.parts:
+                part.advance(limit, only_runs=True)
+        if len(self.parts) == 1 or not any(part.has_runs() for part in self.parts):
+            for part in self.parts:
+                if not part.advance(limit).removed:
+                    break
+        return _total([part.result for part in self.parts])
+
+    def _report(self) -> None:
+        if self.progress is not None:
+            self.progress(_total([part.result for part in self.parts]))
+
+
+def _total(results: list[RemovalResult]) -> RemovalResult:
+    sums = {name: sum(getattr(each, name) for each in results) for name in asdict(results[0])}
+    return RemovalResult(**sums | {"removed": all(each.removed for each in results)})
+
+
+class _Removal:
+    """One call's work on one tenant and one database, and its audit entry."""
+
+    def __init__(self, scope_key: str, alias: str, progress: Callable[[], None]) -> None:
+        self.scope_key = scope_key
+        self.alias = alias
         self.progress = progress
         self.result = RemovalResult()
         self.partition = Partition.objects.using(self.alias).filter(scope_key=self.scope_key)
@@ -124,17 +155,18 @@ class _Removal:
             running=running,
         )
 
-    def advance(self, limit: int | None) -> RemovalResult:
+    def advance(self, limit: int | None, *, only_runs: bool = False) -> RemovalResult:
         """Go as far as is possible without waiting for running work or for a lock."""
         if not self._exists():
-            return replace(self.result, removed=True, running=0)
+            self.result = replace(self.result, removed=True, running=0)
+            return self.result
         try:
             self._stop_starts()
             self._cancel(limit)
             self._report(running=self.running.count())
             if not self.result.running:
                 self._delete_runs(limit)
-                if not self._has_runs():
+                if not (only_runs or self.has_runs()):
                     self._delete_tenant()
         except OperationalError as error:
             if not _statements.is_contention(error, self.alias):
@@ -142,9 +174,10 @@ class _Removal:
         return self.result
 
     def _exists(self) -> bool:
-        return self.partition.exists() or self.periodic.exists() or self._has_runs()
+        return self.partition.exists() or self.periodic.exists() or self.has_runs()
 
-    def _has_runs(self) -> bool:
+    def has_runs(self) -> bool:
+        """Return whether the tenant has any run on this database."""
         return self.finished.exists() or self.unfinished.exists()
 
     def _refuse_parent(self) -> None:
@@ -156,6 +189,9 @@ class _Removal:
     def _stop_starts(self) -> None:
         with self._transaction():
             self.periodic.filter(enabled=True).update(enabled=False)
+            _moved.drop_batch(self.scope_key, self.alias)
+            # A move's hold may end before the removal does.
+            self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
                 # The legacy engine has no pause, and before the first worker nothing starts.
                 with suppress(InactiveEngine, NotInitialized):
@@ -206,7 +242,7 @@ class _Removal:
                 self._record(result)
         except IntegrityError:
             # A trigger refuses while the tenant has an unfinished run. Otherwise it is a foreign key.
-            result = replace(self.result, protected=0 if self._has_runs() else 1)
+            result = replace(self.result, protected=0 if self.has_runs() else 1)
         self._report(**asdict(result))
 
     @contextmanager
@@ -217,8 +253,7 @@ class _Removal:
 
     def _report(self, **counts: Any) -> None:
         self.result = replace(self.result, **counts)
-        if self.progress is not None:
-            self.progress(self.result)
+        self.progress()
 
     def _record(self, result: RemovalResult) -> None:
         """Write the audit entry. A call that changes nothing has none, and a rollback may have undone it."""

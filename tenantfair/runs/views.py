@@ -104,9 +104,13 @@ def get(run_id: UUID | str, *, using: str | None = None) -> RunView:
     wanted = _arguments.run_id(run_id)
 
     def read(alias: str) -> RunView:
-        found = view(Run.objects.using(_arguments.database(alias)).filter(run_id=wanted))
-        if found is None:
+        rows = _columns(Run.objects.using(_arguments.database(alias)).filter(run_id=wanted), "moving_to")
+        if (row := rows.order_by("pk").first()) is None:
             raise RunNotFound(wanted)
+        moving_to = row.pop("moving_to")
+        found = RunView(state=row.pop("derived"), **row)
+        if moving_to is not None:
+            raise databases.InTransit(wanted, found)
         return found
 
     return databases.search(read, using)
@@ -119,9 +123,12 @@ def view(queryset: QuerySet[Run]) -> RunView | None:
 
 def views(queryset: QuerySet[Run]) -> list[RunView]:
     """Return the rows of `queryset` as `RunView`s."""
+    return [RunView(state=row.pop("derived"), **row) for row in _columns(queryset)]
+
+
+def _columns(queryset: QuerySet[Run], *others: str) -> QuerySet[Any, Any]:
     # The model has a column named state as well, so the derived state travels under another name.
-    rows = queryset.values(*_STORED, saved_state=F("state"), derived=STATE_EXPRESSION)
-    return [RunView(state=row.pop("derived"), **row) for row in rows]
+    return queryset.values(*_STORED, *others, saved_state=F("state"), derived=STATE_EXPRESSION)
 
 
 def database_now(alias: str) -> datetime:

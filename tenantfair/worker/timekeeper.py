@@ -1,4 +1,4 @@
-"""The thread that fires periodic tasks, prunes and surveys the tenants, on a connection of its own."""
+"""The thread that fires periodic tasks, forwards, prunes and surveys, on a connection of its own."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from tenantfair.sql import load
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.backoff import is_logged
 from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.forwarder import Forwarder
 from tenantfair.worker.retention import Retention
 from tenantfair.worker.sessions import WorkerConnections
 
@@ -37,7 +38,7 @@ _BATCH_PAUSE: Final = 0.02
 _DEADLINE_SECONDS: Final = 120.0
 # How long after the worker's start, or after a failed step, the survey goes on.
 _SURVEY_DELAY: Final = 10.0
-_JOBS: Final = {"_prune": "Pruning", "_survey": "Surveying the tenants"}
+_JOBS: Final = {"_prune": "Pruning", "_survey": "Surveying the tenants", "_forward": "Forwarding runs"}
 
 
 def check_rights(config: WorkerConfig) -> None:
@@ -71,6 +72,7 @@ class Timekeeper:
         self._entries = SettingsTicker(config.using, worker_id=config.worker_id, start=_in_thread)
         self._rows = RowTicker(config.using, worker_id=config.worker_id)
         self._retention = Retention(config.using)
+        self._forwarder = Forwarder(config.using, start=_in_thread)
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + _SURVEY_DELAY
@@ -92,7 +94,7 @@ class Timekeeper:
                 while not self._stopped.is_set():
                     self._attempt(self._check_connection)
                     # Entries that failed on a read-only session would back off beyond the end of the outage.
-                    steps = (self._fire_entries, self._fire_rows, self._prune, self._survey)
+                    steps = (self._fire_entries, self._fire_rows, self._forward, self._prune, self._survey)
                     waits = map(self._attempt, () if self._is_read_only else steps)
                     self._stopped.wait(min(*waits, self._config.interval, _LONGEST_PAUSE))
         finally:
@@ -110,6 +112,9 @@ class Timekeeper:
         while self._entries.is_listing and not self._stopped.wait(_BATCH_PAUSE):
             if self._attempt(self._finish_entries) == math.inf:
                 break
+        self._attempt(self._forward)
+        while self._forwarder.is_sending and not self._stopped.wait(_BATCH_PAUSE):
+            pass
         wait = self._attempt(self._prune)
         while self._retention.is_pruning and not self._stopped.wait(wait):
             wait = self._attempt(self._prune)
@@ -138,6 +143,9 @@ class Timekeeper:
                 message = "This worker does not fire PeriodicTask rows. To use them, restart it after: %s"
                 self._log(logging.INFO, "periodic_not_granted", message, grant)
         return self._rows.fire() if self._may_fire_rows else math.inf
+
+    def _forward(self) -> float:
+        return self._forwarder.step()
 
     def _prune(self) -> float:
         return self._retention.step()
@@ -179,7 +187,7 @@ class Timekeeper:
 
 
 def _in_thread(call: Callable[[], T]) -> Future[T]:
-    """Start a `tenants` callable on the host's connections, where it delays no other entry."""
+    """Start a `tenants` callable or a forwarding on the host's connections, where it delays no other step."""
     future: Future[T] = Future()
 
     def run() -> None:

@@ -81,6 +81,10 @@ CREATE TABLE tenantfair_partition (
     rate text,
     rate_micros bigint,
     weight smallint DEFAULT 1 NOT NULL,
+    moved_to text,
+    moving_from text,
+    own_pause boolean,
+    move_state jsonb,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
     CONSTRAINT tenantfair_partition_parent FOREIGN KEY (group_key, group_key) REFERENCES tenantfair_partition(scope_key, group_key) DEFERRABLE INITIALLY DEFERRED,
@@ -88,11 +92,13 @@ CREATE TABLE tenantfair_partition (
     CONSTRAINT tenantfair_partition_group UNIQUE (scope_key, group_key)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, fillfactor=50);
 CREATE INDEX tenantfair_partition_members ON tenantfair_partition USING btree (group_key, member_turn, scope_key) WHERE (group_key IS NOT NULL);
+CREATE INDEX tenantfair_partition_moved ON tenantfair_partition USING btree (scope_key) WHERE (moved_to IS NOT NULL);
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);
 CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (scope_key) WHERE paused;
-CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
+CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'own_pause', 'group_key');
 CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
 CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
+CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
 
 CREATE UNLOGGED TABLE tenantfair_pending (
@@ -208,6 +214,7 @@ CREATE TABLE tenantfair_run (
     worker_ids jsonb DEFAULT '[]'::jsonb NOT NULL,
     priority smallint DEFAULT 0 NOT NULL,
     trace_context text,
+    moving_to text,
     unique_key text COLLATE "C",
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
@@ -653,6 +660,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
 --     body md5 f4814a169a4cf200eb1037e74da4fb64
+
+-- FUNCTION tenantfair_partition_held()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
+--     body md5 4c06430ef54d9f8776e3d8755bb86d00
 
 -- FUNCTION tenantfair_partition_schedule()
 --     RETURNS trigger

@@ -155,6 +155,8 @@ BROKEN = [
         "paused",
         (change("wake_at = now() - interval '1 hour'", QUEUED), change("paused = true", ACME, "partition")),
     ),
+    Broken("move_unfinished", (change("paused = true, moving_from = 'east'", ACME, "partition"),)),
+    Broken("left_behind", (change("paused = true, moved_to = 'east'", ACME, "partition"),)),
     # Tasks
     Broken("task_unknown", (change("task_path = 'nowhere.to_be_found'", QUEUED),)),
     Broken("task_unknown", (change("backend = 'nobody'", QUEUED),)),

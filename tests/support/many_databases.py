@@ -20,15 +20,21 @@ def database_for(tenant_id):
 @pytest.fixture
 def east(settings, transactional_db):
     """The alias of the second database. Both have a policy with a cap of 3."""
-    with scratch_domain("east") as alias:
-        settings.TENANTFAIR = {
-            "DEFAULT_MAX_ACTIVE_RUNS": 3,
-            "DATABASES": ["default", alias],
-            "DATABASE_FOR_TENANT": f"{__name__}.database_for",
-        }
-        for each in databases.aliases():
-            policy.synchronize(each)
+    with scratch_domain("east") as alias, listing(alias, settings):
         yield alias
+
+
+@contextmanager
+def listing(alias, settings):
+    """Put `default` and `alias` into the settings, and start their policies."""
+    settings.TENANTFAIR = {
+        "DEFAULT_MAX_ACTIVE_RUNS": 3,
+        "DATABASES": ["default", alias],
+        "DATABASE_FOR_TENANT": f"{__name__}.database_for",
+    }
+    for each in databases.aliases():
+        policy.synchronize(each)
+    yield
     PLACED.clear()
     databases._failed_at.clear()
 

@@ -41,7 +41,9 @@ class Command(ConfirmedCommand):
         with exit_codes(), acting(options):
             tenant = typed_tenant(options["tenant"])
             alias = checked_alias(options["database"] or databases.for_tenant(tenant))
-            remove = partial(runs.remove_tenant, tenant, timeout=options["timeout"], using=alias)
+            remove = partial(
+                runs.remove_tenant, tenant, timeout=options["timeout"], using=options["database"]
+            )
             plan = remove(dry_run=True)
             if plan.removed:
                 self.warn(f"Warning: there is no tenant {quoted(tenant)}.{suggestion(tenant, alias)}")

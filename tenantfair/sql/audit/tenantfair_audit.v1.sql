@@ -53,7 +53,9 @@ CREATE OR REPLACE TRIGGER tenantfair_policy_audit
 CREATE OR REPLACE TRIGGER tenantfair_partition_audit
     AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition
     FOR EACH ROW
-    EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
+    EXECUTE FUNCTION tenantfair_audit(
+        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'own_pause', 'group_key'
+    );
 
 -- The condition keeps a tenant's first enqueue from calling the function.
 CREATE OR REPLACE TRIGGER tenantfair_partition_audit_insert

@@ -92,7 +92,10 @@ broken (kind, rank, example) AS (
     UNION ALL
     SELECT 'paused', 0, quote_literal(scope_key) || ' has paused runs in queue ' || quote_literal(queue_name)
     FROM outlook
-    WHERE is_paused
+    -- doctor_moves reports the tenants that a move holds.
+    WHERE is_paused AND scope_key NOT IN (
+        SELECT scope_key FROM tenantfair_partition WHERE num_nonnulls(moved_to, moving_from) > 0
+    )
     UNION ALL
     SELECT 'wakeup_lost', 0, quote_literal(lost.scope_key)
     FROM unnest((tenantfair_find_lost(statement_timestamp(), 0, 2147483647)).lost) AS lost (scope_key)

@@ -99,6 +99,8 @@ class WorkerProcess:
 class Stage:
     """One database, its workers and its ledger."""
 
+    settings = "tests.long.processes.settings"
+
     def __init__(self, server: PrivateServer, database: str, folder: Path, **tenantfair: Any) -> None:
         self.server = server
         self.database = database
@@ -153,7 +155,7 @@ class Stage:
         return worker
 
     def _command(self, *arguments: str) -> list[str]:
-        return [sys.executable, "-m", "django", *arguments, "--settings=tests.long.processes.settings"]
+        return [sys.executable, "-m", "django", *arguments, f"--settings={self.settings}"]
 
     def connect(self, **arguments: Any) -> psycopg.Connection[Any]:
         return psycopg.connect(self.server.url(self.database), autocommit=True, **arguments)

@@ -6,6 +6,7 @@ from tests.long.mutants.catalog import (
     counts,
     explain,
     leases,
+    moving,
     options,
     parking,
     runs,
@@ -15,6 +16,6 @@ from tests.long.mutants.catalog import (
 
 MUTANTS = tuple(
     mutant
-    for area in (admission, turns, parking, options, counts, explain, runs, bulk, leases, worker)
+    for area in (admission, turns, parking, options, counts, explain, runs, bulk, leases, moving, worker)
     for mutant in area.MUTANTS
 )

@@ -1,0 +1,123 @@
+"""`manage.py tenantfair_move`: move a tenant to another database."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from functools import partial
+from typing import Any
+
+from django.core.management.base import CommandError, CommandParser
+
+from tenantfair import databases
+from tenantfair.display import quoted
+from tenantfair.management.base import acting, add_actor_argument, as_json, exit_codes
+from tenantfair.management.bulk import EXIT_INTERRUPTED, ConfirmedCommand, counted
+from tenantfair.management.scopes import suggestion, typed_tenant
+from tenantfair.management.values import DAY, duration
+from tenantfair.models import Partition
+from tenantfair.moving import MoveResult, move_tenant
+
+
+class Command(ConfirmedCommand):
+    help = (
+        "Move a tenant's limits, unfinished runs and periodic tasks to another database. Run it again to"
+        " resume. Exit codes: 0 if it is done, 1 if it is refused or not finished, 2 for wrong usage, 78 for"
+        " settings or a schema that do not fit, 130 if it was interrupted."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("tenant", help="the tenant's id")
+        parser.add_argument("--from", dest="source", required=True, metavar="ALIAS", help="where it is")
+        parser.add_argument("--to", dest="target", required=True, metavar="ALIAS", help="where it goes")
+        parser.add_argument(
+            "--hold-only",
+            action="store_true",
+            help="only keep the tenant from starting runs on the target; do this before you switch the map",
+        )
+        parser.add_argument(
+            "--timeout",
+            type=duration(0, 365 * DAY),
+            default=60,
+            metavar="DURATION",
+            help="how long to wait for running work (default: 60s)",
+        )
+        parser.add_argument("--dry-run", action="store_true", help="check and count only, change nothing")
+        add_actor_argument(parser)
+        parser.add_argument(
+            "--format",
+            type=str.lower,
+            choices=("table", "json"),
+            default="table",
+            help="how to print (default: table)",
+        )
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        with exit_codes(), acting(options):
+            tenant, source, target = typed_tenant(options["tenant"]), options["source"], options["target"]
+            way = f"{quoted(tenant)} from {source} to {target}"
+            move = partial(move_tenant, tenant, source=source, target=target, timeout=options["timeout"])
+            plan = move(dry_run=True)
+            if not Partition.objects.using(source).filter(scope_key=tenant).exists():
+                self.warn(f"Warning: {source} has no tenant {quoted(tenant)}.{suggestion(tenant, source)}")
+            if options["dry_run"]:
+                said = f"would move {way}: {_rows(plan)}; wait for {plan.running:,} running"
+                self._print(plan, said, options, is_interrupted=False)
+                return
+            result, is_interrupted = self._run(partial(move, hold_only=options["hold_only"]), plan, options)
+            is_mapped = databases.for_tenant(tenant) == target
+        if is_held := options["hold_only"] and result.held:
+            said = f"held {quoted(tenant)} on {target}; switch the map, then run this without --hold-only"
+        else:
+            said = f"{'moved' if result.moved else 'did not finish moving'} {way}: {_rows(result)}"
+        self._print(result, said, options, is_interrupted=is_interrupted)
+        if result.moved and not is_mapped:
+            self.warn(f"Warning: DATABASE_FOR_TENANT does not name {target} for this tenant yet.")
+        if result.moved or is_held:
+            return
+        if is_interrupted:
+            raise CommandError("interrupted; run it again to resume", returncode=EXIT_INTERRUPTED)
+        raise CommandError(f"{_obstacle(result, options)}; run it again to resume")
+
+    def _run(
+        self, move: Callable[..., MoveResult], plan: MoveResult, options: Mapping[str, Any]
+    ) -> tuple[MoveResult, bool]:
+        """Return what was committed, and whether a signal stopped the work."""
+        latest = MoveResult()
+
+        def note(result: MoveResult) -> None:
+            nonlocal latest
+            latest = result
+            waiting = f"waiting for {counted(result.running)}" if result.running else ""
+            show(result.runs, max(result.runs, plan.runs), waiting)
+
+        with suppress(KeyboardInterrupt), self.progress_bar(options) as show:
+            return move(progress=note), False
+        return latest, True
+
+    def _print(
+        self, result: MoveResult, said: str, options: Mapping[str, Any], *, is_interrupted: bool
+    ) -> None:
+        flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
+        self.stdout.write(as_json(asdict(result) | flags) if options["format"] == "json" else said)
+
+
+def _rows(result: MoveResult) -> str:
+    return f"{counted(result.runs)} and {counted(result.periodic_tasks, 'periodic task')}"
+
+
+def _obstacle(result: MoveResult, options: Mapping[str, Any]) -> str:
+    source, target = options["source"], options["target"]
+    if result.running:
+        return (
+            f"the tenant is held on both databases, with {counted(result.running)} still running on {source};"
+            " wait, cancel them, or reap their leases if recovery is manual"
+        )
+    if result.protected:
+        return f"foreign keys of other tables keep {counted(result.protected, 'row')} on {source}"
+    if result.key_taken:
+        return f"{counted(result.key_taken)} must stay on {source} until the unique key is free on {target}"
+    if options["hold_only"]:
+        return "the tenant is not held, because other sessions hold locks or the move is past that step"
+    return "other sessions hold locks"

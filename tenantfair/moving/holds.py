@@ -1,0 +1,156 @@
+"""Holds a tenant on the target, marks it on the source, and releases it. It starts runs on one at most."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from django.db.models import DateTimeField, F, TextField, Value
+from django.db.models.functions import Cast, Greatest, Now
+
+from tenantfair import audit, databases, wakeups
+from tenantfair.exceptions import MoveRefused
+from tenantfair.models import Partition
+from tenantfair.moving.route import Route, state_of, transaction_on
+from tenantfair.policy.caps import announce
+
+# The values of a tenant that has no limits of its own.
+_NO_LIMITS: Final[dict[str, Any]] = {
+    "max_active": None,
+    "weight": 1,
+    "rate": None,
+    "rate_micros": None,
+    "burst": None,
+    "own_pause": False,
+}
+
+
+def check(route: Route, source: Partition | None, target: Partition | None) -> None:
+    """Raise `MoveRefused` if a group or another move stands in the way."""
+    if source is not None and source.moved_to == route.target:
+        return
+    if source is not None and source.moved_to is not None:
+        raise MoveRefused(f"the tenant has moved from {route.source!r} to {source.moved_to!r}")
+    for row, alias, other in ((source, route.source, route.target), (target, route.target, route.source)):
+        if row is not None and row.group_key is not None:
+            raise MoveRefused(f"the tenant is in a group on {alias!r}; dissolve or leave the group first")
+        if row is not None and row.moving_from not in {None, other}:
+            raise MoveRefused(
+                f"the tenant is moving from {row.moving_from!r} to {alias!r}; finish that first"
+            )
+    # A tenant that has left the target may return only from where it is now.
+    home = None if target is None else target.moved_to
+    for _ in databases.aliases():
+        if home in {None, route.source}:
+            return
+        following = route.partition(databases.known(str(home))).values_list("moved_to", flat=True).first()
+        if following is None:
+            break
+        home = following
+    raise MoveRefused(f"the tenant is on {home!r}, not on {route.source!r}")
+
+
+def begin(route: Route, *, hold_only: bool) -> bool:
+    """Hold the tenant on the target with its limits, and then mark it on the source, unless `hold_only`.
+
+    Returns False, and changes nothing, while the target has an open batch from an earlier move away from it.
+    """
+    is_known = route.partition(route.source).exists()
+    with _both_locked(route) as (source, target):
+        check(route, source, target)
+        if source.moved_to == route.target:
+            return True
+        if "batch" in state_of(target):
+            return False
+        _hold(route, source, target, has_limits=is_known)
+        if not hold_only:
+            _set_hold(route, source, moved_to=route.target, moving_from=None)
+            route.store(source, sent=0, copied=None, keeps_slots=None)
+            _record(route, "move_started", route.source)
+    return True
+
+
+def release(route: Route) -> bool:
+    """Let the tenant start runs on the target. Returns False while it has a lease on the source."""
+    with _both_locked(route) as (source, target):
+        route.require_left(source)
+        if route.claimed().exists():
+            return False
+        sent = state_of(source).get("sent")
+        if target.moving_from == route.source:
+            _write(route, target, moving_from=None, paused=F("own_pause"), own_pause=None)
+            route.store(target, copied=None, keeps_slots=None)
+            _record(route, "move_finished", route.target, runs=sent)
+            wakeups.request(route.target)
+        if sent is not None:
+            route.store(source, sent=None)
+            _record(route, "move_finished", route.source, runs=sent)
+    return True
+
+
+@contextmanager
+def _both_locked(route: Route) -> Iterator[tuple[Partition, Partition]]:
+    """Lock both partitions, in one order for all movers. The target commits first."""
+    with transaction_on(route.source), transaction_on(route.target):
+        locked = {alias: route.lock(alias) for alias in sorted((route.source, route.target))}
+        yield locked[route.source], locked[route.target]
+
+
+def _hold(route: Route, source: Partition, target: Partition, *, has_limits: bool) -> None:
+    limits = _limits(source)
+    earlier = _last_copied(route, source, target) if has_limits else limits
+    # Only what has changed on the source is written, so that an edit on the held target is kept.
+    changed = {name: value for name, value in limits.items() if value != earlier[name]}
+    if "rate" in changed:
+        changed["rate_micros"] = limits["rate_micros"]
+    _set_hold(route, target, moving_from=route.source, moved_to=None, **changed, **_bucket(route))
+    if "max_active" in changed:
+        version = target.partition_version + 1
+        announce(
+            Partition, using=route.target, scope_key=route.tenant, cap=source.max_active, version=version
+        )
+    # Admitted runs bypass the cap, so they keep their slots only if the target has given out none itself.
+    has_slots = route.unfinished(route.target).filter(tenant_admitted_at__isnull=False).exists()
+    received = {route.source: {}} | state_of(target).get("received", {})
+    route.store(target, copied=limits, keeps_slots=not has_slots, received=received, sent=None)
+    if target.moving_from is None:
+        _record(route, "move_started", route.target)
+
+
+def _last_copied(route: Route, source: Partition, target: Partition) -> dict[str, Any]:
+    """Return the limits that both sides last had in common."""
+    for row in (target, source):
+        if row.moving_from is not None and "copied" in state_of(row):
+            return dict(state_of(row)["copied"])
+    return _NO_LIMITS if target.moved_to is None else _limits(target)
+
+
+def _limits(row: Partition) -> dict[str, Any]:
+    own_pause = row.own_pause if row.is_held else row.paused
+    return {name: getattr(row, name) for name in _NO_LIMITS} | {"own_pause": bool(own_pause)}
+
+
+def _bucket(route: Route) -> dict[str, Any]:
+    """Return the update that leaves the target with the emptier of the two token buckets."""
+    # As text, because a naive time is ambiguous while clocks are put back.
+    empty_at = (
+        route.partition(route.source).values_list(Cast("bucket_empty_at", TextField()), flat=True).get()
+    )
+    return {"bucket_empty_at": Greatest("bucket_empty_at", Cast(Value(empty_at), DateTimeField()))}
+
+
+def _set_hold(route: Route, row: Partition, **columns: Any) -> None:
+    # On a row that is held already, the trigger would take `paused` for an operator's pause.
+    pause = {} if row.is_held else {"paused": True, "own_pause": row.paused}
+    _write(route, row, **pause | columns)
+
+
+def _write(route: Route, row: Partition, **columns: Any) -> None:
+    partition = route.partition(str(row._state.db))
+    partition.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
+
+
+def _record(route: Route, action: str, alias: str, **counts: int | None) -> None:
+    before, after = {"database": route.source}, {"database": route.target, **counts}
+    audit.record(action, using=alias, scope_key=route.tenant, before=before, after=after)

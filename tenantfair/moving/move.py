@@ -1,0 +1,188 @@
+"""Checks that a tenant can move, and takes the steps of the move in order."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from typing import Any, Final
+
+from django.db import OperationalError, connections, transaction
+
+from tenantfair import audit, databases, policy, schema
+from tenantfair.conf import SETTING, get_settings
+from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused, UnknownDatabase
+from tenantfair.models import PeriodicTask, Run
+from tenantfair.moving import holds, rows, transfer
+from tenantfair.moving.route import Route
+from tenantfair.policy.caps import require_scheduler
+from tenantfair.runs import _arguments, _statements
+from tenantfair.sql import load
+from tenantfair.tenants import TenantKey, validate_tenant
+
+_POLL_SECONDS: Final = 0.25
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class MoveResult:
+    """What one call did. A dry run counts what it would move.
+
+    `held` says that the tenant waits on the target, and `moved` that it is released there and nothing had to
+    stay. What is still on the source is counted in `running` (runs with a lease), `key_taken` (runs whose
+    unique key another run has on the target) and `protected` (rows that foreign keys refer to).
+    """
+
+    moved: bool = False
+    held: bool = False
+    runs: int = 0
+    periodic_tasks: int = 0
+    running: int = 0
+    key_taken: int = 0
+    protected: int = 0
+
+
+def move_tenant(
+    tenant_id: TenantKey,
+    *,
+    source: str,
+    target: str,
+    timeout: timedelta | float = 60,
+    hold_only: bool = False,
+    dry_run: bool = False,
+    progress: Callable[[MoveResult], object] | None = None,
+    actor: str | None = None,
+) -> MoveResult:
+    """Move a tenant's limits, unfinished runs and periodic tasks from the alias `source` to `target`.
+
+    It waits up to `timeout` (a timedelta or seconds) for the runs that are running on the source. Call it
+    again if the result is not `moved`, or after any error. With `hold_only`, it only keeps the tenant from
+    starting runs on the target. Raises `MoveRefused`, `UnknownDatabase`, `SchemaMismatch`, `NotInitialized`
+    or `InactiveEngine`; if the cause is there from the start, nothing is written.
+    """
+    deadline = time.monotonic() + _arguments.seconds(timeout, what="timeout")
+    route = Route(validate_tenant(tenant_id), listed(source), listed(target))
+    move = _Move(route, _arguments.callback(progress, what="progress"))
+    with audit.acting_as_given(actor):
+        _check_databases(route)
+        move.check()
+        if dry_run:
+            return move.rehearse()
+        while not move.advance(hold_only=hold_only) and (left := deadline - time.monotonic()) > 0:
+            time.sleep(min(left, _POLL_SECONDS))
+    return move.result
+
+
+def listed(alias: str) -> str:
+    """Return `alias`; raise `UnknownDatabase` unless tenants can be on it."""
+    if alias not in (known := databases.aliases()):
+        raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(known)}")
+    return alias
+
+
+def _check_databases(route: Route) -> None:
+    if route.source == route.target:
+        raise InvalidOption("target", f"the source and the target are both {route.source!r}")
+    for alias in (route.source, route.target):
+        schema.verify(alias)
+        if _statements.in_transaction(alias):
+            raise MoveRefused(f"a move commits its own steps, but a transaction is open on {alias!r}")
+        require_scheduler(alias)
+        if "legacy" in {policy.get_default(using=alias).mode, get_settings().engine}:
+            raise InactiveEngine("legacy", f" on {alias!r}, which cannot hold a tenant")
+    number = {"number": secrets.randbits(31)}
+    with transaction.atomic(using=route.source):
+        for alias in (route.source, route.target):
+            with connections[alias].cursor() as cursor:
+                cursor.execute(load("move_probe"), number)
+                if not cursor.fetchone()[0]:
+                    raise MoveRefused(f"{route.source!r} and {route.target!r} lead to the same tables")
+
+
+class _Move:
+    """One call's work on one tenant."""
+
+    def __init__(self, route: Route, progress: Callable[[MoveResult], object] | None) -> None:
+        self.route = route
+        self.progress = progress
+        self.result = MoveResult()
+        self._has_begun = False
+
+    def check(self) -> None:
+        """Raise `MoveRefused` for what would keep a new move from finishing."""
+        route = self.route
+        source, target = route.partition(route.source).first(), route.partition(route.target).first()
+        holds.check(route, source, target)
+        self._has_begun = source is not None and source.moved_to == route.target
+        self.result = MoveResult(held=target is not None and target.moving_from == route.source)
+        if not self._has_begun and (tables := self._referring_tables()):
+            raise transfer.reference_error(route, set(tables))
+
+    def rehearse(self) -> MoveResult:
+        """Count what would be moved and waited for."""
+        route = self.route
+        ids = list(route.unfinished(route.source).values_list("pk", flat=True))
+        periodic_tasks = route.periodic_tasks().count()
+        return replace(
+            self.result,
+            moved=self._has_begun and not (self.result.held or ids or periodic_tasks),
+            runs=len(ids),
+            periodic_tasks=periodic_tasks,
+            running=self._count_running(),
+            key_taken=len(transfer.with_taken_keys(route, ids)),
+            protected=len(self._referring_tables()),
+        )
+
+    def advance(self, *, hold_only: bool) -> bool:
+        """Go as far as is possible without waiting. Returns whether waiting would achieve no more."""
+        try:
+            if not self._has_begun and not self._begin(hold_only=hold_only):
+                return False
+            return hold_only or self._send_and_release()
+        except OperationalError as error:
+            if not _statements.is_contention(error, self.route.source):
+                raise
+            self._report()
+            return False
+
+    def _begin(self, *, hold_only: bool) -> bool:
+        route = self.route
+        if earlier := route.partition(route.target).values_list("moved_to", flat=True).first():
+            transfer.finish_batch(Route(route.tenant, route.target, listed(earlier)))
+        self._has_begun = holds.begin(route, hold_only=hold_only)
+        self._report(held=route.partition(route.target).filter(moving_from=route.source).exists())
+        return self._has_begun
+
+    def _send_and_release(self) -> bool:
+        # Counted first: a run that comes back as a retry must be on the target before that is released.
+        running = self._count_running()
+        self._report(running=running, key_taken=0, protected=0)
+        self._add(transfer.send_runs(self.route))
+        self._add(transfer.send_periodic_tasks(self.route))
+        if running or not holds.release(self.route):
+            return False
+        self._report(held=False, moved=not (self.result.key_taken or self.result.protected))
+        return not self.result.key_taken
+
+    def _add(self, batches: Iterable[transfer.Counts]) -> None:
+        for counts in batches:
+            self._report(**{name: getattr(self.result, name) + n for name, n in counts._asdict().items()})
+
+    def _count_running(self) -> int:
+        return self.route.claimed().exclude(self.route.may_leave()).count()
+
+    def _referring_tables(self) -> list[str]:
+        """Return the referring table of each row that a foreign key keeps on the source."""
+        route = self.route
+        found = ((Run, route.unfinished(route.source)), (PeriodicTask, route.periodic_tasks()))
+        return [
+            table
+            for model, own in found
+            for table in rows.referenced(model, list(own.values_list("pk", flat=True)), route.source).values()
+        ]
+
+    def _report(self, **counts: Any) -> None:
+        self.result = replace(self.result, **counts)
+        if self.progress is not None:
+            self.progress(self.result)

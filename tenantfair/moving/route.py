@@ -1,0 +1,76 @@
+"""One tenant's way from one database to another: the queries and locks that the steps of a move share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from django.db.models import Q, QuerySet
+
+from tenantfair import audit, policy
+from tenantfair.exceptions import MoveRefused
+from tenantfair.models import Partition, PeriodicTask, Run
+from tenantfair.models.leases import lease_has_expired
+from tenantfair.policy.options import lock_partition
+from tenantfair.runs._selection import in_states
+from tenantfair.runs._statements import short_lock_waits
+from tenantfair.runs._transitions import CANCEL
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A tenant, the alias that it leaves, and the alias that it moves to."""
+
+    tenant: str
+    source: str
+    target: str
+
+    def partition(self, alias: str) -> QuerySet[Partition]:
+        """Return the query for the tenant's partition on `alias`."""
+        return Partition.objects.using(alias).filter(scope_key=self.tenant)
+
+    def unfinished(self, alias: str) -> QuerySet[Run]:
+        """Return the tenant's unfinished runs on `alias`."""
+        return Run.objects.using(alias).filter(in_states(CANCEL.states), scope_key=self.tenant)
+
+    def periodic_tasks(self) -> QuerySet[PeriodicTask]:
+        """Return the tenant's periodic tasks on the source."""
+        return PeriodicTask.objects.using(self.source).filter(tenant=self.tenant)
+
+    def claimed(self) -> QuerySet[Run]:
+        """Return the tenant's runs on the source that have a lease, live or expired."""
+        return Run.objects.using(self.source).filter(scope_key=self.tenant, claim_token__isnull=False)
+
+    def may_leave(self) -> Q:
+        """Return the condition that a run has no lease, or one that a claim could take over."""
+        is_manual = policy.get_default(using=self.source).lease_recovery == "manual"
+        return Q(claim_token__isnull=True) | (Q() if is_manual else lease_has_expired())
+
+    def lock(self, alias: str) -> Partition:
+        """Lock the tenant's partition on `alias`, creating it if need be."""
+        return lock_partition(Partition.objects.using(alias), self.tenant)
+
+    def store(self, row: Partition, **entries: Any) -> None:
+        """Change entries of a locked partition's `move_state`. None removes an entry."""
+        merged = (row.move_state or {}) | entries
+        row.move_state = {key: value for key, value in merged.items() if value is not None}
+        self.partition(str(row._state.db)).update(move_state=row.move_state)
+
+    def require_left(self, source: Partition) -> None:
+        """Raise `MoveRefused` unless the source's partition still names the target."""
+        if source.moved_to != self.target:
+            raise MoveRefused(f"the move from {self.source!r} was reversed, or the tenant was removed")
+
+
+def state_of(row: Partition | None) -> dict[str, Any]:
+    """Return a partition's `move_state`, whose entries decision 0044 lists."""
+    return {} if row is None else row.move_state or {}
+
+
+@contextmanager
+def transaction_on(alias: str) -> Iterator[None]:
+    """Open a transaction with short waits for locks: no server can detect a deadlock across two databases."""
+    with audit.attributed(alias), short_lock_waits(alias, alone=True):
+        yield

@@ -1,0 +1,177 @@
+"""Hands a tenant's rows to the target in batches, each exactly once.
+
+A batch takes three commits. The source freezes its runs and notes the batch on the partition. The target
+inserts them, together with a receipt. The source deletes them. A tenant has one open batch at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+from uuid import uuid4
+
+from django.db.models import F, QuerySet
+
+from tenantfair import wakeups
+from tenantfair.db import plans
+from tenantfair.exceptions import MoveRefused
+from tenantfair.models import PeriodicTask, Run
+from tenantfair.moving import rows
+from tenantfair.moving.route import Route, state_of, transaction_on
+from tenantfair.runs import _keyed
+
+BATCH_SIZE: Final = 200
+# How many runs are in memory with their payloads at one time.
+_WHOLE_RUNS: Final = 25
+
+
+class Counts(NamedTuple):
+    """The rows that were moved, and those that had to stay."""
+
+    runs: int = 0
+    periodic_tasks: int = 0
+    key_taken: int = 0
+    protected: int = 0
+
+
+def send_runs(route: Route) -> Iterator[Counts]:
+    """Finish the open batch, then move the runs that may leave now, oldest first. Yields after each batch."""
+    yield finish_batch(route)
+    ids = route.unfinished(route.source).filter(route.may_leave()).values_list("pk", flat=True)
+    for chosen in _chunks(sorted(ids), BATCH_SIZE):
+        taken = with_taken_keys(route, chosen)
+        yield Counts(key_taken=len(taken))
+        if free := [pk for pk in chosen if pk not in taken]:
+            yield from _send(route, free, [])
+
+
+def send_periodic_tasks(route: Route) -> Iterator[Counts]:
+    """Move the tenant's periodic tasks. Yields after each batch."""
+    for chosen in _chunks(sorted(route.periodic_tasks().values_list("pk", flat=True)), _WHOLE_RUNS):
+        yield from _send(route, [], chosen)
+
+
+def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
+    """Return those of the source's runs whose unique key another unfinished run has on the target."""
+    keyed = (
+        _runs(route, ids).filter(unique_key__isnull=False).values_list("pk", "run_id", *_keyed.Key._fields)
+    )
+    wanted = {_keyed.Key(*key): (pk, run_id) for pk, run_id, *key in keyed}
+    holders = _keyed.holders(route.target, list(wanted))
+    return {wanted[key][0] for key, holder in holders.items() if holder.run_id != wanted[key][1]}
+
+
+def finish_batch(route: Route) -> Counts:
+    """Deliver the open batch, if there is one, and delete it on the source."""
+    if _open_batch(route) is None:
+        return Counts()
+    receipt = _deliver(route)
+    return Counts() if receipt is None else _delete(route, receipt)
+
+
+def _send(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int]) -> Iterator[Counts]:
+    while (protected := _freeze(route, run_ids, periodic_ids)) is None:
+        yield finish_batch(route)  # that of another mover
+    yield finish_batch(route)._replace(protected=protected)
+
+
+def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int]) -> int | None:
+    """Open a batch and return how many rows foreign keys keep out of it; None if a batch is open already."""
+    with transaction_on(route.source):
+        source = route.lock(route.source)
+        route.require_left(source)
+        if "batch" in state_of(source):
+            return None
+        # A locked run is waited for, not skipped, so that no later run overtakes it.
+        locked = _lock(_runs(route, run_ids).filter(route.may_leave(), finished_at__isnull=True))
+        kept_runs = rows.referenced(Run, locked, route.source)
+        leaving = [pk for pk in locked if pk not in kept_runs]
+        # An expired lease ends as if the run had been given back, and its former holder can write no more.
+        _runs(route, leaving).filter(claim_token__isnull=False).update(
+            wake_at=F("claimed_at"), claim_token=None, claimed_at=None, claimed_by=None
+        )
+        _runs(route, leaving).update(moving_to=route.target)
+
+        # Periodic tasks travel inside the batch, so that no tick fires on both sides.
+        locked = _lock(route.periodic_tasks().filter(pk__in=periodic_ids))
+        kept_tasks = rows.referenced(PeriodicTask, locked, route.source)
+        tasks = route.periodic_tasks().filter(pk__in=[pk for pk in locked if pk not in kept_tasks])
+        if exported := rows.export(tasks):
+            rows.delete(tasks)
+        if leaving or exported:
+            route.store(source, batch={"id": uuid4().hex, "runs": leaving, "periodic_tasks": exported})
+    return len(kept_runs) + len(kept_tasks)
+
+
+def _deliver(route: Route) -> dict[str, Any] | None:
+    """Insert the open batch on the target, unless its receipt is there, and return the receipt."""
+    with transaction_on(route.target):
+        target = route.lock(route.target)
+        # Read under the target's lock. A batch that was read earlier may be followed by another one by now,
+        # whose receipt has replaced its own.
+        batch = _open_batch(route)
+        if batch is None:
+            return None
+        received = state_of(target).get("received", {})
+        receipt: dict[str, Any] = received.get(route.source, {})
+        if receipt.get("batch") == batch["id"]:
+            return receipt
+        keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
+        reset: rows.Row = {"moving_to": None} | ({} if keeps_slots else {"tenant_admitted_at": None})
+        for chosen in _chunks(batch["runs"], _WHOLE_RUNS):
+            rows.insert(Run, [row | reset for row in rows.export(_runs(route, chosen))], route.target)
+        rows.insert(PeriodicTask, batch["periodic_tasks"], route.target)
+        receipt = {"batch": batch["id"], "refused": _missing(route, batch["runs"])}
+        route.store(target, received=received | {route.source: receipt})
+        wakeups.request(route.target)
+    return receipt
+
+
+def _missing(route: Route, ids: Sequence[int]) -> list[int]:
+    """Return those of the source's runs that the tenant does not have on the target."""
+    sent = dict(_runs(route, ids).values_list("run_id", "pk"))
+    found = Run.objects.using(route.target).filter(run_id__in=sent).values_list("run_id", "scope_key")
+    arrived = {run_id for run_id, scope_key in found if scope_key == route.tenant}
+    return [pk for run_id, pk in sent.items() if run_id not in arrived]
+
+
+def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
+    """Close the batch on the source: delete the runs that have arrived, and unfreeze the others."""
+    with transaction_on(route.source):
+        source = route.lock(route.source)
+        state = state_of(source)
+        batch, refused = state.get("batch"), receipt["refused"]
+        if batch is None or batch["id"] != receipt["batch"]:
+            return Counts()
+        arrived = _lock(_runs(route, [pk for pk in batch["runs"] if pk not in refused]))
+        if tables := set(rows.referenced(Run, arrived, route.source).values()):
+            raise reference_error(route, tables)
+        rows.delete(_runs(route, arrived))
+        _runs(route, refused).update(moving_to=None)
+        route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
+    return Counts(runs=len(arrived), periodic_tasks=len(batch["periodic_tasks"]), key_taken=len(refused))
+
+
+def reference_error(route: Route, tables: set[str]) -> MoveRefused:
+    """Return the error for rows that cannot leave because rows of `tables` refer to them."""
+    return MoveRefused(
+        f"rows of {', '.join(sorted(tables))} on {route.source!r} refer to the tenant's unfinished runs or"
+        " periodic tasks; clear these foreign keys first"
+    )
+
+
+def _open_batch(route: Route) -> dict[str, Any] | None:
+    return state_of(route.partition(route.source).filter(moved_to=route.target).first()).get("batch")
+
+
+def _runs(route: Route, ids: Sequence[int]) -> QuerySet[Run]:
+    runs = Run.objects.using(route.source)
+    return runs.filter(plans.pk_in(ids)) if ids else runs.none()
+
+
+def _lock(found: QuerySet[Any]) -> list[int]:
+    return sorted(found.select_for_update(of=("self",)).values_list("pk", flat=True))
+
+
+def _chunks(ids: Sequence[int], size: int) -> Iterator[Sequence[int]]:
+    return (ids[start : start + size] for start in range(0, len(ids), size))

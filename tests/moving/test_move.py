@@ -1,0 +1,385 @@
+"""What a move takes along, what holds the tenant meanwhile, and what is refused."""
+
+import json
+from contextlib import contextmanager
+from copy import deepcopy
+from datetime import timedelta
+from io import StringIO
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.db import connection, connections, transaction
+
+from tenantfair import policy, runs
+from tenantfair.exceptions import (
+    InactiveEngine,
+    InvalidOption,
+    InvalidRun,
+    InvalidTenant,
+    MoveRefused,
+    NotInitialized,
+    SchemaMismatch,
+    TenantMoved,
+    UnknownDatabase,
+)
+from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run
+from tenantfair.moving import MoveResult, transfer
+from tests.moving.support import (
+    BOTH,
+    claim,
+    complete,
+    enqueue,
+    everything,
+    findings,
+    forward,
+    ids_on,
+    move,
+    move_until,
+    partition,
+    periodic,
+)
+from tests.support.domains import scratch_alias, scratch_domain
+from tests.support.factories import FINISHED, LONG_AGO, STATES, lease_of, run_in
+from tests.support.many_databases import PLACED
+from tests.support.rows import sessions
+
+
+def stored(alias, table, condition="true"):
+    """Return rows as text, which tells JSON's null from NULL."""
+    with connections[alias].cursor() as cursor:
+        cursor.execute(f"SELECT found::text FROM tenantfair_{table} AS found WHERE {condition} ORDER BY id")
+        return [row.partition(",")[2] for (row,) in cursor.fetchall()]
+
+
+def also_listed(settings, alias):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"DATABASES": [*settings.TENANTFAIR["DATABASES"], alias]}
+
+
+@contextmanager
+def host_table():
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE report (run uuid REFERENCES tenantfair_run (run_id) ON DELETE CASCADE)")
+        try:
+            yield cursor
+        finally:
+            cursor.execute("DROP TABLE report")
+
+
+def command(*arguments, target):
+    out, err = StringIO(), StringIO()
+    call_command(
+        "tenantfair_move", "acme", "--from=default", f"--to={target}", *arguments, stdout=out, stderr=err
+    )
+    return out.getvalue() + err.getvalue()
+
+
+def test_unfinished_runs_limits_and_periodic_tasks_arrive_unchanged(east):
+    extras = {"priority": 5, "pending_signals": ["%s\\\t'"], "failures": 2, "trace_context": "t"}
+    made = {state: run_in(state, unique_key=state, **extras) for state in STATES if state != "claimed"}
+    other = enqueue("other")
+    with connection.cursor() as cursor:
+        cursor.execute("UPDATE tenantfair_run SET state = 'null', args = '[1.10000000000000000001]'")
+    periodic(kwargs={"a": None}, last_tick_at=LONG_AGO)
+    policy.put_override("acme", 7)
+    policy.configure("acme", weight=3, rate="5/m", burst=2)
+    Partition.objects.filter(pk="acme").update(bucket_empty_at=LONG_AGO)
+    limits = Partition.objects.filter(pk="acme").values(
+        "max_active", "weight", "rate", "rate_micros", "burst", "bucket_empty_at", "paused"
+    )
+    own = "tenant_id = 'acme' AND finished_at IS NULL"
+    expected = stored("default", "run", own), stored("default", "periodictask"), limits.get()
+    before = everything()
+
+    assert move(dry_run=True) == MoveResult(runs=5, periodic_tasks=1)
+    assert everything() == before
+    assert move(actor="ada") == MoveResult(moved=True, runs=5, periodic_tasks=1)
+
+    assert (stored(east, "run"), stored(east, "periodictask"), limits.using(east).get()) == expected
+    assert (ids_on("default"), ids_on("default", "other"), PeriodicTask.objects.count()) == ([], [other], 0)
+    assert [runs.get(made[state].run_id).state for state in FINISHED] == list(FINISHED)
+    for alias in BOTH:
+        entry = AuditEntry.objects.using(alias).get(action="move_finished")
+        assert (entry.actor, entry.before) == ("ada", {"database": "default"})
+        assert entry.after == {"database": east, "runs": 5}
+    before = stored(east, "run"), AuditEntry.objects.count()
+    assert move() == move(dry_run=True) == MoveResult(moved=True)
+    assert (stored(east, "run"), AuditEntry.objects.count()) == before
+
+
+def test_the_target_waits_for_running_work_and_gets_what_comes_back(east):
+    ids = [enqueue() for _ in range(4)]
+    done, retried, yielded = claim("default")
+
+    assert move() == MoveResult(held=True, runs=1, running=3)
+
+    assert claim(east) == []
+    assert (findings("default"), findings(east)) == ({"left_behind"}, {"move_unfinished"})
+    assert "move from the database 'default' has not finished" in str(runs.explain(ids[3])).replace('"', "'")
+    complete([done], "default")
+    error = {"exception_class_path": "builtins.OSError", "traceback": ""}
+    outcomes = [runs.Retry(lease=retried, error=error, delay=timedelta(0)), runs.Yielded(lease=yielded)]
+    runs.finish(outcomes, using="default")
+    assert claim("default") == []
+    assert move() == MoveResult(moved=True, runs=2)
+    assert {lease.run_id for lease in claim(east)} == set(ids[1:])
+    assert runs.explain_tenant("acme").moved_to == east
+
+
+def test_a_lease_that_is_renewed_at_the_last_moment_keeps_the_target_held(east):
+    lease = lease_of(run_in("claimed"))
+
+    def renew(result):
+        if result.held and Run.objects.filter(claimed_at=LONG_AGO).exists() and next(reports):
+            runs.heartbeat([lease], using="default")
+
+    reports = iter([False, True])  # the second report follows the count of running work
+
+    assert not move(progress=renew).moved
+    assert partition(east).moving_from == "default"
+
+
+@pytest.mark.parametrize("recovery", ["automatic", "manual"])
+def test_an_expired_lease_moves_only_if_a_claim_could_take_it_over(east, recovery):
+    Policy.objects.update(lease_recovery=recovery)
+    lease = lease_of(run_in("claimed"))
+
+    result = move()
+
+    if recovery == "manual":
+        assert result == MoveResult(held=True, running=1)
+    else:
+        assert result == MoveResult(moved=True, runs=1)
+        complete([lease], "default")
+        assert [(taken.run_id, taken.attempt) for taken in claim(east)] == [(lease.run_id, 2)]
+
+
+def test_a_run_that_has_a_slot_does_not_add_it_to_those_of_a_live_target(east):
+    run_in("ready")
+    for _ in range(3):
+        enqueue(using=east)
+    assert len(claim(east)) == 3
+
+    assert move().moved
+
+    assert claim(east) == []
+
+
+def test_late_runs_never_start_on_the_source_and_are_forwarded(east):
+    failed = run_in("failed", tenant_id="idle")
+    assert move("idle").moved
+    Partition.objects.update(paused=False)
+
+    late = enqueue("idle")
+    runs.retry(failed.run_id)
+
+    assert claim("default") == []
+    forward()
+    assert {lease.run_id for lease in claim(east)} == {late, failed.run_id}
+
+
+def test_edits_of_limits_are_kept_on_either_side_or_refused(east):
+    policy.configure("acme", weight=2, burst=2)
+    policy.pause("acme")
+    assert move(hold_only=True) == MoveResult(held=True)
+    enqueue(using=east)
+
+    policy.configure("acme", weight=4)
+    policy.configure("acme", burst=9, using=east)
+    assert policy.resume("acme", using=east).paused
+    assert claim(east) == []
+    with pytest.raises(InvalidOption, match="cannot join"):
+        policy.configure("member", parent="acme", using=east)
+    assert move().moved
+
+    assert (partition(east).weight, partition(east).burst, len(claim(east))) == (4, 9, 1)
+    before = everything()
+    for edit in (policy.resume, policy.reset_override, lambda tenant: policy.put_override(tenant, 1)):
+        with pytest.raises(TenantMoved):
+            edit("acme")
+    assert everything() == before
+
+
+def test_a_paused_tenant_stays_paused_and_can_move_back(east):
+    policy.put_override("acme", 9)
+    policy.pause("acme")
+    run_id = enqueue()
+    move()
+    assert claim(east) == []
+    policy.resume("acme", using=east)
+    policy.reset_override("acme", using=east)
+
+    assert move(source=east, target="default").moved
+
+    assert partition("default").max_active is None
+    assert [lease.run_id for lease in claim("default")] == [run_id]
+
+
+def test_a_move_stops_when_another_reverses_it(east):
+    run_id = enqueue()
+    reversals = [lambda: move(source=east, target="default")]
+
+    with pytest.raises(MoveRefused, match="reversed"):
+        move(progress=lambda result: reversals and reversals.pop()())
+
+    assert partition(east).moved_to == "default"
+    assert [lease.run_id for lease in claim("default")] == [run_id]
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_run_waits_on_the_source_while_its_key_is_taken_on_the_target(east, is_late):
+    keyed, plain = enqueue(unique_key="k"), enqueue()
+    if is_late:
+        move_until("_deliver")
+    holder = enqueue(using=east, unique_key="k")
+
+    result = move()
+
+    assert (result.moved, result.held, result.runs, ids_on("default")) == (False, False, 1, [keyed])
+    assert result.key_taken
+    leases = claim(east)
+    assert {lease.run_id for lease in leases} == {plain, holder}
+    complete(leases, east)
+    forward()
+    assert (ids_on("default"), runs.get(keyed, using=east).unique_key) == ([], "k")
+
+
+def test_a_foreign_key_is_refused_and_never_cascades(east):
+    with host_table() as cursor:
+
+        def refer(run_id):
+            cursor.execute("INSERT INTO report VALUES (%s)", [run_id])
+
+        def clear():
+            cursor.execute("DELETE FROM report")
+            assert cursor.rowcount == 1
+
+        refer(first := enqueue())
+        before = everything()
+        with pytest.raises(MoveRefused, match="rows of report"):
+            move()
+        assert everything() == before
+        clear()
+
+        move_until("_delete")
+        refer(first)
+        with pytest.raises(MoveRefused, match="rows of report"):
+            move()
+        clear()
+
+        refer(late := enqueue())
+        assert move() == MoveResult(runs=1, protected=1)
+        clear()
+        assert move().moved
+    assert ids_on(east) == [first, late]
+
+
+def test_a_locked_run_is_not_overtaken(east, monkeypatch):
+    monkeypatch.setattr(transfer, "BATCH_SIZE", 1)
+    ids = [enqueue(), enqueue()]
+    with sessions() as connect, (other := connect()).transaction():
+        other.execute("SELECT id FROM tenantfair_run WHERE run_id = %s FOR UPDATE", [ids[0]])
+        assert move() == MoveResult(held=True)
+
+    assert move().moved
+    assert ids_on(east) == ids
+
+
+@pytest.mark.parametrize("is_switched", [False, True])
+def test_removing_a_moved_tenant_leaves_nothing_on_either_database(east, is_switched):
+    run_in("completed")
+    enqueue()
+    periodic()
+    move()
+    enqueue()
+    PLACED.update({"acme": east} if is_switched else {})
+
+    result = runs.remove_tenant("acme", timeout=0)
+
+    assert result == runs.RemovalResult(removed=True, cancelled=2, deleted=3, periodic_tasks=1)
+    assert not any(model.objects.using(alias).exists() for model in (Partition, Run) for alias in BOTH)
+
+
+def test_removing_a_tenant_from_its_former_database_leaves_it_on_the_new_one(east):
+    run_id = enqueue()
+    move()
+
+    assert runs.remove_tenant("acme", using="default").removed
+
+    assert [lease.run_id for lease in claim(east)] == [run_id]
+
+
+def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
+    with scratch_domain("west") as west:
+        also_listed(settings, west)
+        policy.synchronize(west)
+        move(hold_only=True)
+        with pytest.raises(MoveRefused, match="finish that first"):
+            move(source=east, target=west)
+        move()
+        with pytest.raises(MoveRefused, match="has moved from"):
+            move(target=west)
+        with pytest.raises(MoveRefused, match="is on"):
+            move(source=west, target="default")
+        assert move(source=east, target=west).moved
+        run_id = enqueue()
+
+        move()
+
+        assert claim(east) == []
+        forward(east)
+        assert [lease.run_id for lease in claim(west)] == [run_id]
+
+
+def test_a_move_that_cannot_work_writes_nothing(east, settings):
+    enqueue()
+    policy.configure("member", parent="group")
+    before = everything()
+
+    def refused(error, *arguments, **options):
+        with pytest.raises(error):
+            move(*arguments, **options)
+
+    refused(MoveRefused, "member")
+    refused(MoveRefused, "group")
+    refused(InvalidTenant, None)
+    refused(InvalidRun, timeout=-1)
+    refused(InvalidOption, target="default")
+    refused(UnknownDatabase, target="nowhere")
+    with transaction.atomic():
+        refused(MoveRefused)
+    with scratch_alias("twin") as twin:
+        also_listed(settings, twin)
+        refused(SchemaMismatch, target=twin)
+        connections[twin].close()
+        connections[twin].settings_dict["OPTIONS"] = deepcopy(connection.settings_dict["OPTIONS"])
+        connections[twin].connect()
+        with pytest.raises(MoveRefused, match="same tables"):
+            move(target=twin)
+        settings.TENANTFAIR = settings.TENANTFAIR | {"DATABASES": list(BOTH)}
+    assert everything() == before
+
+    Policy.objects.using(east).update(admission_mode="legacy")
+    refused(InactiveEngine)
+    Policy.objects.using(east).all()._raw_delete(east)
+    refused(NotInitialized)
+    assert everything()[:3] + everything()[4:7] == before[:3] + before[4:7]
+
+
+def test_the_command_says_what_it_did_and_what_is_left(east):
+    enqueue()
+    leases = claim("default")
+    enqueue()
+
+    assert "2 runs and 0 periodic tasks; wait for 1 running" in command("--dry-run", target=east)
+    assert "switch the map" in command("--hold-only", target=east)
+    with pytest.raises(CommandError, match="1 run still running on default") as waiting:
+        command("--timeout=0", target=east)
+    complete(leases, "default")
+    assert "does not name scratch_east" in command("--actor=ada", target=east)
+    PLACED["acme"] = east
+    assert json.loads(command("--format=json", target=east))["moved"]
+    with pytest.raises(CommandError) as unknown:
+        command(target="nowhere")
+
+    assert (waiting.value.returncode, unknown.value.returncode) == (1, 78)
+    assert AuditEntry.objects.using(east).get(action="move_finished").actor == "ada"

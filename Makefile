@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long lint types demo admin proof mutants snapshot test-matrix bench bench-peers clean rebuild
+.PHONY: help test test-long lint types docs pictures demo admin proof mutants snapshot test-matrix bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -15,6 +15,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_NO_INPUT := 1
 export PIP_REQUIRE_VIRTUALENV := 0
 export PIP_USER := 0
+export NO_MKDOCS_2_WARNING := 1
 unexport PYTHONHOME PYTHONPATH
 
 # The newest Python that really runs (a version manager's stand-in may exist and fail), better one that can make a
@@ -42,7 +43,7 @@ help: ## Show this list
 test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects)
 	@$(PYTEST) --dist=worksteal --ignore=tests/long --ignore=tests/benchmarks $(ARGS)
 
-test-long: $(VENV)/.stamp ## Run the other tests: processes, faults, interleavings, docs, example
+test-long: $(VENV)/.browser ## Run the other tests: processes, faults, interleavings, docs, browser
 	@$(PYTEST) --dist=loadfile -o testpaths='tests/long tests/benchmarks' $(ARGS)
 
 lint: $(VENV)/.lint ## Check style, format and import direction
@@ -52,6 +53,12 @@ lint: $(VENV)/.lint ## Check style, format and import direction
 
 types: $(VENV)/.types ## Check the types with mypy
 	@$(PY) -m mypy
+
+docs: $(VENV)/.docs ## Build the documentation site into build/docs (SERVE=1: serve it)
+	@$(PY) -m mkdocs $(if $(SERVE),serve,build) $(ARGS)
+
+pictures: $(VENV)/.browser ## Take the pictures of the admin in docs/pictures (needs Chromium)
+	@$(PY) -m tests.long.browser.pictures $(ARGS)
 
 demo: $(VENV)/.stamp ## Watch tenants share two workers
 	@$(PY) -m example_project.demo $(ARGS)
@@ -85,7 +92,7 @@ $(VENV)/.stamp: pyproject.toml
 	@set -e; python='$(PYTHON)'; \
 	[ -n "$$python" ] || { echo 'tenantfair needs Python 3.11 or newer, and none was found.' >&2; exit 1; }; \
 	echo "Making $(VENV) with $$("$$python" -V), one moment ..."; \
-	rm -f $(VENV)/.stamp $(VENV)/.lint $(VENV)/.types; \
+	rm -f $(VENV)/.stamp $(VENV)/.lint $(VENV)/.types $(VENV)/.docs $(VENV)/.browser; \
 	if ! "$$python" -m venv --clear $(VENV) >/dev/null 2>&1; then \
 	  pip="$$python"; "$$pip" -m pip --version >/dev/null 2>&1 || pip=python3; \
 	  "$$pip" -m pip install -qq --upgrade --target .venv.boot virtualenv; \
@@ -103,10 +110,6 @@ $(PEERS)/.stamp: tests/benchmarks/peers.txt | $(VENV)/.stamp
 	@$(PEERS)/bin/python -m pip install -qq -r tests/benchmarks/peers.txt
 	@touch $@
 
-$(VENV)/.lint: $(VENV)/.stamp
-	@$(PY) -m pip install -qq --group lint
-	@touch $@
-
-$(VENV)/.types: $(VENV)/.stamp
-	@$(PY) -m pip install -qq --group types
+$(VENV)/.lint $(VENV)/.types $(VENV)/.docs $(VENV)/.browser: $(VENV)/.%: $(VENV)/.stamp
+	@$(PY) -m pip install -qq --group $*
 	@touch $@

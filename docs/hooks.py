@@ -1,0 +1,76 @@
+"""MkDocs hooks that build the site from pages written to be read in the repository."""
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.files import File, Files, InclusionLevel
+from mkdocs.structure.pages import Page
+
+DOCS = Path(__file__).resolve().parent
+ROOT = DOCS.parent
+
+_LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")
+_TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
+_CODE = re.compile(r"`[^`]+`")
+
+
+def on_config(config: MkDocsConfig) -> None:
+    """Make each section of the index a section of the navigation. A README brings the pages of its folder."""
+    config.nav = [{"Home": "index.md"}]
+    for section in (DOCS / "index.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+        title, _, text = section.partition("\n")
+        pages = dict.fromkeys(path for path in _targets(text, DOCS) if path.suffix == ".md")
+        config.nav.append({title: [_entry(page) for page in pages]})
+
+
+def on_files(files: Files, config: MkDocsConfig) -> None:
+    """Add the files outside docs/ that the pages link to, directly or through one another."""
+    pages = [Path(file.abs_src_path) for file in files.documentation_pages()]
+    while pages:
+        page = pages.pop()
+        for path in _targets(page.read_text(encoding="utf-8"), page.parent):
+            if path.is_relative_to(DOCS) or files.get_file_from_path(_uri(path)):
+                continue
+            unlisted = InclusionLevel.NOT_IN_NAV
+            files.append(File.generated(config, _uri(path), abs_src_path=str(path), inclusion=unlisted))
+            if path.suffix == ".md":
+                pages.append(path)
+
+
+def on_page_markdown(markdown: str, page: Page, **kwargs: object) -> str:
+    """Point links at the files' places in the site, and unescape pipes in the code of table cells."""
+    source = Path(page.file.abs_src_path)
+
+    def relocate(link: re.Match[str]) -> str:
+        target = (source.parent / link[0]).resolve()
+        if not target.is_file():
+            return link[0]
+        return Path(os.path.relpath(_uri(target), Path(_uri(source)).parent)).as_posix()
+
+    def unescape(row: re.Match[str]) -> str:
+        return _CODE.sub(lambda code: code[0].replace(r"\|", "|"), row[0])
+
+    return _TABLE_ROW.sub(unescape, _LINK.sub(relocate, markdown))
+
+
+def _targets(text: str, folder: Path) -> Iterator[Path]:
+    """Yield the files that a text links to. MkDocs reports those that are missing."""
+    paths = ((folder / link).resolve() for link in _LINK.findall(text))
+    return (path for path in paths if path.is_file())
+
+
+def _uri(path: Path) -> str:
+    if path.is_relative_to(DOCS):
+        return path.relative_to(DOCS).as_posix()
+    return f"repository/{path.relative_to(ROOT).as_posix()}"
+
+
+def _entry(page: Path) -> str | dict[str, list[str]]:
+    if page.name != "README.md" or not page.is_relative_to(DOCS):
+        return _uri(page)
+    title = page.read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ")
+    others = sorted(set(page.parent.glob("*.md")) - {page})
+    return {title: [_uri(each) for each in (page, *others)]}

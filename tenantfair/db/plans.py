@@ -23,6 +23,9 @@ def index_scans_only(alias: str) -> Iterator[None]:
     with transaction.atomic(using=alias), connections[alias].cursor() as cursor:
         cursor.execute(_READ)
         before = cursor.fetchone()
+        if set(before) == {"off"}:
+            yield
+            return
         cursor.execute(_SET, ["off"] * len(_SWITCHES))
         yield
         # The caller's transaction may go on. After an error the rollback restores the settings.

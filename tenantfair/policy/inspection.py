@@ -52,12 +52,14 @@ def inspect_many(
     if count_limit is not None and (type(count_limit) is not int or not 1 <= count_limit <= MAX_CAP):
         raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {count_limit!r}")
     by_alias: dict[str, list[str]] = {}
-    for key in dict.fromkeys(map(tenant_text, scope_keys)):
+    wanted = dict.fromkeys(map(tenant_text, scope_keys))
+    for key in wanted:
         by_alias.setdefault(databases.for_tenant(key, using), []).append(key)
     rows = [row for alias, keys in by_alias.items() for row in _rows(keys, alias, count_limit)]
     for row in rows:
         del row["initialized"]
-    return {row["scope_key"]: _decode(row) for row in rows}
+    found = {row["scope_key"]: _decode(row) for row in rows}
+    return {key: found[key] for key in wanted}
 
 
 def list_scopes(limit: int, *, using: str | None = None) -> list[str]:

@@ -7,14 +7,39 @@ it is formatted. None of that may keep a run's outcome from being stored.
 from __future__ import annotations
 
 import logging
-from contextlib import suppress
-from typing import Any
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+# The alias and the message prefix of each thread. Not a context variable, because a task runs in an empty
+# context; not a thread-local, because a thread that has used one serves no other tenant.
+_databases: Final[dict[int, tuple[str, str]]] = {}
+
+
+@contextmanager
+def naming_database(alias: str, *, in_message: bool) -> Iterator[None]:
+    """Give this thread's records the attribute `database`, and start their messages with it if asked to."""
+    thread = threading.get_ident()
+    outer = _databases.get(thread)
+    _databases[thread] = alias, f"[{alias}] " if in_message else ""
+    try:
+        yield
+    finally:
+        if outer is None:
+            del _databases[thread]
+        else:
+            _databases[thread] = outer
 
 
 def log_safely(
     logger: logging.Logger, level: int, message: str, *arguments: object, exc_info: Any = None, **options: Any
 ) -> None:
     """Log as `logger.log` does, but never raise. The traceback is dropped if it cannot be formatted."""
+    if (named := _databases.get(threading.get_ident())) is not None:
+        alias, prefix = named
+        message = (prefix.replace("%", "%%") if arguments else prefix) + message
+        options["extra"] = {"database": alias, **(options.get("extra") or {})}
     try:
         logger.log(level, message, *arguments, exc_info=exc_info, stacklevel=2, **options)
     except BaseException:  # code of the host or of a task's exception, which may raise anything

@@ -67,7 +67,7 @@ class TaskConnections:
 
     def after_task(self) -> None:
         """Discard this thread's connections; keep, reset, the sessions that Django would keep."""
-        opened = _opened.pop(threading.get_ident(), [])
+        opened = _opened.get(threading.get_ident(), [])
         for connection in dict.fromkeys([*connections.all(initialized_only=True), *opened]):
             with suppress(AttributeError):  # a connection that the task has made itself is not listed there
                 del connections[connection.alias]
@@ -78,6 +78,8 @@ class TaskConnections:
                 log_safely(
                     logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True
                 )
+        # Last, because a reset also waits for the server.
+        _opened.pop(threading.get_ident(), None)
 
     def close(self) -> None:
         """Close the idle sessions, so that the next task connects anew."""
@@ -129,6 +131,14 @@ def disconnect(thread: int) -> None:
     """Cut the PostgreSQL sessions of the task in `thread`, so that they roll back and release their locks."""
     for session in _sessions(thread):
         shut_down(session)
+
+
+def disconnect_waiting(alias: str) -> None:
+    """Cut the sessions in which any task waits for an answer from `alias`."""
+    for opened in list(_opened.values()):
+        for session in [connection.connection for connection in list(opened) if connection.alias == alias]:
+            if isinstance(session, psycopg.Connection) and _is_busy(session):
+                shut_down(session)
 
 
 def _sessions(thread: int) -> list[psycopg.Connection[Any]]:

@@ -92,7 +92,10 @@ def add_arguments(parser: CommandParser) -> None:
         help="name in logs and in the database; information only (default: host:pid:random)",
     )
     parser.add_argument(
-        "--database", metavar="ALIAS", help='database alias; TENANTFAIR["DATABASE"] unless given'
+        "--database",
+        action="append",
+        metavar="ALIAS",
+        help="serve only this database; repeat it for several (default: all of tenantfair's)",
     )
     parser.add_argument("--no-listen", action="store_true", help="only poll; hold no connection for LISTEN")
     parser.add_argument(

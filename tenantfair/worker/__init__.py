@@ -10,6 +10,7 @@
     timekeeper    fires periodic tasks and prunes finished runs
     reporter      writes the worker's row and its activity; the worker is complete without it
 
+The main thread and the executor serve all databases. Each database has its own thread of the other kinds.
 All but the tasks use connections of the worker's own, with a deadline on every exchange.
 """
 
@@ -28,17 +29,15 @@ from typing import Any, Final
 
 from django.db import connections
 
-from tenantfair import schema
+from tenantfair import databases, schema
 from tenantfair.claim.queues import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.worker import preflight
-from tenantfair.worker.boot import Boot
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.memory import resident_bytes
-from tenantfair.worker.runtime import Runtime
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.runtimes import Runtimes
 from tenantfair.worker.stopping import StopRequests
 
 __all__ = ["EXIT_DRAINED", "EXIT_FORCED", "EXIT_UNDRAINED", "EXIT_UNFIT", "Worker", "default_worker_id"]
@@ -66,7 +65,10 @@ def default_worker_id() -> str:
 
 
 class Worker:
-    """One worker process's work on one domain, from start to drained.
+    """One worker process's work, from start to drained.
+
+    It serves the database `using`, or several, or by default all of tenantfair's, with `concurrency` threads
+    in all. Raises `UnknownDatabase` for an alias outside `TENANTFAIR["DATABASES"]`.
 
     `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
     `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
@@ -83,7 +85,7 @@ class Worker:
     def __init__(
         self,
         *,
-        using: str | None = None,
+        using: str | Iterable[str] | None = None,
         concurrency: int | None = None,
         interval: float | None = None,
         drain_timeout: float | None = None,
@@ -102,9 +104,12 @@ class Worker:
     ) -> None:
         chosen = get_settings()
         names = validate_queues(queues)
+        given = [using] if isinstance(using, str) else list(using or ())
+        aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or chosen.aliases
         self.config = WorkerConfig(
             settings=chosen,
-            using=using or chosen.database,
+            using=aliases[0],
+            aliases=aliases,
             concurrency=concurrency or chosen.concurrency,
             interval=chosen.poll_interval if interval is None else interval,
             drain_timeout=chosen.drain_timeout if drain_timeout is None else drain_timeout,
@@ -127,12 +132,16 @@ class Worker:
         self.on_drain: Callable[[], None] = lambda: None
         # Whether tasks still run that have their outcomes already, and only wait for the process to end.
         self.has_cut_off = False
-        self._runtime: Runtime | None = None
         self._is_too_large = False
         self._on_event = on_event
         self._requests = StopRequests()
-        self._connections = WorkerConnections(self.config.using, self.config.worker_id)
-        self._boot = Boot(self.config, self._connections)
+        self._runtimes = Runtimes(
+            self.config,
+            on_change=self._requests.poke,
+            report=self._report,
+            # Not `stop()`: a signal that follows the request must not count as the second one.
+            on_drain_request=lambda: self._requests.pass_on(1),
+        )
 
     @property
     def plan(self) -> WorkerConfig:
@@ -144,18 +153,20 @@ class Worker:
 
         0 drained, 1 forced or one of the worker's own threads has died, 75 not drained in time, 78 the same
         after settings or schema have ceased to fit. Raises `ConfigurationError`, `SchemaMismatch` or
-        `InactiveEngine`, at the start or once all running tasks have ended. After a code other than 0 there
-        are threads that still run: leave the process by `os._exit`.
+        `InactiveEngine`, at the start or once all running tasks have ended, if no database fits. With
+        `until_idle` it raises them, or `DatabasesUnavailable`, for any database that it could not serve.
+        After a code other than 0 there are threads that still run: leave the process by `os._exit`.
         """
         try:
-            self._refuse_open_transaction()
-            # Before anything is connected: another driver cannot read what our sessions ask for.
-            schema.require_postgresql(self.config.using)
+            for alias in self.config.aliases:
+                _refuse_open_transaction(alias)
+                # Before anything is connected: another driver cannot read what our sessions ask for.
+                schema.require_postgresql(alias)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self.config)
             with self._requests:
-                return self._work() if self._boot.run(self._requests) else EXIT_DRAINED
+                return self._work()
         finally:
             self._requests.close()
             self.finished.set()
@@ -170,10 +181,10 @@ class Worker:
 
     def retire(self) -> None:
         """End soon: running tasks get `STOP_GRACE`, and then their runs are given back."""
-        if self._runtime is None:
-            self._requests.pass_on(1)
+        if self._runtimes.running:
+            self._runtimes.retire()
         else:
-            self._runtime.retire()
+            self._requests.pass_on(1)
 
     @property
     def is_asked_to_stop(self) -> bool:
@@ -182,133 +193,122 @@ class Worker:
 
     @property
     def is_healthy(self) -> bool:
-        """Whether the worker has started, and the database answers it and takes writes."""
-        return self._runtime is not None and self._runtime.healthy
+        """Whether the worker has started, and at least one database answers it and takes writes."""
+        return self._runtimes.healthy
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether `until_idle` has ended the worker although it could not serve one of its databases."""
+        return self._runtimes.incomplete is not None
 
     @property
     def tasks_left(self) -> int | None:
         """How many more tasks `max_tasks` allows."""
-        return self.config.max_tasks if self._runtime is None else self._runtime.dispatcher.tasks_left
+        return self._runtimes.threads.tasks_left
 
     @property
     def wants_successor(self) -> bool:
         """Whether the worker claims no more because of a stuck task, its memory or `max_tasks`."""
-        if self._runtime is None or self.is_asked_to_stop:
+        if not self._runtimes.running or self.is_asked_to_stop:
             return False
-        return self._runtime.retiring_since is not None or self._is_too_large or self.tasks_left == 0
-
-    def _refuse_open_transaction(self) -> None:
-        if connections[self.config.using].in_atomic_block:
-            raise ConfigurationError(
-                "a worker cannot run inside a transaction, as in a TestCase: its own connections would not"
-                " see what that has enqueued. Use tenantfair.testing.drain() there"
-            )
+        return self._runtimes.retiring_since is not None or self._is_too_large or self.tasks_left == 0
 
     def _work(self) -> int:
-        runtime = Runtime(
-            self.config,
-            self._connections,
-            prepare=self._boot.prepare,
-            on_ended=self._requests.poke,
-            report=self._report,
-            # Not `stop()`: a signal that follows the request must not count as the second one.
-            on_drain_request=lambda: self._requests.pass_on(1),
-        )
-        code = EXIT_FORCED
+        runtimes, code = self._runtimes, EXIT_FORCED
         try:
-            runtime.start()
-            self._runtime = runtime
-            self._log(
-                logging.INFO,
-                "worker_started",
-                "Worker %s started on %r with %d threads%s",
-                self.config.worker_id,
-                self.config.using,
-                self.config.concurrency,
-                f" for the queues {', '.join(self.config.queues)}" if self.config.queues else "",
-            )
-            self._supervise(runtime)
-            code = self._drain(runtime)
+            runtimes.boot()
+            self._supervise()
+            code = self._drain() if runtimes.running else EXIT_DRAINED
         finally:
-            runtime.limiter.stop()
-            runtime.timekeeper.stop()
-            runtime.close_watchdog()
-            runtime.reporter.finish(is_clean=code == EXIT_DRAINED or self.has_cut_off)
-        fatal = runtime.dispatcher.fatal
-        if code == EXIT_DRAINED and fatal is not None:
-            raise fatal
-        return EXIT_UNFIT if code == EXIT_UNDRAINED and fatal is not None else code
+            runtimes.finish(is_clean=code == EXIT_DRAINED or self.has_cut_off)
+        if code == EXIT_DRAINED and (error := runtimes.fatal or runtimes.incomplete) is not None:
+            raise error
+        if not runtimes.running:
+            message = "Worker %s stopped before it had started"
+            self._log(logging.INFO, "worker_stopped", message, self.config.worker_id)
+        return EXIT_UNFIT if code == EXIT_UNDRAINED and runtimes.fatal is not None else code
 
-    def _supervise(self, runtime: Runtime) -> None:
-        """Return when the worker is asked to stop, the dispatcher has ended or a thread has died."""
-        while self._requests.count == 0 and not runtime.dispatcher.stopping and not runtime.failed:
-            self._look_after(runtime)
+    def _supervise(self) -> None:
+        """Return when the worker is asked to stop, it claims no more or a thread has died."""
+        while self._requests.count == 0 and not self._runtimes.stopping and not self._runtimes.failed:
+            for alias in self._runtimes.start_ready():
+                self._log_start(alias)
+            self._look_after()
             self._requests.wait(_SUPERVISE_SECONDS)
-            self._check_memory(runtime)
+            self._check_memory()
 
-    def _check_memory(self, runtime: Runtime) -> None:
+    def _log_start(self, alias: str) -> None:
+        config = self.config
+        queues = f" for the queues {', '.join(config.queues)}" if config.queues else ""
+        message = "Worker %s started on %r with %d threads%s"
+        with config.naming_database(alias):
+            self._log(
+                logging.INFO, "worker_started", message, config.worker_id, alias, config.concurrency, queues
+            )
+
+    def _check_memory(self) -> None:
         # Not before the first task: a limit below the size of a new process would restart it for ever.
-        if self.config.max_rss is None or not runtime.has_started_tasks:
+        has_started_tasks = any(runtime.has_started_tasks for runtime in self._runtimes.running.values())
+        if self.config.max_rss is None or not has_started_tasks:
             return
         if (size := resident_bytes()) > self.config.max_rss:
             self._is_too_large = True
-            runtime.dispatcher.stop()
+            self._runtimes.stop_claiming()
             message = "Worker %s uses %d MiB, more than its limit, and claims no more"
             self._log(logging.INFO, "worker_too_large", message, self.config.worker_id, size >> 20)
 
-    def _look_after(self, runtime: Runtime) -> None:
-        runtime.check_watchdog()
-        if self.config.health_file is not None and runtime.healthy:
+    def _look_after(self) -> None:
+        self._runtimes.look()
+        if self.config.health_file is not None and self._runtimes.healthy:
             try:
                 self.config.health_file.touch()
             except OSError as error:
                 self._log(logging.ERROR, "health_file_failed", "The health file cannot be touched: %s", error)
 
-    def _drain(self, runtime: Runtime) -> int:
+    def _drain(self) -> int:
         """Claim no more and wait for what runs: after a request to stop no longer than the drain timeout."""
-        runtime.dispatcher.stop()
+        runtimes = self._runtimes
+        runtimes.stop_claiming()
         deadline: float | None = None
         while True:
-            if deadline is None and (self._requests.count > 0 or runtime.dispatcher.fatal is not None):
+            if deadline is None and (self._requests.count > 0 or runtimes.fatal is not None):
                 deadline = self.drain_deadline = time.monotonic() + self.config.drain_timeout
                 self.on_drain()
-                runtime.drain()
+                runtimes.drain()
                 self._log(logging.INFO, "worker_draining", "Worker %s drains", self.config.worker_id)
-            if runtime.wait_until_drained(_DRAIN_STEP_SECONDS) and not runtime.failed:
+            if runtimes.wait_until_drained(_DRAIN_STEP_SECONDS) and not runtimes.failed:
                 break
-            self._look_after(runtime)
-            if self._requests.count > 1 or runtime.failed:
-                return self._abandon(runtime, EXIT_FORCED)
-            if runtime.retiring_since is not None:
-                runtime.drain()
-                end = deadline or runtime.retiring_since + self.config.settings.stop_grace
-                if time.monotonic() > end or runtime.limiter.are_all_stuck:
-                    return self._cut_off(runtime)
-            if deadline is not None and time.monotonic() > deadline:
-                return self._abandon(runtime, EXIT_UNDRAINED)
+            self._look_after()
+            if self._requests.count > 1 or runtimes.failed:
+                return self._abandon(EXIT_FORCED)
+            if runtimes.retiring_since is not None:
+                runtimes.drain()
+                end = deadline or runtimes.retiring_since + self.config.settings.stop_grace
+                are_all_stuck = all(runtime.limiter.are_all_stuck for runtime in runtimes.running.values())
+                if time.monotonic() > end or are_all_stuck:
+                    return self._cut_off()
+            if runtimes.is_held_up if deadline is None else time.monotonic() > deadline:
+                return self._abandon(EXIT_UNDRAINED)
         left = math.inf if deadline is None else deadline - time.monotonic()
-        ended = runtime.close(max(left, _SHORTEST_CLOSING))
+        ended = runtimes.close(max(left, _SHORTEST_CLOSING))
         self._log(logging.INFO, "worker_stopped", "Worker %s stopped", self.config.worker_id)
         return EXIT_DRAINED if ended else EXIT_UNDRAINED
 
-    def _cut_off(self, runtime: Runtime) -> int:
+    def _cut_off(self) -> int:
         """Store outcomes for the tasks that still run, so that their runs lose nothing with the process."""
-        runtime.limiter.cut_off()
-        if not runtime.wait_until_drained(_CUT_OFF_SECONDS):
-            return self._abandon(runtime, EXIT_UNDRAINED)
+        for runtime in self._runtimes.running.values():
+            runtime.limiter.cut_off()
+        if not self._runtimes.wait_until_drained(_CUT_OFF_SECONDS):
+            return self._abandon(EXIT_UNDRAINED)
         self.has_cut_off = True
         message = "Worker %s ends its process to stop the tasks that still run"
         self._log(logging.WARNING, "worker_retired", message, self.config.worker_id)
         return EXIT_UNDRAINED
 
-    def _abandon(self, runtime: Runtime, code: int) -> int:
-        self._log(
-            logging.WARNING,
-            "worker_abandoned",
-            "Worker %s leaves %d runs to the end of their leases",
-            self.config.worker_id,
-            len(runtime.leases),
-        )
+    def _abandon(self, code: int) -> int:
+        left = sum(len(runtime.leases) for runtime in self._runtimes.running.values())
+        message = "Worker %s leaves %d runs to the end of their leases"
+        self._log(logging.WARNING, "worker_abandoned", message, self.config.worker_id, left)
         return code
 
     def _report(self, event: str, **facts: Any) -> None:
@@ -324,3 +324,11 @@ class Worker:
     ) -> None:
         extra = {"event": event, "worker_id": self.config.worker_id}
         log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)
+
+
+def _refuse_open_transaction(alias: str) -> None:
+    if connections[alias].in_atomic_block:
+        raise ConfigurationError(
+            "a worker cannot run inside a transaction, as in a TestCase: its own connections would not"
+            " see what that has enqueued. Use tenantfair.testing.drain() there"
+        )

@@ -43,9 +43,10 @@ def read_only_error() -> psycopg.Error:
 
 
 class Availability:
-    """Collects failures of the database from all threads of one worker.
+    """Collects failures of the database from all threads of one worker that use it.
 
-    `on_renewed` is called when the heartbeat has got through after a failure.
+    `on_renewed` is called when the heartbeat has got through after a failure, and `on_silent` when an
+    attempt to connect has got no answer.
     """
 
     def __init__(
@@ -53,7 +54,9 @@ class Availability:
         connections_of: WorkerConnections,
         worker_id: str = "",
         on_renewed: Callable[[], None] = lambda: None,
+        on_silent: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_silent = on_silent
         self._on_renewed = on_renewed
         self._connections = connections_of
         self._worker_id = worker_id
@@ -95,6 +98,8 @@ class Availability:
             metrics.increment("tenantfair_worker_events_total", event="outage")
             message = "The database cannot take writes; nothing is claimed until it can: %s"
             self._log(logging.ERROR, "database_unwritable", message, str(error).strip())
+        if isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
+            self._on_silent()
 
     def succeeded(self, thread: str) -> None:
         """Note that the worker's thread `thread` has done its work."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from concurrent.futures import Future
+from collections.abc import Callable
 from typing import Final
 
 from django.db import Error, InterfaceError, OperationalError
@@ -16,11 +16,9 @@ from tenantfair.worker import preflight, timekeeper
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.sessions import WorkerConnections
-from tenantfair.worker.stopping import StopRequests
 
 logger = logging.getLogger("tenantfair.worker")
 
-_LOOK_SECONDS: Final = 1.0
 _LONGEST_BACKOFF: Final = 10.0
 # A start that waits for a lock says so again and again. The deadline leaves room for that wait.
 _BOOT_OPTIONS: Final = "-c lock_timeout=5s"
@@ -28,58 +26,66 @@ _BOOT_DEADLINE_FACTOR: Final = 4
 
 
 class Boot:
-    """Prepares the database for a worker: at its start, and again when a claim finds something changed."""
+    """Prepares the database for a worker: at its start, and again when a claim finds something changed.
 
-    def __init__(self, config: WorkerConfig, connections_of: WorkerConnections) -> None:
-        self._config = config
-        self._connections = connections_of
+    `on_change` is called when `is_ready` or `error` has been set.
+    """
+
+    def __init__(self, config: WorkerConfig, on_change: Callable[[], None]) -> None:
+        self.config = config
+        self.connections = WorkerConnections(
+            config.using, config.worker_id, is_one_of_several=config.has_several
+        )
+        self.is_ready = False
+        # Why the database does not fit the settings or the code.
+        self.error: BaseException | None = None
+        self._on_change = on_change
         self._abandoned = threading.Event()
 
     def prepare(self, *, is_start: bool = False) -> None:
         """Verify and synchronise on a connection of its own, which waits for no lock without a bound."""
         with (
-            self._connections.own(server_options=_BOOT_OPTIONS),
-            self._connections.deadline("schema check", factor=_BOOT_DEADLINE_FACTOR),
+            self.connections.own(server_options=_BOOT_OPTIONS),
+            self.connections.deadline("schema check", factor=_BOOT_DEADLINE_FACTOR),
         ):
-            schema.verify(self._config.using)
-            policy.synchronize(self._config.using)
+            schema.verify(self.config.using)
+            policy.synchronize(self.config.using)
             if is_start:
-                preflight.check_rights(self._config)
-                timekeeper.check_rights(self._config)
-                preflight.check_server(self._config)
+                preflight.check_rights(self.config)
+                timekeeper.check_rights(self.config)
+                preflight.check_server(self.config)
 
-    def run(self, requests: StopRequests) -> bool:
-        """Prepare in a thread, so that signals are obeyed whatever that waits for; False when asked to stop.
+    def start(self) -> None:
+        """Prepare in a thread, so that neither signals nor other databases wait for it."""
+        threading.Thread(target=self._run, name="tenantfair-boot", daemon=True).start()
 
-        The thread is then left where it is, which may be a connection attempt or a wait for a lock.
-        """
-        booted: Future[bool] = Future()
-
-        def boot() -> None:
-            try:
-                booted.set_result(self._prepare_patiently())
-            except BaseException as error:  # raised again in the waiting thread
-                booted.set_exception(error)
-            finally:
-                requests.poke()
-
-        threading.Thread(target=boot, name="tenantfair-boot", daemon=True).start()
-        while not booted.done() and requests.count == 0:
-            requests.wait(_LOOK_SECONDS)
-        if booted.done():
-            return booted.result()
+    def abandon(self) -> None:
+        """Try no more. The thread is left where it is, which may be a connection attempt or a lock."""
         self._abandoned.set()
-        self._log(
-            logging.INFO, "worker_stopped", "Worker %s stopped before it had started", self._config.worker_id
-        )
-        return False
+
+    def _run(self) -> None:
+        """Prepare the database. One of several that does not fit is tried again until it does."""
+        with self.config.naming_database():
+            while not (self.is_ready or self._abandoned.is_set()):
+                try:
+                    self.is_ready = self._prepare_patiently()
+                    self.error = None
+                except BaseException as error:  # raised again in the main thread
+                    if not self.config.has_several:
+                        self.abandon()
+                    elif str(error) != str(self.error):
+                        self._log(logging.CRITICAL, "domain_unfit", "Nothing is claimed: %s", error)
+                    self.error = error
+                self._on_change()
+                if self.error is not None:
+                    self._abandoned.wait(min(self.config.interval, _LONGEST_BACKOFF))
 
     def _prepare_patiently(self) -> bool:
         """Verify and synchronise, waiting for the database; False when given up."""
         failures = 0
         while not self._abandoned.is_set():
             try:
-                self._connections.probe()
+                self.connections.probe()
                 self.prepare(is_start=True)
                 return True
             except Error as error:
@@ -90,7 +96,7 @@ class Boot:
                 failures += 1
                 if is_logged(failures):
                     self._log_failure(error)
-                longest = min(self._config.interval, _LONGEST_BACKOFF)
+                longest = min(self.config.interval, _LONGEST_BACKOFF)
                 self._abandoned.wait(backoff(failures, longest=longest))
         return False
 
@@ -104,5 +110,5 @@ class Boot:
             self._log(logging.WARNING, "database_away", "The database cannot be reached: %s", said)
 
     def _log(self, level: int, event: str, message: str, *arguments: object) -> None:
-        extra = {"event": event, "worker_id": self._config.worker_id}
+        extra = {"event": event, "worker_id": self.config.worker_id}
         log_safely(logger, level, message, *arguments, extra=extra)

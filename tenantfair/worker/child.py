@@ -26,6 +26,8 @@ class Report:
     is_healthy: bool = False
     # It claims no more and wants a successor.
     is_retiring: bool = False
+    # It has ended for lack of work, but could not serve one of its databases.
+    is_incomplete: bool = False
 
 
 class SupervisorLink:
@@ -58,7 +60,8 @@ class SupervisorLink:
     def report(self, worker: Worker) -> None:
         """Send the state of `worker`, unless the supervisor is gone."""
         with self._sending, suppress(OSError):
-            self._connection.send(Report(export(), worker.is_healthy, worker.wants_successor))
+            report = Report(export(), worker.is_healthy, worker.wants_successor, worker.is_incomplete)
+            self._connection.send(report)
 
     def kill_group_if_orphaned(self) -> None:
         """Kill this process and what its tasks have started, unless the supervisor is there to do that."""

@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import logging
 import random
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Final
 
 from django.db import Error, connections
 
@@ -36,6 +37,7 @@ from tenantfair.worker.availability import DISPATCHER, Availability, read_only_e
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.calls import Calls
 from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.threads import ThreadPool, ThreadShare
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -48,19 +50,18 @@ _ALARM_SECONDS: Final = 5.0
 _POLICY_REASONS: Final = frozenset({"not_initialized", "inactive_engine", "malformed_policy"})
 
 
-class _LaunchFailed(Exception):
-    """A lease was given back at once; claiming on would only bring it here again."""
+class _Pause(Exception):
+    """Claiming on is of no use: a lease was given back at once, or the database does not fit."""
 
 
 class Dispatcher:
-    """Claims for `free()` threads and hands the leases to `launch`, with the time they were asked for at.
+    """Claims for the `free()` threads that `threads` lets it reserve, and hands the leases to `launch`.
 
-    `soon()` says how many more are about to be free.
-    `launch` returns how many were started; it has given the others back. `prepare` verifies the schema and
-    synchronises the policy; it is called again when a claim says that something of these has
-    changed. What it raises then, or a domain that can never be claimed from, is `fatal` and ends all polls.
-    With `until_idle` it ends at the first poll that finds nothing while `busy()` is False; after `limit`
-    launches it ends as well.
+    `soon()` says how many more are about to be free. `launch` also gets the time of the claim, and returns
+    how many were started; it has given the others back. `give_back` gets leases for which no thread is left.
+    `prepare` verifies the schema and synchronises the policy, when a claim says that these have changed. What
+    it raises is `fatal`: `on_unfit` is called, and nothing is claimed until `prepare` succeeds.
+    `on_idle` gets the start time of each poll that finds nothing while `busy()` is False.
     """
 
     def __init__(
@@ -72,8 +73,10 @@ class Dispatcher:
         launch: Callable[[Sequence[Lease], float], int],
         prepare: Callable[[], None],
         interval: float,
-        until_idle: bool = False,
-        limit: int | None = None,
+        threads: ThreadPool | None = None,
+        give_back: Callable[[Sequence[Lease]], None] = lambda leases: None,
+        on_idle: Callable[[float], None] | None = None,
+        on_unfit: Callable[[], None] | None = None,
         soon: Callable[[], int] = lambda: 0,
         availability: Availability | None = None,
         queues: Sequence[str] | None = None,
@@ -90,8 +93,10 @@ class Dispatcher:
         self._launch = launch
         self._prepare = prepare
         self._interval = interval
-        self._until_idle = until_idle
-        self._left = limit
+        self.threads = ThreadShare(threads or ThreadPool(sys.maxsize), self.request)
+        self._give_back = give_back
+        self._on_idle = on_idle
+        self._on_unfit = on_unfit or self.stop
         self._worker_id = worker_id
         self._report = report
         self._on_poisoned = on_poisoned
@@ -128,13 +133,8 @@ class Dispatcher:
         """Whether no further lease may be started."""
         return self._stopping
 
-    @property
-    def tasks_left(self) -> int | None:
-        """How many more launches the limit allows."""
-        return self._left
-
     def run(self) -> None:
-        """Poll until `stop()`, a fatal error, or the end of what was to be done."""
+        """Poll until `stop()`, or until the pool's limit of tasks is reached."""
         with self._connections.own():
             while self._wait():
                 self._poll_safely()
@@ -162,19 +162,23 @@ class Dispatcher:
             self._back_off()
             if is_logged(self._failures):
                 self._log(logging.CRITICAL, "dispatcher_failed", "The dispatcher failed", exc_info=True)
+        finally:
+            self.threads.release()
 
     def _poll_or_back_off(self) -> None:
         try:
             answered = self._poll()
-        except _LaunchFailed:
+        except _Pause:
             self._back_off()
         except SchemaMismatch as error:
             self._give_up(error)
+            self._back_off()
         except ClaimUnavailable as refusal:
             self._refused(refusal)
         except Error as error:
             self._failed(error)
         else:
+            self._latest = min(self._latest, self.threads.look_at)
             if answered:
                 self._failures = 0
                 self._refused_since = None
@@ -182,14 +186,8 @@ class Dispatcher:
                 self._availability.succeeded(DISPATCHER)
 
     def _demand(self) -> int:
-        if self._stopping or not self._availability.allows_claims:
-            return 0
-        demand = min(self._free(), _LARGEST_DEMAND)
-        return demand if self._left is None else min(demand, self._left)
-
-    def _spare(self, demand: int) -> int:
-        """Return the free threads that are not claimed for, because the demand is at one of its limits."""
-        return max(self._free() - demand, 0) if demand in (_LARGEST_DEMAND, self._left) else 0
+        may_claim = not self._stopping and self._availability.allows_claims
+        return self.threads.reserve(self._free() if may_claim else 0, _LARGEST_DEMAND)
 
     def _gathered_demand(self) -> int:
         """Return the demand; while there is more work, with the threads that are just about to be free."""
@@ -205,15 +203,22 @@ class Dispatcher:
         if verifies := self._availability.in_doubt:
             self._availability.verify()
             self.beat = time.monotonic()
-        busy = self._busy()
+        if self.fatal is not None and not self._check_again():
+            raise _Pause
+        began, may_end = time.monotonic(), self._on_idle is not None and not self._busy()
         if self._demand() == 0:
             return verifies
         metrics.increment("tenantfair_worker_events_total", event="poll")
         if lost := self._calls.sweep():
             self._log(logging.WARNING, "wakeups_lost", "The sweep woke %d parked tenants that had work", lost)
-        if not self._claim_a_lap():
+        granted = self._claim_a_lap()
+        self.threads.release()
+        if not granted and not self.threads.is_waiting:
             self._availability.require_writable()
-            self._idle(busy)
+            metrics.increment("tenantfair_worker_events_total", event="idle")
+            self._regular_pause()
+            if self._on_idle and may_end and not self._requested and self._availability.allows_claims:
+                self._on_idle(began)
         self._latest = min(self._latest, self._calls.due_at)
         return True
 
@@ -224,7 +229,7 @@ class Dispatcher:
         granted = False
         asks = True
         while (demand := self._gathered_demand()) > 0:
-            batch = self._calls.claim(demand, asks=asks, spare=self._spare(demand))
+            batch = self._calls.claim(demand, asks=asks, spare=self.threads.spare)
             self.beat = time.monotonic()
             if batch is None:
                 break
@@ -243,24 +248,20 @@ class Dispatcher:
         return granted
 
     def _start(self, batch: ClaimBatch, asked_at: float) -> None:
-        """Launch what was granted; `_LaunchFailed` when one of the leases could not be started."""
+        """Launch what was granted; `_Pause` when one of the leases could not be started."""
         for run in batch.poisoned:
             report_poisoned(logger, run, self._worker_id)
             self._on_poisoned(run)
             self._report("run_poisoned", run=run)
-        started = self._launch(batch.leases, asked_at)
-        if self._left is not None:
-            self._left -= started
-            if self._left <= 0:
-                self.stop()
-        if started < len(batch.leases):
-            raise _LaunchFailed
-
-    def _idle(self, busy: bool) -> None:
-        metrics.increment("tenantfair_worker_events_total", event="idle")
-        self._regular_pause()
-        if self._until_idle and not busy and not self._requested and self._availability.allows_claims:
+        taken = self.threads.take(len(batch.leases))
+        started = self._launch(batch.leases[:taken], asked_at)
+        self.threads.count_starts(taken, started)
+        if taken < len(batch.leases):
+            self._give_back(batch.leases[taken:])
+        if self.threads.pool.tasks_left == 0:
             self.stop()
+        if started < taken:
+            raise _Pause
 
     def _regular_pause(self) -> None:
         """Wait a random part of the interval."""
@@ -286,8 +287,7 @@ class Dispatcher:
                     " default_transaction_isolation = 'read committed'"
                 )
             )
-            return
-        if refusal.reason in _POLICY_REASONS:
+        elif refusal.reason in _POLICY_REASONS:
             self._log(logging.WARNING, "claim_refused", "Claims are refused: %s", refusal.reason)
             self._check_again()
         elif refusal.reason == "read_only_transaction":
@@ -315,24 +315,27 @@ class Dispatcher:
             self._check_again()
         self._back_off()
 
-    def _check_again(self) -> None:
+    def _check_again(self) -> bool:
         try:
             self._prepare()
         except (ConfigurationError, InactiveEngine, SchemaMismatch) as error:
             self._give_up(error)
         except Error as error:
             self._log(logging.WARNING, "verify_failed", "The schema cannot be verified now: %s", error)
+        else:
+            self.fatal = None
+            return True
+        return False
 
     def _give_up(self, error: TenantFairError) -> None:
         # Log it now with its remedy, because running tasks may take long or be cut off.
-        self._log(logging.CRITICAL, "domain_unfit", "No more is claimed: %s", error)
+        if self.fatal is None:
+            self._log(logging.CRITICAL, "domain_unfit", "No more is claimed: %s", error)
         self.fatal = error
-        self.stop()
+        self._on_unfit()
 
     def _log(
         self, level: int, event: str, message: str, *arguments: object, exc_info: bool | None = None
     ) -> None:
-        log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=self._extra(event))
-
-    def _extra(self, event: str) -> dict[str, Any]:
-        return {"event": event, "worker_id": self._worker_id}
+        extra = {"event": event, "worker_id": self._worker_id}
+        log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)

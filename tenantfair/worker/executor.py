@@ -17,6 +17,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -47,7 +48,7 @@ class _Slot:
     """What a thread hands to the thread that replaces it."""
 
     number: int
-    # How many recoveries of the database its sessions are newer than.
+    # How many recoveries of the databases its sessions are newer than.
     recoveries: int = 0
     connections: TaskConnections = field(default_factory=TaskConnections)
     caches: SharedCaches = field(default_factory=SharedCaches)
@@ -60,10 +61,15 @@ class Executor:
     """
 
     def __init__(
-        self, *, using: str, worker_id: str, on_outcome: OnOutcome, recoveries: Callable[[], int] = lambda: 0
+        self,
+        *,
+        worker_id: str,
+        on_outcome: OnOutcome,
+        recoveries: Callable[[], int] = lambda: 0,
+        naming_database: Callable[[str], AbstractContextManager[object]] = nullcontext,
     ) -> None:
         self._recoveries = recoveries
-        self._using = using
+        self._naming_database = naming_database
         self._worker_id = worker_id
         self._on_outcome = on_outcome
         self._lock = threading.Lock()
@@ -125,11 +131,15 @@ class Executor:
         slot = slot or _Slot(number)
         held = first or self._next()
         while held is not None:
-            tenant_id = held.lease.tenant_id
-            self._run(held, slot)
+            tenant_id, using = held.lease.tenant_id, held.using
+            with self._naming_database(held.using):
+                self._run(held, slot)
             if (held := self._next()) is None:
                 break
-            is_same_tenant = tenant_id is not None and tenant_id == held.lease.tenant_id
+            is_same_tenant = tenant_id is not None and (tenant_id, using) == (
+                held.lease.tenant_id,
+                held.using,
+            )
             if not is_same_tenant and not watch.is_clean():
                 if self._hand_over(slot, held):
                     return
@@ -185,7 +195,7 @@ class Executor:
                 slot.connections.before_task()
                 outcome = execute(
                     held.lease,
-                    using=self._using,
+                    using=held.using,
                     worker_id=self._worker_id,
                     monitor=held.monitor,
                     caches=slot.caches,

@@ -3,6 +3,8 @@
 A lease occupies one of the worker's threads from launch until its task has ended and its outcome is
 being stored, as a rule until that was tried. It is renewed until the outcome is settled, which may be later
 when a row is locked.
+
+The count is per database, and limits its claims. Other databases may use a thread once its task has ended.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from uuid import UUID
 
+from django.db import DEFAULT_DB_ALIAS
+
 from tenantfair.claim.base import Lease
 from tenantfair.execution import LeaseMonitor
 
@@ -23,6 +27,7 @@ class HeldLease:
     """One lease held here. `row` is its row in the table shared with the watchdog, if there is one."""
 
     lease: Lease
+    using: str
     monitor: LeaseMonitor
     row: int | None = None
     taken_at: float = field(default_factory=time.monotonic)
@@ -37,7 +42,7 @@ class HeldLease:
 
 
 class HeldLeases:
-    """The leases that a worker holds; safe to use from any thread.
+    """The leases that a worker holds on one database; safe to use from any thread.
 
     Keyed by claim token, not by run: a worker may claim a run again that it has lost but not yet let go of.
     `on_freed` is called, outside the lock, whenever a thread has become free; `on_settled_late` when leases
@@ -48,6 +53,7 @@ class HeldLeases:
         self,
         *,
         threads: int,
+        using: str = DEFAULT_DB_ALIAS,
         write_row: Callable[[int, Lease | None], None] | None = None,
         write_deadline: Callable[[int, float], None] | None = None,
         excuses: Callable[[Lease, float, BaseException], bool] = lambda lease, began, error: False,
@@ -56,6 +62,7 @@ class HeldLeases:
     ) -> None:
         self.draining = threading.Event()
         self._threads = threads
+        self._using = using
         self._write_row = write_row
         self._write_deadline = write_deadline
         self._excuses = excuses
@@ -73,7 +80,7 @@ class HeldLeases:
 
     def take_all(self, leases: Iterable[Lease]) -> list[HeldLease]:
         """Hold each of `leases` and occupy a thread with it."""
-        taken = [HeldLease(lease=lease, monitor=self._monitor(lease)) for lease in leases]
+        taken = [HeldLease(lease=lease, using=self._using, monitor=self._monitor(lease)) for lease in leases]
         with self._changed:
             for held in taken:
                 self._held[held.lease.claim_token] = held

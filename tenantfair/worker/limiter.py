@@ -136,7 +136,8 @@ class Limiter:
                 if (thread := held.monitor.control.thread) is not None:
                     disconnect(thread)
             # All are decided before one is stored: a run that is given back can start elsewhere at once.
-            outcomes = list(map(self._outcome, taken, errors))
+            with self._config.naming_database():
+                outcomes = list(map(self._outcome, taken, errors))
             # The process may end as soon as the last outcome is stored.
             flush_reports(_FLUSH_SECONDS)
             for held, outcome in zip(taken, outcomes, strict=True):

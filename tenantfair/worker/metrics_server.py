@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
 
 from prometheus_client import start_http_server
 from prometheus_client.registry import Collector
@@ -35,6 +36,8 @@ class MetricsServer:
         self._server.server_close()
 
 
-def open_server(address: tuple[str, int] | None, local: Collector, using: str | None) -> MetricsServer | None:
+def open_server(
+    address: tuple[str, int] | None, local: Collector, using: str | Iterable[str] | None
+) -> MetricsServer | None:
     """Return a server of the `local` metrics and of the gauges of `using`, if there is an address."""
     return None if address is None else MetricsServer(*address, local, DomainCollector(using=using))

@@ -28,7 +28,7 @@ def check_pools(config: WorkerConfig) -> None:
     for alias, database in connections.settings.items():
         if not database["OPTIONS"].get("pool") or (problem := _pool_problem(alias, config)) is None:
             continue
-        if alias in (config.using, DEFAULT_DB_ALIAS):
+        if alias in (*config.aliases, DEFAULT_DB_ALIAS):
             raise ConfigurationError(problem)
         _warn(config, problem)
 

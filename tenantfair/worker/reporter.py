@@ -58,6 +58,7 @@ class Reporter:
         leases: HeldLeases,
         log: ActivityLog,
         *,
+        idle_threads: Callable[[], int],
         is_listening: Callable[[], bool | None],
         is_draining: Callable[[], bool],
         on_drain_request: Callable[[], None],
@@ -66,6 +67,7 @@ class Reporter:
         self._connections = connections_of
         self._leases = leases
         self._log = log
+        self._idle_threads = idle_threads
         self._is_listening = is_listening
         self._is_draining = is_draining
         self._on_drain_request = on_drain_request
@@ -78,6 +80,7 @@ class Reporter:
         self._woken = threading.Event()
         # The last job on the row, once the worker has ended.
         self._farewell: Job | None = None
+        self._finish_by = 0.0
         self._thread = threading.Thread(target=self._run, name="tenantfair-reporter", daemon=True)
 
     def start(self) -> None:
@@ -89,14 +92,18 @@ class Reporter:
         self._woken.set()
 
     def finish(self, *, is_clean: bool) -> None:
-        """Store the remaining activity, delete the row if `is_clean`, and wait a moment for that."""
+        """Store the remaining activity, delete the row if `is_clean`, and end."""
         self._farewell = self._delete_row if is_clean else self._write_row
+        self._finish_by = time.monotonic() + (_CLEAN_EXIT_SECONDS if is_clean else _HASTY_EXIT_SECONDS)
         self.wake()
+
+    def join(self) -> None:
+        """Wait a moment for what `finish()` has asked for."""
         if self._thread.is_alive():
-            self._thread.join(_CLEAN_EXIT_SECONDS if is_clean else _HASTY_EXIT_SECONDS)
+            self._thread.join(max(0.0, self._finish_by - time.monotonic()))
 
     def _run(self) -> None:
-        with self._connections.own():
+        with self._config.naming_database(), self._connections.own():
             beat_at = prune_at = 0.0
             while self._farewell is None:
                 now = time.monotonic()
@@ -126,7 +133,7 @@ class Reporter:
             version=__version__,
             queues=None if config.queues is None else list(config.queues),
             threads=config.concurrency,
-            busy=config.concurrency - self._leases.free,
+            busy=config.concurrency - min(self._leases.free, self._idle_threads()),
             run_ids=[held.lease.run_id for held in self._leases.unconcluded()],
             is_listening=self._is_listening(),
             is_draining=self._is_draining(),

@@ -1,4 +1,4 @@
-"""The parts of one worker, wired together, with the threads they run in."""
+"""The parts of a worker that serve one database, wired together, with the threads they run in."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from tenantfair import metrics
 from tenantfair.claim.base import Lease
+from tenantfair.execution.connections import disconnect_waiting
 from tenantfair.logs import log_safely
-from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
@@ -21,58 +22,52 @@ from tenantfair.worker.availability import Availability
 from tenantfair.worker.completer import Completer
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.dispatcher import Dispatcher
-from tenantfair.worker.executor import Executor
 from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.limiter import Limiter
 from tenantfair.worker.listener import Listener
-from tenantfair.worker.metrics_server import open_server
 from tenantfair.worker.reporter import Reporter
 from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.shared import Shared
 from tenantfair.worker.timekeeper import Timekeeper
 from tenantfair.worker.watchdog import Ending, Watchdog
 
 logger = logging.getLogger("tenantfair.worker")
 
-_CLOSING_SECONDS: Final = 5.0
 _STALE_SECONDS: Final = 30.0
 # How soon a worker notices that the run of a task has been cancelled.
 _CHECK_SECONDS: Final = 1.0
+# These may be waiting for a connection, and have nothing left to lose.
 _MAY_BE_LEFT: Final = frozenset({"heartbeat", "listener", "timekeeper"})
 
 
 class Runtime:
-    """Starts, drains and stops the service threads.
-
-    `prepare` verifies and synchronises the domain; `on_ended` is called when a thread has ended, and when
-    the worker retires; `on_drain_request` when an operator has asked the worker to drain.
-    """
+    """Starts, drains and stops the service threads. `prepare` verifies and synchronises the domain."""
 
     def __init__(
         self,
         config: WorkerConfig,
         connections_of: WorkerConnections,
+        shared: Shared,
         *,
         prepare: Callable[[], None],
-        on_ended: Callable[[], None],
-        report: Callable[..., None],
-        on_drain_request: Callable[[], None] = lambda: None,
     ) -> None:
         self.config = config
-        self._on_ended = on_ended
+        self._shared = shared
         # Whether a service thread has died, so that the worker must exit.
         self.failed = False
-        # Since when the process is meant to end, whatever its tasks do.
-        self.retiring_since: float | None = None
         self.has_started_tasks = False
         self._threads: dict[str, threading.Thread] = {}
         self._beat_seconds = config.settings.heartbeat_seconds
         self._connections = connections_of
         self._activity = ActivityLog()
-        self.availability = Availability(connections_of, config.worker_id, on_renewed=self._poll)
+        self.availability = Availability(
+            connections_of, config.worker_id, on_renewed=self._poll, on_silent=self._free_threads
+        )
         self.watchdog = self._make_watchdog(connections_of) if Watchdog.supported else None
         self.leases = HeldLeases(
             threads=config.concurrency,
+            using=config.using,
             write_row=self.watchdog.write_row if self.watchdog else None,
             write_deadline=self.watchdog.write_deadline if self.watchdog and config.owns_process else None,
             excuses=self.availability.excuses,
@@ -97,38 +92,34 @@ class Runtime:
             counts_releases=config.settings.engine == "tenant_fair",
             poll_interval=config.interval,
             availability=self.availability,
-            report=report,
+            report=shared.report,
             on_stored=self._activity.settled,
-        )
-        self.executor = Executor(
-            using=config.using,
-            worker_id=config.worker_id,
-            on_outcome=self._conclude,
-            recoveries=lambda: self.availability.recoveries,
         )
         self.timekeeper = Timekeeper(config, connections_of, on_done=self._poll)
         self.limiter = Limiter(
             config,
             self.leases,
-            store=self.completer.put,
-            on_stuck=self.retire,
+            store=self._store,
+            on_stuck=shared.on_stuck,
             on_look=self.watchdog.alive if self.watchdog else lambda: None,
         )
         self.dispatcher = Dispatcher(
             connections_of=connections_of,
             free=lambda: self.leases.free,
             soon=lambda: self.leases.settling,
-            busy=lambda: self.timekeeper.is_busy or len(self.leases) > 0,
+            busy=shared.is_busy,
             launch=self.launch,
             prepare=prepare,
             interval=config.interval,
-            until_idle=config.until_idle,
-            limit=config.max_tasks,
+            threads=shared.threads,
+            give_back=self._give_back,
+            on_idle=partial(shared.on_idle, config.using) if config.until_idle else None,
+            on_unfit=shared.on_unfit,
             availability=self.availability,
             queues=config.queues,
             reserve=config.reserve,
             worker_id=config.worker_id,
-            report=report,
+            report=shared.report,
             on_poisoned=self._activity.poisoned,
         )
         self._listener: Listener | None = None
@@ -147,15 +138,14 @@ class Runtime:
             connections_of,
             self.leases,
             self._activity,
+            idle_threads=lambda: shared.threads.idle,
             is_listening=lambda: self._listener.hears.is_set() if self._listener else None,
-            is_draining=lambda: self.dispatcher.stopping,
-            on_drain_request=on_drain_request,
+            is_draining=lambda: self.dispatcher.stopping or self.dispatcher.fatal is not None,
+            on_drain_request=shared.on_drain_request,
         )
-        self._metrics_server = open_server(config.metrics_address, LocalCollector(), config.using)
 
     def start(self) -> None:
         """Start all threads, and the watchdog process."""
-        metrics.connect()
         self.check_watchdog()
         services: dict[str, Callable[[], None]] = {
             "heartbeat": self.heartbeat.run,
@@ -172,7 +162,6 @@ class Runtime:
             )
             self._threads[name].start()
         self.reporter.start()
-        metrics.increment("tenantfair_worker_events_total", event="started")
 
     def launch(self, leases: Sequence[Lease], asked_at: float) -> int:
         """Start `leases`, claimed since `asked_at`, and return how many; the others are given back.
@@ -184,7 +173,7 @@ class Runtime:
         late = time.monotonic() - asked_at > self.heartbeat.lease_seconds
         unstarted = [held for held in taken if late or not self._start(held)]
         for held in unstarted:
-            self._conclude(held, Released(held.lease, started=False), 0.0)
+            self.conclude(held, Released(held.lease, started=False), 0.0)
         # A lease that was taken over after it expired has no due time.
         observe(WAIT, [lease.waited for lease in leases if lease.work_class != "expired"])
         started = [held.lease for held in taken if held not in unstarted]
@@ -195,7 +184,7 @@ class Runtime:
         if self.dispatcher.stopping:
             return False
         try:
-            self.executor.launch(held)
+            self._shared.executor.launch(held)
         except RuntimeError:
             metrics.increment("tenantfair_worker_events_total", event="launch_error")
             log_safely(
@@ -210,70 +199,78 @@ class Runtime:
         self.has_started_tasks = True
         return True
 
-    def _conclude(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
+    def conclude(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
+        """Free the thread of a launched lease and store its outcome, unless the limiter has done so."""
         if held.conclude():
-            self.completer.put(held, outcome, seconds)
+            self._store(held, outcome, seconds)
 
-    def retire(self) -> None:
-        """Claim no more, because the process has to end."""
-        self.retiring_since = self.retiring_since or time.monotonic()
-        self.dispatcher.stop()
-        self._on_ended()
+    def _store(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
+        self._shared.threads.vacate()
+        self.completer.put(held, outcome, seconds)
+
+    def _give_back(self, leases: Sequence[Lease]) -> None:
+        for held in self.leases.take_all(leases):
+            if held.conclude():
+                self.completer.put(held, Released(held.lease, started=False), 0.0)
 
     def drain(self) -> None:
-        """Give back what has not begun, and let running tasks know that their thread is wanted back."""
-        if self.leases.draining.is_set():
-            return
-        metrics.increment("tenantfair_worker_events_total", event="draining")
+        """Let running tasks know that their thread is wanted back."""
         self.leases.draining.set()
         self.reporter.wake()
         self.timekeeper.stop()
-        for held in self.executor.take_unstarted():
-            self._conclude(held, Released(held.lease, started=False), 0.0)
 
     def wait_until_drained(self, seconds: float) -> bool:
         """Wait for the claim in flight and for the last lease to go; False when it took longer."""
         deadline = time.monotonic() + seconds
-        dispatcher = self._threads["dispatcher"]
-        dispatcher.join(seconds)
-        return not dispatcher.is_alive() and self.leases.wait_until_empty(
-            max(0.0, deadline - time.monotonic())
-        )
+        if not self._is_left_behind:
+            dispatcher = self._threads["dispatcher"]
+            dispatcher.join(seconds)
+            if dispatcher.is_alive():
+                return False
+        return self.leases.wait_until_empty(max(0.0, deadline - time.monotonic()))
 
-    def close(self, seconds: float = _CLOSING_SECONDS) -> bool:
-        """End all threads of a drained worker; False when one that a task may occupy lasts over `seconds`.
+    @property
+    def _is_left_behind(self) -> bool:
+        """Whether this is one of several databases, is down, and has no claim in flight to wait for."""
+        is_down = self.config.has_several and not self.availability.is_available
+        return is_down and not self.dispatcher.threads.is_claiming
 
-        Neither the listener nor the heartbeat, which may wait for a connection, has anything left to lose.
-        """
+    def stop(self) -> None:
+        """Let the service threads of a drained runtime end."""
         self.completer.stop()
         self.heartbeat.stop()
         self.timekeeper.stop()
         self.limiter.stop()
         if self._listener:
             self._listener.stop()
-        if self._metrics_server:
-            self._metrics_server.stop()
-        seconds = min(seconds, _CLOSING_SECONDS)
+
+    def join(self, seconds: float) -> bool:
+        """Wait for the service threads; False when one that has something to lose lasts over `seconds`."""
+        if self._is_left_behind:
+            return True
         deadline = time.monotonic() + seconds
-        ended = self.executor.stop(seconds)
-        for name in ("dispatcher", "completer", "limiter", "heartbeat", "listener", "timekeeper"):
-            if (thread := self._threads.get(name)) is None:
-                continue
+        for thread in self._threads.values():
             thread.join(max(0.0, deadline - time.monotonic()))
-            if name not in _MAY_BE_LEFT:
-                ended = ended and not thread.is_alive()
-        metrics.increment("tenantfair_worker_events_total", event="stopped")
-        return ended
+        return not any(self._threads[name].is_alive() for name in self._threads.keys() - _MAY_BE_LEFT)
+
+    def finish(self, *, is_clean: bool) -> None:
+        """End what must not outlive the worker, and have the last report written."""
+        self.limiter.stop()
+        self.timekeeper.stop()
+        if self.watchdog:
+            self.watchdog.stop()
+        self.reporter.finish(is_clean=is_clean)
 
     def check_watchdog(self) -> None:
         """Start the watchdog process if it does not run."""
         if self.watchdog:
-            self.watchdog.ensure_running()
+            with self.config.naming_database():
+                self.watchdog.ensure_running()
 
-    def close_watchdog(self) -> None:
-        """End the watchdog process."""
-        if self.watchdog:
-            self.watchdog.stop()
+    @property
+    def is_busy(self) -> bool:
+        """Whether a worker that ends when idle has to wait for this database."""
+        return self.timekeeper.is_busy or len(self.leases) > 0
 
     @property
     def healthy(self) -> bool:
@@ -286,6 +283,7 @@ class Runtime:
         return (
             self.availability.is_available
             and not self.dispatcher.failing
+            and self.dispatcher.fatal is None
             and not self._connections.is_stalled
             and time.monotonic() - oldest < _STALE_SECONDS
             and all(thread.is_alive() for name, thread in self._threads.items() if name not in optional)
@@ -294,9 +292,15 @@ class Runtime:
     def _poll(self) -> None:
         self.dispatcher.request()
 
+    def _free_threads(self) -> None:
+        """Make tasks fail that wait for this silent database, if other databases can use their threads."""
+        if self.config.has_several:
+            disconnect_waiting(self.config.using)
+
     def _serve(self, name: str, run: Callable[[], None]) -> None:
         try:
-            run()
+            with self.config.naming_database():
+                run()
         except BaseException:  # each loop survives what it can; what ends it must end the worker
             self.failed = True
             log_safely(
@@ -305,12 +309,20 @@ class Runtime:
                 "The thread %s has died; the worker ends",
                 name,
                 exc_info=True,
-                extra={"event": "service_died", "worker_id": self.config.worker_id},
+                extra={
+                    "event": "service_died",
+                    "worker_id": self.config.worker_id,
+                    "database": self.config.using,
+                },
             )
         finally:
-            self._on_ended()
+            self._shared.on_ended()
 
     def _make_watchdog(self, connections_of: WorkerConnections) -> Watchdog:
+        config, file = self.config, self._shared.ending_file
+        ending = Ending(
+            config.settings.stop_grace, config.using, config.supervisor_pid, file and file.fileno()
+        )
         return Watchdog(
             # Twice as many as tasks: a settled run's row can be locked while its thread is taken again.
             rows=2 * self.config.concurrency,
@@ -318,8 +330,6 @@ class Runtime:
             params=lambda: connections_of.params(self.config.using),
             session_settings=connections_of.session_settings,
             deadline_seconds=connections_of.deadline_seconds / 2,
-            ending=Ending(self.config.settings.stop_grace, self.config.using, self.config.supervisor_pid)
-            if self.config.owns_process
-            else None,
+            ending=ending if config.owns_process else None,
             worker_id=self.config.worker_id,
         )

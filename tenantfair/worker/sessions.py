@@ -24,7 +24,7 @@ from tenantfair import metrics
 from tenantfair.conf import get_settings
 from tenantfair.db import dedicated, prepared, sqlstates
 from tenantfair.db.deadlines import STALL_SECONDS, Deadline
-from tenantfair.logs import log_safely
+from tenantfair.logs import log_safely, naming_database
 from tenantfair.sql import load
 
 logger = logging.getLogger("tenantfair.worker")
@@ -63,8 +63,9 @@ def _host_options(alias: str) -> Mapping[str, Any]:
 class WorkerConnections:
     """Opens the worker's connections to `alias` and, for listening, to others."""
 
-    def __init__(self, alias: str, worker_id: str) -> None:
+    def __init__(self, alias: str, worker_id: str, *, is_one_of_several: bool = False) -> None:
         self.alias = alias
+        self._is_one_of_several = is_one_of_several
         self._worker_id = worker_id
         self._with_server_options = True
         self._prepares = False
@@ -212,4 +213,6 @@ class WorkerConnections:
 
     def _warn(self, event: str, message: str, *arguments: object) -> None:
         extra = {"event": event, "worker_id": self._worker_id}
-        log_safely(logger, logging.WARNING, message, *arguments, extra=extra)
+        # The thread that watches the deadlines serves all databases.
+        with naming_database(self.alias, in_message=self._is_one_of_several):
+            log_safely(logger, logging.WARNING, message, *arguments, extra=extra)

@@ -122,7 +122,7 @@ class Supervisor:
         until_idle: bool = False,
         health_file: Path | None = None,
         metrics_address: tuple[str, int] | None = None,
-        using: str | None = None,
+        using: Sequence[str] | None = None,
     ) -> None:
         self._slots = [_Slot(number) for number in range(1, processes + 1)]
         self._command = command
@@ -220,6 +220,9 @@ class Supervisor:
         if code == EXIT_DRAINED:
             slot.failures, slot.healthy_at = 0, now
             slot.is_done = self._until_idle and not child.report.is_retiring
+        elif child.report.is_incomplete:
+            slot.is_done = True
+            self._codes.add(code if code in (EXIT_UNDRAINED, EXIT_UNFIT) else EXIT_FORCED)
         elif not self._is_stopping:
             if now - child.started_at > _STABLE_SECONDS:
                 slot.failures = 0

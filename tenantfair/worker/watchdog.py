@@ -41,6 +41,8 @@ class Ending(NamedTuple):
     grace: float
     using: str
     supervisor: int | None
+    # The descriptor of a file that the watchdogs of all the worker's databases share.
+    shared_file: int | None = None
 
 
 class Watchdog:
@@ -138,12 +140,13 @@ class Watchdog:
         configuration = self._configuration()
         self._told_until = time.monotonic() + self._interval
         command = [sys.executable, "-P", str(Path(watchdog_process.__file__))]
+        shared_file = self._ending.shared_file if self._ending else None
         try:
             self._process = subprocess.Popen(  # noqa: S603 - our own file
                 command,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
-                pass_fds=[self._file.fileno()],
+                pass_fds=[self._file.fileno(), *([] if shared_file is None else [shared_file])],
                 # Signals meant for the worker must not reach it, or leases would end with the first of them.
                 start_new_session=True,
             )

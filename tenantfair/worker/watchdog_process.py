@@ -9,6 +9,7 @@ Renewals are fenced by run id and claim token: a stale or half written row of th
 
 Where the worker owns its process, this also ends it when it stays frozen a grace past a task's time limit or
 cancellation. Only then is Django set up here, to record the outcomes that the worker no longer can.
+A worker has a watchdog for each database. The one that ends it tells the others; each records its own runs.
 """
 
 import json
@@ -112,6 +113,15 @@ class _Watch:
         sys.path[:] = configuration["path"]
 
     def run(self) -> None:
+        self._watch()
+        shared_file = self._ending.get("shared_file")
+        if shared_file is not None and os.fstat(shared_file).st_size and self._rows():
+            # Another watchdog has ended the worker.
+            now = time.monotonic()
+            self._query(self._sql)
+            self._record_outcomes(self._load_settle(), now)
+
+    def _watch(self) -> None:
         used = cpu_time(self._worker)
         due = time.monotonic() + self._interval
         while os.getppid() == self._worker:
@@ -157,6 +167,8 @@ class _Watch:
         if self._time(ALIVE_AT) != self._alive_at:
             return  # it runs again, and stops its tasks by itself
         self._say("a task holds the GIL past a time limit or a cancellation; ending the process")
+        if self._ending["shared_file"] is not None:
+            os.write(self._ending["shared_file"], b".")
         if self._ending["supervisor"] is None:
             # The worker's end of the pipe closes when its process is replaced.
             give_up_at = time.monotonic() + _REPLACE_SECONDS
@@ -164,6 +176,10 @@ class _Watch:
                 self._signal(REPLACE_SIGNAL)
         if self._lines.open:
             self._signal(signal.SIGKILL)
+        self._record_outcomes(settle, now)
+
+    def _record_outcomes(self, settle: Callable[..., None] | None, now: float) -> None:
+        """Record an outcome for each run of the ended worker, and exit."""
         if settle is not None:
             rows = self._rows()
             settle(

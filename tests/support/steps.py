@@ -57,7 +57,7 @@ class Slot:
         self._through = through
         self._outcomes: SimpleQueue[Outcome] = SimpleQueue()
         self.executor = Executor(
-            using="default", worker_id="slot", on_outcome=lambda _, outcome, __: self._outcomes.put(outcome)
+            worker_id="slot", on_outcome=lambda _, outcome, __: self._outcomes.put(outcome)
         )
 
     def outcome(self, function: Callable[[], Any], tenant_id: str | None = "acme") -> Outcome:

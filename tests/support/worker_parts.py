@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -18,6 +19,7 @@ from tenantfair.worker.completer import Completer
 from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.threads import ThreadPool
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
 # Long enough that whatever a test sees happen was asked for, and not the timer's doing.
@@ -82,7 +84,15 @@ def logging_that_raises(name: str) -> Iterator[None]:
 class Bench:
     """A dispatcher with `threads` threads whose launches the test sees, and ends, one by one."""
 
-    def __init__(self, *, threads: int, interval: float = NEVER, **options: Any) -> None:
+    def __init__(
+        self,
+        *,
+        threads: int,
+        interval: float = NEVER,
+        until_idle: bool = False,
+        limit: int | None = None,
+        **options: Any,
+    ) -> None:
         self.threads = threads
         self.live: list[Lease] = []
         self.launched: list[Lease] = []
@@ -95,6 +105,8 @@ class Bench:
             launch=self._launch,
             prepare=lambda: None,
             interval=interval,
+            threads=ThreadPool(sys.maxsize, limit),
+            on_idle=(lambda _: self.dispatcher.stop()) if until_idle else None,
             **options,
         )
         self._polled = threading.Event()

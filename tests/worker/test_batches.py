@@ -312,7 +312,7 @@ def test_tasks_that_wait_for_each_other_all_run_at_once(monkeypatch: pytest.Monk
         return Completed(lease, None)
 
     monkeypatch.setattr(executor, "execute", meet)
-    runner = Executor(using="default", worker_id="meets", on_outcome=lambda *_: ended.release())
+    runner = Executor(worker_id="meets", on_outcome=lambda *_: ended.release())
 
     for _ in range(3):
         for _ in range(8):
@@ -337,7 +337,7 @@ def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pyte
         return Completed(lease, None)
 
     monkeypatch.setattr(executor, "execute", execute)
-    runner = Executor(using="default", worker_id="busy", on_outcome=lambda *_: ended.release())
+    runner = Executor(worker_id="busy", on_outcome=lambda *_: ended.release())
 
     for _ in range(3):
         runner.launch(holding())
@@ -352,7 +352,7 @@ def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pyte
 
 
 def test_what_no_thread_has_taken_up_can_be_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner = Executor(using="default", worker_id="drains", on_outcome=lambda *_: None)
+    runner = Executor(worker_id="drains", on_outcome=lambda *_: None)
     monkeypatch.setattr(runner, "_next", lambda: None)
     launched = [holding() for _ in range(3)]
     for one in launched:

@@ -134,7 +134,10 @@ def test_locked_tables_delay_no_work_and_lose_no_count(caplog):
             stack.enter_context(running(mine := worker()))
             for run in runs:
                 until_completed(run)
-            until(lambda: len(mine._runtime.reporter._failing) == 3, "each kind of report has failed")
+            until(
+                lambda: len(mine._runtimes.running["default"].reporter._failing) == 3,
+                "each kind of report has failed",
+            )
             until(lambda: mine.is_healthy, "the worker is healthy")
         until(lambda: total("completed") == 3 and WorkerStatus.objects.exists(), "the reports arrive")
     assert total("starts") == 3
@@ -150,7 +153,7 @@ def test_a_report_that_hangs_does_not_keep_the_worker_from_ending(monkeypatch):
     assert mine.run() == 0
 
     until_completed(run)
-    thread = mine._runtime.reporter._thread
+    thread = mine._runtimes.running["default"].reporter._thread
     assert thread.is_alive()
     GATES["report"].set()
     thread.join(LONGEST_WAIT_SECONDS)
@@ -185,7 +188,10 @@ def test_a_role_without_rights_works_and_is_told_the_grant_once(monkeypatch, cap
             monkeypatch.setitem(connection.settings_dict["OPTIONS"], "assume_role", "unreported")
             with running(mine := worker()):
                 until_completed(quick_run())
-                until(lambda: len(mine._runtime.reporter._failing) == 3, "each kind of report has failed")
+                until(
+                    lambda: len(mine._runtimes.running["default"].reporter._failing) == 3,
+                    "each kind of report has failed",
+                )
                 until(lambda: mine.is_healthy, "the worker is healthy")
                 (said,) = (text for text in caplog.messages if "may not report" in text)
                 cursor.execute(said[said.index("GRANT") :])

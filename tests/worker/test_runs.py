@@ -324,9 +324,7 @@ def test_a_lease_that_cannot_be_started_is_released_and_claimed_again(
 def test_an_attempt_that_leaves_no_outcome_is_one_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     """As when tidying up after a task fails in a way that nobody thought of."""
     outcomes: SimpleQueue[runs.Outcome] = SimpleQueue()
-    running = Executor(
-        using="default", worker_id="lost", on_outcome=lambda holding, outcome, seconds: outcomes.put(outcome)
-    )
+    running = Executor(worker_id="lost", on_outcome=lambda holding, outcome, seconds: outcomes.put(outcome))
 
     def fail(lease: Any, **options: Any) -> None:
         raise SystemExit("around the task")
@@ -351,7 +349,6 @@ def test_nothing_that_logging_raises_keeps_an_outcome_or_a_thread_back(
 ) -> None:
     outcomes: SimpleQueue[runs.Outcome] = SimpleQueue()
     running = Executor(
-        using="default",
         worker_id="spoilt",
         on_outcome=lambda holding, outcome, seconds: outcomes.put(outcome),
     )
@@ -477,18 +474,13 @@ def test_a_look_at_the_domain_waits_for_no_lock_without_a_bound(
     other.execute("LOCK TABLE tenantfair_policy IN ACCESS EXCLUSIVE MODE")
 
     with pytest.raises(OperationalError, match="lock timeout"):
-        Worker()._boot.prepare()
+        Worker()._runtimes.boots["default"].prepare()
 
 
 def runtime_of(worker: Worker) -> Runtime:
     """Return the parts of a worker that has not started."""
-    return Runtime(
-        worker.config,
-        WorkerConnections(worker.config.using, worker.config.worker_id),
-        prepare=lambda: None,
-        on_ended=lambda: None,
-        report=lambda event, **_: None,
-    )
+    connections_of = WorkerConnections(worker.config.using, worker.config.worker_id)
+    return Runtime(worker.config, connections_of, worker._runtimes.shared, prepare=lambda: None)
 
 
 def test_what_was_claimed_longer_ago_than_the_domains_lease_is_given_back_unstarted() -> None:
@@ -504,7 +496,7 @@ def test_what_was_claimed_longer_ago_than_the_domains_lease_is_given_back_unstar
     until(lambda: runs.get(lease.run_id).state == "ready", "the run is given back")
     runtime.completer.stop()
     ended.result(timeout=LONGEST_WAIT_SECONDS)
-    runtime.close_watchdog()
+    runtime.finish(is_clean=True)
     assert Run.objects.get().claim_attempts == 0
 
 
@@ -537,7 +529,7 @@ def test_the_alias_to_listen_on_leads_to_the_domain_of_the_settings_alone(
 
     runtime = runtime_of(Worker(using=using))
     assert runtime._listener is not None
-    runtime.close_watchdog()
+    runtime.finish(is_clean=True)
 
     assert runtime._listener.alias == listens_on
 

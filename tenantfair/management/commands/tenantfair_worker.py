@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from argparse import RawDescriptionHelpFormatter
+from collections.abc import Iterable
 from typing import Any, Final
 
 from django.conf import settings as django_settings
@@ -25,7 +26,9 @@ from tenantfair.worker.supervisor import Supervisor
 _SWITCH_SECONDS: Final = 0.001
 
 HELP: Final = """\
-Claim runs of one fairness domain (one database and schema) and run them until told to stop.
+Claim runs and run them until told to stop.
+
+A worker serves all of tenantfair's databases unless --database names some. They share its threads in turn.
 
 A worker serves all queues unless --queue names some. A tenant's cap holds across all queues.
 
@@ -34,8 +37,8 @@ yield until --drain-timeout. A second signal ends the process at once.
 
 A task that does not stop at its time limit or after a cancel is ended with its process, which is replaced.
 
-Exit codes: 0 drained, 1 forced by a second signal or one of its own threads has died, 2 wrong usage, 75 tasks
-still ran at the drain timeout, 78 settings or a schema that do not fit.
+Exit codes: 0 drained, 1 forced by a second signal, one of its own threads has died or --batch could not reach
+a database, 2 wrong usage, 75 tasks still ran at the drain timeout, 78 settings or a schema that do not fit.
 """
 
 
@@ -77,11 +80,7 @@ class Command(BaseCommand):
         if (link := SupervisorLink.inherited()) is not None:
             self._link = link
             options |= link.options
-        alias = options["database"]
-        if alias is not None and alias not in django_settings.DATABASES:
-            raise CommandError(
-                f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE
-            )
+        options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
         if options["reload"] is None:
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
@@ -224,6 +223,19 @@ class Command(BaseCommand):
         else:
             message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
         exiting.exit_now(code, lambda: self.stderr.write(message))
+
+
+def _aliases(given: str | Iterable[str] | None) -> list[str] | None:
+    """Return the aliases of `--database`, which `call_command()` may pass on as one string."""
+    if given is None:
+        return None
+    aliases = [given] if isinstance(given, str) else list(given)
+    for alias in aliases:
+        if alias not in django_settings.DATABASES:
+            raise CommandError(
+                f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE
+            )
+    return aliases or None
 
 
 def _require_settings() -> None:

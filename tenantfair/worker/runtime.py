@@ -321,7 +321,7 @@ class Runtime:
     def _make_watchdog(self, connections_of: WorkerConnections) -> Watchdog:
         config, file = self.config, self._shared.ending_file
         ending = Ending(
-            config.settings.stop_grace, config.using, config.supervisor_pid, file and file.fileno()
+            config.settings.stop_grace, config.using, config.supervisor_pid, file.fileno() if file else None
         )
         return Watchdog(
             # Twice as many as tasks: a settled run's row can be locked while its thread is taken again.

@@ -48,14 +48,15 @@ def aliases(using: str | None = None) -> tuple[str, ...]:
 def known(alias: str) -> str:
     """Return `alias`; raise `UnknownDatabase` if DATABASES is set and neither it nor a backend names it."""
     listed = get_settings().databases
-    if listed and alias not in listed and alias not in _backends_aliases():
+    if listed and alias not in listed and alias not in backends_aliases().values():
         raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(listed)}")
     return alias
 
 
-def _backends_aliases() -> list[object]:
-    entries = getattr(django_settings, "TASKS", {}).values()
-    return [entry.get("OPTIONS", {}).get("database") for entry in entries]
+def backends_aliases() -> dict[str, object]:
+    """Return the database of each task backend that has one of its own, by the backend's alias."""
+    entries = getattr(django_settings, "TASKS", {}).items()
+    return {name: alias for name, entry in entries if (alias := entry.get("OPTIONS", {}).get("database"))}
 
 
 def for_tenant(scope_key: str | None, using: str | None = None) -> str:

@@ -116,8 +116,15 @@ class _Move:
         holds.check(route, source, target)
         self._has_begun = source is not None and source.moved_to == route.target
         self.result = MoveResult(held=target is not None and target.moving_from == route.source)
-        if not self._has_begun and (tables := self._referring_tables()):
+        if self._has_begun:
+            return
+        if tables := self._referring_tables():
             raise transfer.reference_error(route, set(tables))
+        bound = [name for name, alias in databases.backends_aliases().items() if alias == route.source]
+        if route.unfinished(route.source).filter(backend__in=bound).exists():
+            raise MoveRefused(
+                f"the tenant has runs of a backend that reads only the database {route.source!r}"
+            )
 
     def rehearse(self) -> MoveResult:
         """Count what would be moved and waited for."""

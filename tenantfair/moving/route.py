@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+from django.db import connections
 from django.db.models import Q, QuerySet
 
 from tenantfair import audit, policy
@@ -73,4 +74,7 @@ def state_of(row: Partition | None) -> dict[str, Any]:
 def transaction_on(alias: str) -> Iterator[None]:
     """Open a transaction with short waits for locks: no server can detect a deadlock across two databases."""
     with audit.attributed(alias), short_lock_waits(alias, alone=True):
+        with connections[alias].cursor() as cursor:
+            # A mover whose host vanishes must not keep the tenant's partition locked.
+            cursor.execute("SET LOCAL idle_in_transaction_session_timeout = '60s'")
         yield

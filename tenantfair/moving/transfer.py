@@ -117,7 +117,7 @@ def _deliver(route: Route) -> dict[str, Any] | None:
         if receipt.get("batch") == batch["id"]:
             return receipt
         keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
-        reset: rows.Row = {"moving_to": None} | ({} if keeps_slots else {"tenant_admitted_at": None})
+        reset: rows.Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
         for chosen in _chunks(batch["runs"], _WHOLE_RUNS):
             rows.insert(Run, [row | reset for row in rows.export(_runs(route, chosen))], route.target)
         rows.insert(PeriodicTask, batch["periodic_tasks"], route.target)

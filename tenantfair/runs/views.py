@@ -128,7 +128,10 @@ def views(queryset: QuerySet[Run]) -> list[RunView]:
 
 def _columns(queryset: QuerySet[Run], *others: str) -> QuerySet[Any, Any]:
     # The model has a column named state as well, so the derived state travels under another name.
-    return queryset.values(*_STORED, *others, saved_state=F("state"), derived=STATE_EXPRESSION)
+    rows: QuerySet[Any, Any] = queryset.values(
+        *_STORED, *others, saved_state=F("state"), derived=STATE_EXPRESSION
+    )
+    return rows
 
 
 def database_now(alias: str) -> datetime:

@@ -11,6 +11,7 @@ from typing import Final
 
 from tenantfair import databases
 from tenantfair.moving import forwarding
+from tenantfair.worker.backoff import is_logged
 
 _ROUND_SECONDS: Final = 2.0
 
@@ -23,23 +24,29 @@ class Forwarder:
         self._start = start
         self._round: Future[None] | None = None
         self._next_at = 0.0
+        self._failures = 0
 
     @property
     def is_sending(self) -> bool:
-        """Whether a round has begun and not ended."""
-        return self._round is not None and not self._round.done()
+        """Whether a round has begun, and `collect()` has not seen its end."""
+        return self._round is not None
+
+    def collect(self) -> None:
+        """Note the end of a round, and raise its error if that is to be logged."""
+        if self._round is not None and self._round.done():
+            ended, self._round = self._round, None
+            self._failures = 0 if ended.exception() is None else self._failures + 1
+            if is_logged(self._failures):
+                ended.result()
 
     def step(self) -> float:
-        """Begin a round if it is due, and return the seconds until the next. Raises the last one's error."""
+        """Begin a round if it is due, and return the seconds until the next."""
         if len(databases.aliases()) == 1:
             return math.inf
+        self.collect()
         if (wait := self._next_at - time.monotonic()) > 0:
             return wait
         self._next_at = time.monotonic() + _ROUND_SECONDS
-        if not self.is_sending:
-            ended, self._round = self._round, None
-            if routes := forwarding.pending(self._using):
-                self._round = self._start(partial(forwarding.forward, routes))
-            if ended is not None:
-                ended.result()
+        if self._round is None and (routes := forwarding.pending(self._using)):
+            self._round = self._start(partial(forwarding.forward, routes))
         return _ROUND_SECONDS

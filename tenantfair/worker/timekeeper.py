@@ -38,7 +38,12 @@ _BATCH_PAUSE: Final = 0.02
 _DEADLINE_SECONDS: Final = 120.0
 # How long after the worker's start, or after a failed step, the survey goes on.
 _SURVEY_DELAY: Final = 10.0
-_JOBS: Final = {"_prune": "Pruning", "_survey": "Surveying the tenants", "_forward": "Forwarding runs"}
+_JOBS: Final = {
+    "_prune": "Pruning",
+    "_survey": "Surveying the tenants",
+    "_forward": "Forwarding runs",
+    "_collect": "Forwarding runs",
+}
 
 
 def check_rights(config: WorkerConfig) -> None:
@@ -114,7 +119,7 @@ class Timekeeper:
                 break
         self._attempt(self._forward)
         while self._forwarder.is_sending and not self._stopped.wait(_BATCH_PAUSE):
-            pass
+            self._attempt(self._collect)
         wait = self._attempt(self._prune)
         while self._retention.is_pruning and not self._stopped.wait(wait):
             wait = self._attempt(self._prune)
@@ -146,6 +151,10 @@ class Timekeeper:
 
     def _forward(self) -> float:
         return self._forwarder.step()
+
+    def _collect(self) -> float:
+        self._forwarder.collect()
+        return math.inf
 
     def _prune(self) -> float:
         return self._retention.step()

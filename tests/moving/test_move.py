@@ -9,6 +9,7 @@ from io import StringIO
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
+from django.test import override_settings
 
 from tenantfair import policy, runs
 from tenantfair.exceptions import (
@@ -346,6 +347,10 @@ def test_a_move_that_cannot_work_writes_nothing(east, settings):
     refused(InvalidOption, target="default")
     refused(UnknownDatabase, target="nowhere")
     with transaction.atomic():
+        refused(MoveRefused)
+    with override_settings(
+        TASKS={"default": settings.TASKS["default"] | {"OPTIONS": {"database": "default"}}}
+    ):
         refused(MoveRefused)
     with scratch_alias("twin") as twin:
         also_listed(settings, twin)

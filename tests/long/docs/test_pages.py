@@ -168,6 +168,7 @@ COMMAND_NAMES = [
     "tenantfair_cancel",
     "tenantfair_retry",
     "tenantfair_remove_tenant",
+    "tenantfair_move",
     "tenantfair_leases",
     "tenantfair_prune",
     "tenantfair_health",

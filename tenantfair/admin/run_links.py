@@ -18,13 +18,14 @@ _STATES: Final = {
     "waiting": run_filters.DUE,
     "failed": run_filters.UNSUCCESSFUL,
     "awaiting_signal": "waiting",
+    "failed_only": "failed",
 }
 
 
 class Filters(TypedDict, total=False):
     """The filters of a link. None does not filter."""
 
-    # "running", "waiting" (due and not started), "failed" (with poisoned), "awaiting_signal" or a state.
+    # A key of `_STATES`, or a state. "waiting" is due and not started, and "failed" includes poisoned.
     state: str | None
     # A scope key: the empty one is the tenantless scope.
     tenant: str | None

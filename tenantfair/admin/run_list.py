@@ -15,7 +15,7 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.admin import paginator, run_slices
-from tenantfair.admin.run_filters import DUE, SCOPE, STATE, UNSUCCESSFUL, RunFilters
+from tenantfair.admin.run_filters import DUE, SCOPE, SEARCH, STATE, UNSUCCESSFUL, RunFilters
 from tenantfair.admin.run_slices import NEWEST_FIRST
 from tenantfair.db.plans import without_sorts
 from tenantfair.models import Run
@@ -23,6 +23,8 @@ from tenantfair.models.runs import FAILED_AT
 
 # How many index entries are looked at where an index holds more than the wanted rows.
 WINDOW: Final = 5_000
+# A search for the end of an id looks at the newest `WINDOW` runs, and at this many older ones of each state.
+_SEARCH_WINDOW: Final = 500
 
 _SLICES: Final = {
     "queued": run_slices.QUEUED,
@@ -61,12 +63,12 @@ class Selection:
 
     @property
     def warning(self) -> str:
-        """The words for a list that looked at only some runs."""
+        """The warning for a list that looked at only some runs; empty for a complete one."""
         text = gettext(
-            "This list may be incomplete: only %(window)d runs of each state were looked at."
-            " A search for a whole run id finds any run."
+            "This list may be incomplete: there are too many runs to look at them all. Choose a state or a"
+            " tenant to look further. A search for a whole run id finds any run."
         )
-        return text % {"window": WINDOW} if self.is_partial else ""
+        return text if self.is_partial else ""
 
 
 def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
@@ -90,7 +92,7 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
         with without_sorts(queryset.db):
             return _sift(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
     if not state:
-        return _sift(queryset, _newest_of_each_state(queryset, filters), filters, F("id").desc())
+        return _of_any_state(queryset, filters)
     rows = _source(queryset, state, filters)
     if state != "completed" and conditions.keys() <= {STATE, SCOPE}:
         columns = tuple(str(column) for column in rows.query.order_by)
@@ -114,12 +116,20 @@ def _needs_failure_index(filters: RunFilters) -> bool:
     return bool(filters.task or filters.since or filters.until)
 
 
-def _newest_of_each_state(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet[Run]]:
+def _of_any_state(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
+    """Select among the newest runs of each state."""
     # The slice of completed runs holds the cancelled ones too.
     states = (state for state in _SLICES if state not in {"failed", "poisoned", "cancelled"})
     found = (_source(queryset, state, filters) for state in states)
     newest = [rows if rows.query.order_by[-1] == "-id" else rows.reverse() for rows in found]
-    return [*newest, run_slices.failures(queryset, filters)]
+    sources = [*newest, run_slices.failures(queryset, filters)]
+    names, window = filters.conditions().keys(), WINDOW
+    if names == {SEARCH}:
+        sources = [queryset.order_by("-id"), *(rows[: _SEARCH_WINDOW + 1] for rows in sources)]
+    elif names == {SCOPE}:
+        # Every entry matches, so no source is read further than the pages reach.
+        window = paginator.DEPTH + 1
+    return _sift(queryset, sources, filters, F("id").desc(), window=window)
 
 
 def _sift(
@@ -129,12 +139,14 @@ def _sift(
     order: OrderBy,
     note: Any = "",
     continues_by: str = "",
+    window: int | None = None,
 ) -> Selection:
     """Select the runs that match among the first entries of each source, as many as the pages reach."""
+    window = window or WINDOW
     # A condition in WHERE would read on until enough rows match, so it is selected as a column.
     matches = ExpressionWrapper(Q(*filters.conditions().values()), BooleanField())
     first, *others = (
-        rows.values_list("pk", Value(number), matches, order.expression)[: WINDOW + 1]
+        rows.values_list("pk", Value(number), matches, order.expression)[: window + 1]
         for number, rows in enumerate(sources)
     )
     seen = [0] * len(sources)
@@ -143,7 +155,7 @@ def _sift(
     for pk, number, is_match, key in first.union(*others, all=True) if others else first:
         seen[number] += 1
         has_misses |= not is_match
-        if is_match and seen[number] <= WINDOW:
+        if is_match and seen[number] <= window:
             found[pk] = (key is None, key, pk)
     kept = sorted(found, key=found.__getitem__, reverse=order.descending)[: paginator.DEPTH + 1]
     return Selection(
@@ -151,7 +163,7 @@ def _sift(
         order=(order, "-id" if order.descending else "id"),
         note=note,
         # A full list that dropped no run says by itself where its pages end.
-        is_partial=max(seen) > WINDOW and (has_misses or len(kept) <= paginator.DEPTH),
+        is_partial=max(seen) > window and (has_misses or len(kept) <= paginator.DEPTH),
         continues_by=continues_by,
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -9,7 +10,9 @@ from typing import Final, Literal, NamedTuple
 
 from django.db import connections
 
+from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption, RunPoisoned
+from tenantfair.models.runs import FAILED_AT, HAS_FAILED, Run
 from tenantfair.monitoring._reports import send
 from tenantfair.runs._arguments import database
 from tenantfair.sql import statement
@@ -22,6 +25,7 @@ BUCKETS: Final = {"hour": (60, 60), "day": (1800, 48)}
 MAX_GROUPS: Final = 50
 # The error class under which poisoned runs are counted.
 POISONED: Final = f"{RunPoisoned.__module__}.{RunPoisoned.__qualname__}"
+_LATEST_FAILURES: Final = 1000
 _OTHER: Final = ("", "")
 # Two such names fit into an index entry, whatever their characters.
 _LONGEST_NAME: Final = 300
@@ -64,6 +68,26 @@ def series(period: Period, *, using: str | None = None) -> list[Point]:
     with connections[database(using)].cursor() as cursor:
         cursor.execute(statement("activity_series"), window)
         return [Point(*row) for row in cursor.fetchall()]
+
+
+def corrected_series(period: Period, *, using: str) -> list[Point]:
+    """Return `series(period)`, plus those of the latest failed runs that no worker has counted.
+
+    A reap, `testing.drain()` and a killed worker leave such runs.
+    """
+    points = series(period, using=using)
+    starts = [point.start for point in points]
+    failures = Run.objects.using(using).filter(HAS_FAILED).annotate(at=FAILED_AT).filter(at__gte=starts[0])
+    with index_scans_only(using):
+        times = failures.order_by("-at").values_list("at", flat=True)[:_LATEST_FAILURES]
+        stored = Counter(bisect_right(starts, at) - 1 for at in times)
+    # A worker may count a failure in the bucket after its own, so only the difference of the sums is added.
+    missing = stored.total() - sum(point.failed for point in points)
+    for index in sorted(stored):
+        added = max(min(stored[index] - points[index].failed, missing), 0)
+        points[index] = points[index]._replace(failed=points[index].failed + added)
+        missing -= added
+    return points
 
 
 def failure_groups(period: Period, *, limit: int = 20, using: str | None = None) -> list[FailureGroup]:

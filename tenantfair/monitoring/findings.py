@@ -128,7 +128,7 @@ def _failures(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     most, rise = thresholds.max_failures, thresholds.max_failure_rise
     if most is None and rise is None:
         return
-    points = activity.series("hour", using=figures.using)
+    points = activity.corrected_series("hour", using=figures.using)
     failed, finished = _outcomes(points[-RECENT_MINUTES:])
     message = f"Failed in the last {RECENT_MINUTES} minutes: {failed} of {finished} finished runs"
     if most is not None and failed > most:

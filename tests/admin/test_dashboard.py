@@ -11,7 +11,8 @@ from django.db import connection
 from django.test import Client
 from django.utils import timezone, translation
 
-from tenantfair import policy
+from tenantfair import policy, runs
+from tenantfair.admin.dashboard import tables
 from tenantfair.models import Run
 from tenantfair.monitoring import activity
 from tests.support.admin_pages import (
@@ -215,6 +216,56 @@ class TestFigures:
         assert {label: int(tile.value) for label, tile in found.items()} == expected
         assert {label: len(listed(staff, tile.url)) for label, tile in found.items()} == expected
 
+    @pytest.mark.parametrize("minutes", [1, 3 * 24 * 60], ids=["just now", "days ago"])
+    def test_dead_workers_and_failures_that_they_never_counted(self, staff: Client, minutes: int) -> None:
+        worker_status(seen_at=ago(seconds=90))
+        running("acme")
+        for tenant in ("acme", "acme", "globex"):
+            run_in("claimed", tenant_id=tenant)
+            due(tenant, minutes=2)
+        run_in("scheduled")
+        when = ago(minutes=minutes)
+        for task in ["shop.sync"] * 120 + ["shop.mail"] * 48:
+            run_in("failed", task_path=task, errors=TIMEOUT, finished_at=when)
+        for _ in range(2):
+            run_in("poisoned", task_path="shop.sync", errors=TIMEOUT, poisoned_at=when)
+
+        response = dashboard(staff)
+
+        kinds = {"no_worker", "expired_leases", *(["failures_rising"] if minutes == 1 else [])}
+        assert {alert.kind for alert in response.context["alerts"]} == kinds
+        assert [tiles(response)[name].value for name in ("running", "failed")] == ["4", "170"]
+        assert response.context["activity"]["charts"][1].value == ("170" if minutes == 1 else "0")
+        groups = re.findall(r"(\w+) \S*(TimeoutError|Poisoned) (\d+)", section(response, "failures").text)
+        assert groups == [
+            ("sync", "TimeoutError", "120"),
+            ("mail", "TimeoutError", "48"),
+            ("sync", "Poisoned", "2"),
+        ]
+        links = re.findall(r'href="([^"]*/run/\?state[^"]*)"[^>]*>(.*?)</a>', response.content.decode(), re.S)
+        counts = [(url, re.search(r"^\d+\b", Page(text).text)) for url, text in links]
+        shown = {html.unescape(url): int(count[0]) for url, count in counts if count}
+        assert len(shown) >= 11
+        assert {url: staff.get(url).context["cl"].result_count for url in shown} == shown
+
+    def test_a_retried_run_leaves_its_group_and_stays_in_the_chart(self, staff: Client) -> None:
+        failed("acme", "shop.sync", 3)
+        runs.retry(Run.objects.earliest("id").run_id)
+
+        response = dashboard(staff)
+
+        assert "TimeoutError 2" in section(response, "failures").text
+        assert response.context["activity"]["charts"][1].value == "3"
+
+    def test_many_failures_are_estimated_from_the_workers_counts(self, staff: Client, monkeypatch) -> None:
+        monkeypatch.setattr(tables, "LIVE_ROWS", 3)
+        failed("acme", "shop.sync", 5, minutes=9)
+        run_in("failed", task_path="shop.mail", errors=TIMEOUT, finished_at=ago(minutes=1))
+
+        text = section(dashboard(staff), "failures").text
+
+        assert re.findall(r"(\w+) TimeoutError (\S+)", text) == [("sync", "~5"), ("mail", "1+")]
+
     def test_waits_are_split_by_cause_with_the_longest_first(self, staff: Client) -> None:
         worker_status(busy=4)
         for tenant, hours in (("patient", 1), ("held", 2), ("capped", 3), ("older", 4)):
@@ -249,18 +300,10 @@ class TestFigures:
 
         assert re.findall(r"(\w+) TimeoutError (\d)", hour.text) == [("sync", "3")]
         assert re.findall(r"(\w+) TimeoutError (\d)", day.text) == [("mail", "4"), ("sync", "3")]
-        *_, runs, retry = hour.links
-        assert len(listed(staff, runs)) == 3
+        *_, group, retry = hour.links
+        assert len(listed(staff, group)) == 3
         assert "3 runs" in page_of(staff.get(retry)).text
         assert retry not in page_of(dashboard(person("view_partition", "view_run", name="reader"))).links
-
-    def test_poisoned_runs_are_found_from_their_group(self, staff: Client) -> None:
-        run = run_in("poisoned", poisoned_at=ago(minutes=1))
-        tally = activity.Tally()
-        tally.add_failure(run.task_path, activity.POISONED)
-        activity.record(tally)
-
-        assert listed(staff, section(dashboard(staff), "failures").links[-2]) == [run]
 
     def test_the_run_that_started_first_is_on_top(self, staff: Client) -> None:
         running("acme", 1)

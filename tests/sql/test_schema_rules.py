@@ -326,18 +326,19 @@ def test_each_run_is_in_exactly_one_index_of_its_scope(db: Session) -> None:
     """).fetchall()
     runs = {state: insert_run(db, "a", state) for state in STATES}
     found = {
-        state: [
+        state: {
             name
             for name, holds in predicates
             if db.execute(f"SELECT {holds} FROM tenantfair_run WHERE id = %s", [run]).fetchone()[0]
-        ]
+        }
         for state, run in runs.items()
     }
-    # Failed and cancelled runs also have an index of their own, by which they are listed per tenant.
-    extra = {"failed": ["unsuccessful"], "cancelled": ["unsuccessful"]}
+    # Runs that did not succeed have further indexes, which list them per tenant by id and by time of failure.
+    extra = {"failed": ["unsuccessful", "scope_failures"], "cancelled": ["unsuccessful"]}
+    extra |= {"poisoned": ["scope_failures"]}
     # The claim reads queued runs by queue and priority; everything else reads them by due time.
     extra |= {"queued": ["lane"], "scheduled": ["lane"]}
-    assert found == {state: [name, *extra.get(state, [])] for state, name in expected.items()}
+    assert found == {state: {name, *extra.get(state, [])} for state, name in expected.items()}
 
 
 @pytest.mark.django_db

@@ -1,10 +1,11 @@
-"""The banner: what is wrong now, each with a link to the page where it is mended."""
+"""The banner: what is wrong now, each with a link to the page that fixes it."""
 
 from __future__ import annotations
 
 from datetime import timedelta
 from typing import Final, Literal, NamedTuple
 
+from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
@@ -110,9 +111,10 @@ def _alert(problem: Problem, figures: Figures, links: Links) -> Alert | None:
             "%(runs)s runs failed in the last %(minutes)d minutes.",
             int(problem.value),
         ) % {"runs": number(int(problem.value)), "minutes": RECENT_MINUTES}
-        remedy, url = _("Show failed runs"), links.runs(state="failed", period="hour")
+        since = timezone.now().replace(second=0, microsecond=0) - timedelta(minutes=RECENT_MINUTES - 1)
+        remedy, url = _("Show failed runs"), links.runs(state="failed", period=(since, None))
     elif wait is None or not totals.live_workers:
-        # The default thresholds yield no other kind, and without a worker that is the one thing to mend.
+        # The default thresholds yield no other kind. Without a worker, a stall needs no alert of its own.
         return None
     elif problem.kind == "queue_unserved":
         headline = _("No worker serves the queue %s.") % quoted(wait.queue or "")

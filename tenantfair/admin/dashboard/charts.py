@@ -10,7 +10,7 @@ from django.utils.translation import gettext as _
 
 from tenantfair.admin.dashboard.plot import Column, Plot, clock_time, count_step, plot, time_step
 from tenantfair.admin.figures import Links, link, number
-from tenantfair.monitoring.activity import BUCKETS, Period, Point, series
+from tenantfair.monitoring.activity import BUCKETS, Period, Point, corrected_series
 
 _MINUTES_PER_TICK: Final = {"hour": 15, "day": 360}
 
@@ -28,7 +28,7 @@ class Chart(NamedTuple):
 
 def activity(period: Period, links: Links, *, using: str) -> dict[str, Any]:
     """Return the three charts of a period, and its rows with the newest first."""
-    points = series(period, using=using)
+    points = corrected_series(period, using=using)
     width = timedelta(seconds=BUCKETS[period][0])
     rows = [
         (
@@ -59,7 +59,7 @@ def _failures(points: list[Point], period: Period, links: Links) -> Chart:
     failed = [point.failed for point in points]
     finished = sum(failed) + sum(point.completed for point in points)
     note = _("%s %% of finished runs") % number_format(100 * sum(failed) / (finished or 1), 2)
-    url = links.runs(state="failed", period=period)
+    url = links.runs(state="failed", period=(points[0].start, None))
     return Chart("failures", _("Failures"), number(sum(failed)), url, note, _counts(points, failed, period))
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from datetime import datetime
 from typing import Any, Final
 
 from django.db.models import BooleanField, ExpressionWrapper, F
@@ -21,8 +22,8 @@ from tenantfair.display import printable
 from tenantfair.models import Run
 from tenantfair.models.leases import lease_has_expired
 from tenantfair.models.runs import FAILED_AT
-from tenantfair.monitoring import Figures
-from tenantfair.monitoring.activity import POISONED, FailureGroup, Period, failure_groups
+from tenantfair.monitoring import Count, Figures
+from tenantfair.monitoring.activity import POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 
 SHOWN: Final = 8
@@ -53,50 +54,47 @@ def shares(figures: Figures, links: Links) -> Table:
 
     Limited staff do not learn the number of threads: the parts are those of their own running runs.
     """
-    ranked = figures.rank("running", limit=SHOWN)
-    running = sum(tenant.running for tenant in figures.tenants)
-    threads = 0
+    counts = Counter({one.scope_key: one.running + int(one.counts["expired"]) for one in figures.tenants})
+    ranked = (+counts).most_common(SHOWN)
+    running, idle = counts.total(), 0
     if figures.among is None:
-        running, threads = max(running, int(figures.totals.running)), figures.totals.threads
-    whole = max(running, threads)
+        totals = figures.totals
+        running = max(running, int(totals.running) + int(totals.expired_leases))
+        idle = max(totals.threads - int(totals.running), 0)
 
     def row(label: str, count: int, url: str = "", *, is_idle: bool = False) -> dict[str, Any]:
-        percent = round(100 * count / whole)
+        percent = round(100 * count / (running + idle))
         return {"label": label, "count": link(number(count), url), "percent": percent, "is_idle": is_idle}
 
-    rows = [
-        row(links.tenant(one.scope_key), one.running, links.runs(state="running", tenant=one.scope_key))
-        for one in ranked
-    ]
-    if others := running - sum(tenant.running for tenant in ranked):
+    rows = [row(links.tenant(key), count, links.runs(state="running", tenant=key)) for key, count in ranked]
+    if others := running - sum(count for _key, count in ranked):
         rows.append(row(_("other tenants"), others, links.runs(state="running")))
-    if rows and threads > running:
-        rows.append(row(_("idle threads"), threads - running, is_idle=True))
+    if rows and idle:
+        rows.append(row(_("idle threads"), idle, is_idle=True))
     return {"rows": rows, "url": links.tenants_by("running"), "is_of_threads": figures.among is None}
 
 
 def failures(access: Access, links: Links, period: Period) -> Table:
-    """Return the most frequent pairs of task and error among the period's failures."""
-    if access.is_limited:
-        groups = _visible_failures(access, period)
-    else:
-        groups = failure_groups(period, limit=SHOWN, using=access.using)
+    """Return the most frequent pairs of task and error among the period's failures, or else earlier ones."""
+    groups = _failure_groups(access, period)
+    is_earlier = not groups
+    if is_earlier:
+        groups = _failure_groups(access, None)
     rows = []
-    for group in groups:
-        task, error = group.task_path, group.error_class
-        state, error_filter = ("poisoned", None) if error == POISONED else ("failed", error)
-        url = links.runs(state=state, task=task, error=error_filter, period=period)
+    for (task, error), (count, last_at) in sorted(groups.items(), key=lambda item: -int(item[1][0]))[:SHOWN]:
+        state, error_filter = ("poisoned", None) if error == POISONED else ("failed_only", error)
+        url = links.runs(state=state, task=task, error=error_filter, period=None if is_earlier else period)
         rows.append(
             {
                 "task": _task(task) if task else "",
                 "task_url": links.runs(state="failed", task=task),
                 "error": printable(error.removeprefix("builtins.")),
-                "count": link(number(group.count), url),
-                "last": moment(group.last_at),
-                "retry_url": "" if group.is_other else links.bulk("retry", state="failed", task=task),
+                "count": link(number(count), url),
+                "last": moment(last_at),
+                "retry_url": links.bulk("retry", state="failed", task=task) if task else "",
             }
         )
-    return {"rows": rows, "url": links.runs(state="failed")}
+    return {"rows": rows, "url": links.runs(state="failed"), "is_earlier": is_earlier and bool(rows)}
 
 
 def _task(path: str) -> SafeString:
@@ -105,15 +103,26 @@ def _task(path: str) -> SafeString:
     return format_html('<span class="tenantfair-quiet">{}{}</span><wbr>{}', module, dot, name)
 
 
-def _visible_failures(access: Access, period: Period) -> list[FailureGroup]:
-    """Group the newest failed runs that this user may see, because the roll-ups name no tenant."""
-    newest = run_slices.failures(access.runs, RunFilters(since=timezone.now() - PERIODS[period]))
+def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, str], tuple[Count, datetime]]:
+    """Return the number and the latest time of the failed runs for each task and error.
+
+    The latest runs are counted. If there are more, the workers' roll-ups give an estimate, except to limited
+    staff: the roll-ups include every tenant.
+    """
+    since = None if period is None else timezone.now() - PERIODS[period]
+    failed = run_slices.failures(access.runs, RunFilters(since=since))
+    latest = failed.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)[:LIVE_ROWS]
     times = defaultdict(list)
-    columns = newest.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)
-    for task, error, poisoned_at, at in columns[:LIVE_ROWS]:
+    for task, error, poisoned_at, at in latest:
         times[task, POISONED if poisoned_at else error or ""].append(at)
-    groups = [FailureGroup(*pair, len(each), max(each)) for pair, each in times.items()]
-    return sorted(groups, key=lambda group: -group.count)[:SHOWN]
+    if len(latest) < LIVE_ROWS:
+        return {pair: (Count(len(each)), max(each)) for pair, each in times.items()}
+    groups = {pair: (Count(len(each), "at_least"), max(each)) for pair, each in times.items()}
+    if period is not None and not access.is_limited:
+        for task, error, count, last_at in failure_groups(period, limit=SHOWN, using=access.using):
+            if count > len(times[task, error]):
+                groups[task, error] = (Count(count, "surveyed"), last_at)
+    return groups
 
 
 def longest_runs(access: Access, links: Links) -> Table:

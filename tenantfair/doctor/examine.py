@@ -14,6 +14,7 @@ from tenantfair import schema
 from tenantfair.conf import get_settings
 from tenantfair.doctor.bodies import changed_functions
 from tenantfair.doctor.kinds import UNCLAIMABLE
+from tenantfair.doctor.placement import misplaced_tenants, resident_tenants
 from tenantfair.doctor.report import EXAMPLES, Report, collect
 from tenantfair.doctor.tasks import named_tasks, unknown_tasks
 from tenantfair.sql import load
@@ -47,9 +48,10 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             database=alias, taken_at=None, findings=collect(_in_kind("schema", schema.problems(alias)))
         )
     with _snapshot(alias) as taken_at:
-        problems = schema.problems(alias)
+        # A report shows only the first examples, and a missing table says more than its migrations.
+        problems = sorted(schema.problems(alias), key=lambda problem: not problem.startswith(_HOPELESS))
         found = [*_in_kind("schema", problems), *_in_kind("function_body", [*changed_functions(alias)])]
-        pairs = []
+        pairs, tenants = [], []
         if not any(problem.startswith(_HOPELESS) for problem in problems):
             for name in ("doctor_shape", "doctor_creators", "doctor_recording"):
                 found += _rows(alias, load(name), {})
@@ -59,8 +61,9 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in found):
                 for name in ("doctor_debt", "doctor_progress"):
                     found += _rows(alias, load(name), parameters)
-            pairs = named_tasks(alias)
+            pairs, tenants = named_tasks(alias), resident_tenants(alias)
     found += unknown_tasks(pairs)
+    found += misplaced_tenants(tenants, alias)
     return Report(database=alias, taken_at=taken_at, findings=collect(found))
 
 

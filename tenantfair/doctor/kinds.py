@@ -268,6 +268,13 @@ KINDS: Final = {
             "`ALTER TABLE ... DISABLE ROW LEVEL SECURITY`.",
         ),
         Kind(
+            "tenant_misplaced",
+            Severity.WRONG,
+            "A tenant has unfinished runs or limits here, but DATABASE_FOR_TENANT names another database.",
+            "Correct the map, or bring the tenant there with `manage.py tenantfair_move`.",
+        ),
+        Kind("tenants_unchecked", Severity.LOOK, "Only some tenants were compared with the map.", "Nothing."),
+        Kind(
             "schema_creators",
             Severity.LOOK,
             "Roles besides the owners may create in the schema, and so could make tenantfair's functions"

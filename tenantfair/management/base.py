@@ -1,20 +1,20 @@
-"""What the commands share: exit codes, the database option, tables."""
+"""What the commands share: exit codes, the choice of databases, tables."""
 
 from __future__ import annotations
 
 import getpass
 import json
 from argparse import ArgumentParser
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import InterfaceError, InternalError, OperationalError, ProgrammingError, connections
 from psycopg.errors import InsufficientPrivilege
 
-from tenantfair import audit, schema
+from tenantfair import audit, databases, schema
 from tenantfair.conf import get_settings
 from tenantfair.display import is_visible, printable, width
 from tenantfair.exceptions import (
@@ -27,11 +27,13 @@ from tenantfair.exceptions import (
     InvalidVersion,
     SchemaMismatch,
     TenantFairError,
+    UnknownDatabase,
 )
 from tenantfair.management.values import integer
 
 EXIT_USAGE: Final = 2
 EXIT_CONFIG: Final = 78
+EXIT_INTERRUPTED: Final = 130
 
 row_limit: Final = integer(0, 999_999_999)
 
@@ -75,7 +77,7 @@ def _one_line(error: Exception) -> str:
 def add_common_arguments(parser: ArgumentParser) -> None:
     """Add `--database` and `--format`."""
     parser.add_argument(
-        "--database", metavar="ALIAS", help='database alias; TENANTFAIR["DATABASE"] unless given'
+        "--database", metavar="ALIAS", help="only this database (default: the tenant's, or else each)"
     )
     parser.add_argument(
         "--format",
@@ -104,8 +106,16 @@ def acting(options: Mapping[str, Any]) -> AbstractContextManager[None]:
     return audit.acting_as(audit.as_actor(f"shell:{user}"))
 
 
+class Answer(NamedTuple):
+    """What a command prints about one database in each format, and the error that it ends with, if any."""
+
+    text: str
+    document: Any
+    failure: CommandError | None = None
+
+
 class DomainCommand(BaseCommand):
-    """A command that works on one domain.
+    """A command that works on one domain, or on each in turn.
 
     It verifies the settings and the schema itself and skips the system checks, so an unrelated problem in the
     project does not block it.
@@ -124,9 +134,85 @@ class DomainCommand(BaseCommand):
         if message:
             self.stderr.write(message, self.style.WARNING)
 
+    def on_each(self, options: Mapping[str, Any], action: Callable[[str], Answer]) -> None:
+        """Print what `action` answers for `--database`, or else for each database.
+
+        A database that fails keeps no other from its turn. The command then ends with the highest exit code.
+        """
+        with exit_codes():
+            chosen = aliases_of(options["database"])
+        if len(chosen) == 1:
+            self.on_one(options, chosen[0], action)
+            return
+        entries: list[dict[str, Any]] = []
+        failures: dict[str, CommandError] = {}
+        for alias in chosen:
+            self._heading(options, alias, is_first=not entries)
+            try:
+                with exit_codes():
+                    answer = action(alias)
+            except CommandError as error:
+                if error.returncode == EXIT_USAGE and not entries:
+                    raise
+                answer = Answer(f"error: {error}", None, error)
+            if options["format"] != "json" and answer.text:
+                self.stdout.write(answer.text)
+            failure = answer.failure
+            entries.append({"database": alias, "result": answer.document, "error": failure and str(failure)})
+            if failure is not None:
+                failures[alias] = failure
+                if failure.returncode == EXIT_INTERRUPTED:
+                    break
+        if options["format"] == "json":
+            self.stdout.write(as_json({"databases": entries}))
+        if failures:
+            message = "; ".join(f"database {alias}: {error}" for alias, error in failures.items())
+            worst = max(failures.values(), key=lambda error: error.returncode)
+            raise CommandError(message, returncode=worst.returncode) from worst
+
+    def on_tenant(
+        self, options: Mapping[str, Any], tenant_id: str | None, action: Callable[[str], Answer]
+    ) -> None:
+        """Print what `action` answers for `--database`, or else for the database of this tenant."""
+        with exit_codes():
+            given = options["database"]
+            alias = alias_of(given) if given else databases.for_tenant(tenant_id)
+        self.on_one(options, alias, action)
+
+    def on_one(self, options: Mapping[str, Any], alias: str, action: Callable[[str], Answer]) -> None:
+        """Print what `action` answers for `alias`, and name it if the command chose it among several."""
+        is_named = len(aliases_of(options["database"])) > 1
+        if is_named:
+            self._heading(options, alias, is_first=True)
+        try:
+            with exit_codes():
+                text, document, failure = action(alias)
+            if options["format"] == "json":
+                is_extended = is_named and isinstance(document, dict)
+                self.stdout.write(as_json({"database": alias, **document} if is_extended else document))
+            elif text:
+                self.stdout.write(text)
+            if failure is not None:
+                raise failure
+        except CommandError as error:
+            if not is_named:
+                raise
+            raise CommandError(f"database {alias}: {error}", returncode=error.returncode) from error
+
+    def _heading(self, options: Mapping[str, Any], alias: str, *, is_first: bool) -> None:
+        # Written before the work, so that a question, a warning or a long wait appears under its database.
+        if options["format"] != "json":
+            self.stdout.write(("" if is_first else "\n") + f"database {alias}", self.style.MIGRATE_HEADING)
+            self.stdout.flush()
+
+
+def aliases_of(given: str | None) -> tuple[str, ...]:
+    """Return the alias that `--database` gives, or else all the databases."""
+    return (alias_of(given),) if given else databases.aliases()
+
 
 def alias_of(given: str | None) -> str:
-    """Return the alias to work on; `CommandError` when DATABASES has no such key.
+    """Return the alias to work on; `CommandError` unless it is one of tenantfair's databases.
 
     `ConfigurationError` when the settings cannot work, whatever alias was given.
     """
@@ -134,7 +220,10 @@ def alias_of(given: str | None) -> str:
     alias = given or settings.database
     if alias not in connections:
         raise CommandError(f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE)
-    return alias
+    try:
+        return databases.known(alias)
+    except UnknownDatabase as error:
+        raise CommandError(f"--database: {error}", returncode=EXIT_USAGE) from error
 
 
 def checked_alias(given: str | None) -> str:

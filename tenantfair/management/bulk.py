@@ -5,10 +5,11 @@ from __future__ import annotations
 import signal
 import threading
 from argparse import ArgumentParser, ArgumentTypeError
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, ClassVar, Final
 
 from django.core.management.base import CommandError, CommandParser
@@ -16,15 +17,15 @@ from django.utils import timezone
 from django.utils.dateparse import parse_datetime
 from tqdm import tqdm
 
-from tenantfair import databases
-from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.management.base import (
+    EXIT_INTERRUPTED,
     EXIT_USAGE,
+    Answer,
     DomainCommand,
     acting,
     add_actor_argument,
     add_common_arguments,
-    as_json,
+    aliases_of,
     checked_alias,
     exit_codes,
 )
@@ -34,8 +35,6 @@ from tenantfair.queue_names import queue_problem
 from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs.batches import Transition
 from tenantfair.tenants import tenant_text
-
-EXIT_INTERRUPTED: Final = 130
 
 _age_in_seconds: Final = duration(0, 36_500 * DAY, unit_required=True)
 
@@ -152,21 +151,54 @@ class BulkCommand(ConfirmedCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
             filters = self._filters(options)
-            if options["dry_run"] or options["interactive"]:
-                result = self.act(**filters, dry_run=True)
-                self._warn_of_typos(result, filters)
-                if options["dry_run"] or not result.matched:
-                    self._print(result, options, is_interrupted=False)
-                    return
-                self.confirm(f"This will {self.transition.name} {counted(result.changed)}.")
-            result, is_interrupted = self._run(filters, options)
-            if not is_interrupted:
-                self._warn_of_typos(result, filters)
-        self._print(result, options, is_interrupted=is_interrupted)
-        if is_interrupted:
-            raise CommandError("interrupted; run it again for the rest", returncode=EXIT_INTERRUPTED)
-        if result.locked:
-            raise CommandError(f"other sessions kept {counted(result.locked)} locked; run it again")
+            if "tenant_id" in filters:
+                tenant_id = None if options["tenantless"] else filters["tenant_id"]
+                self.on_tenant(
+                    options, tenant_id, lambda alias: self._prepare(filters, options, [alias])(alias)
+                )
+            else:
+                self.on_each(options, self._prepare(filters, options, aliases_of(options["database"])))
+
+    def _prepare(
+        self, filters: Mapping[str, Any], options: Mapping[str, Any], aliases: Sequence[str]
+    ) -> Callable[[str], Answer]:
+        """Ask once for all `aliases`, unless told not to, and return the work for one of them."""
+        if options["dry_run"] or not options["interactive"]:
+            return partial(self._apply, filters, options)
+        plans: dict[str, BulkResult] = {}
+        errors: dict[str, CommandError] = {}
+        for alias in aliases:
+            try:
+                with exit_codes():
+                    plans[alias] = self.act(**filters, using=checked_alias(alias), dry_run=True)
+            except CommandError as error:
+                errors[alias] = error
+        if any(plan.matched for plan in plans.values()):
+            parts = [f"{plan.changed:,} on {alias}" for alias, plan in plans.items()]
+            parts += [f"{alias} cannot be used and is left out" for alias in errors]
+            total = counted(sum(plan.changed for plan in plans.values()))
+            where = f" ({', '.join(parts)})" if len(aliases) > 1 else ""
+            self.confirm(f"This will {self.transition.name} {total}{where}.")
+
+        def apply_confirmed(alias: str) -> Answer:
+            if alias in errors:
+                raise errors[alias]
+            if plans[alias].matched:
+                return self._apply(filters, options, alias)
+            self._warn_of_typos(filters, alias)
+            return self._answer(plans[alias], options, is_interrupted=False)
+
+        return apply_confirmed
+
+    def _apply(self, filters: Mapping[str, Any], options: Mapping[str, Any], alias: str) -> Answer:
+        arguments = {**filters, "using": checked_alias(alias)}
+        if options["dry_run"]:
+            result, is_interrupted = self.act(**arguments, dry_run=True), False
+        else:
+            result, is_interrupted = self._run(arguments, options)
+        if not (result.matched or is_interrupted):
+            self._warn_of_typos(filters, alias)
+        return self._answer(result, options, is_interrupted=is_interrupted)
 
     def _filters(self, options: Mapping[str, Any]) -> dict[str, Any]:
         filters = {name: options[name] for name in ("task", "state", "queue", "before")}
@@ -179,15 +211,6 @@ class BulkCommand(ConfirmedCommand):
             filters["tenant_id"] = TENANTLESS
         elif options["tenant"] is not None:
             filters["tenant_id"] = typed_tenant(tenant_text(options["tenant"]))
-        if "tenant_id" in filters:
-            scope_key = None if options["tenantless"] else filters["tenant_id"]
-            filters["using"] = checked_alias(options["database"] or databases.for_tenant(scope_key))
-        elif options["database"]:
-            filters["using"] = checked_alias(options["database"])
-        else:
-            # The action itself reports a database that is down, after it has done the others.
-            with suppress(DatabasesUnavailable):
-                databases.on_each(checked_alias)
         return filters
 
     def _run(self, filters: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[BulkResult, bool]:
@@ -203,19 +226,13 @@ class BulkCommand(ConfirmedCommand):
             return self.act(**filters, progress=note), False
         return latest, True
 
-    def _warn_of_typos(self, result: BulkResult, filters: Mapping[str, Any]) -> None:
-        if result.matched:
-            return
+    def _warn_of_typos(self, filters: Mapping[str, Any], alias: str) -> None:
         if isinstance(tenant_id := filters.get("tenant_id"), str):
-            self.warn(unknown_tenant_warning(tenant_id, filters["using"]))
+            self.warn(unknown_tenant_warning(tenant_id, alias))
         if filters["queue"] is not None and (problem := queue_problem(filters["queue"])):
             self.warn(f"Warning: {problem}.")
 
-    def _print(self, result: BulkResult, options: Mapping[str, Any], *, is_interrupted: bool) -> None:
-        if options["format"] == "json":
-            flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
-            self.stdout.write(as_json(asdict(result) | flags))
-            return
+    def _answer(self, result: BulkResult, options: Mapping[str, Any], *, is_interrupted: bool) -> Answer:
         verb = f"would {self.transition.name}" if options["dry_run"] else self.past_tense
         rest = result.matched - result.changed - result.locked - result.key_taken
         skipped = {
@@ -225,4 +242,10 @@ class BulkCommand(ConfirmedCommand):
         }
         parts = [f"{number:,} {reason}" for reason, number in skipped.items() if number]
         summary = f"{verb} {result.changed:,} of {counted(result.matched, 'matching run')}"
-        self.stdout.write("; ".join([summary, *parts]))
+        failure = None
+        if is_interrupted:
+            failure = CommandError("interrupted; run it again for the rest", returncode=EXIT_INTERRUPTED)
+        elif result.locked:
+            failure = CommandError(f"other sessions kept {counted(result.locked)} locked; run it again")
+        flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
+        return Answer("; ".join([summary, *parts]), asdict(result) | flags, failure)

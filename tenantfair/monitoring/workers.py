@@ -11,6 +11,7 @@ from django.db.models import QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import audit
+from tenantfair.databases import on_each
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
 from tenantfair.models.workers import DEAD_KEPT
@@ -21,11 +22,14 @@ from tenantfair.runs._arguments import database
 def request_drain(worker_id: str, *, using: str | None = None) -> int:
     """Ask the live workers with this id to act as on SIGTERM, and return how many there are.
 
-    They notice within five seconds. Raises `WorkerNotFound` if there is none.
+    They notice within five seconds. Without `using`, each database is asked. Raises `WorkerNotFound` if
+    there is none.
     """
     if not isinstance(worker_id, str) or not worker_id.isprintable():
         raise InvalidOption("worker_id", f"a worker id is printable text, not {worker_id!r:.80}")
-    if asked := ask_to_drain(WorkerStatus.objects.using(database(using)).filter(worker_id=worker_id)):
+    chosen = WorkerStatus.objects.filter(worker_id=worker_id)
+    # A worker that serves several databases has a row on each.
+    if asked := max(on_each(lambda alias: ask_to_drain(chosen.using(database(alias))), using).values()):
         return asked
     raise WorkerNotFound(worker_id)
 

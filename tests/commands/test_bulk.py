@@ -122,13 +122,21 @@ def test_with_many_databases_it_works_on_the_tenants_database_or_on_each(command
     for tenant in ("emca", "echo", "edge"):
         runs.enqueue(add, args=[1], tenant_id=tenant)
 
-    assert command("cancel --tenant emca --noinput")[1] == "cancelled 1 of 1 matching run\n"
+    assert command("cancel --tenant emca --noinput")[1] == f"database {east}\ncancelled 1 of 1 matching run\n"
     assert runs.cancel_many(tenant_id="echo", dry_run=True).matched == 1
     assert runs.remove_tenant("echo").deleted == 1
     assert "deleted 1 run " in command("remove_tenant emca --noinput")[1]
-    assert command("cancel --state queued --dry-run")[1] == "would cancel 4 of 4 matching runs\n"
+    assert command("cancel --state queued --dry-run")[1] == (
+        "database default\nwould cancel 3 of 3 matching runs\n\n"
+        f"database {east}\nwould cancel 1 of 1 matching run\n"
+    )
+    code, _, err = command("cancel --state queued", typed="no\n")
+    assert (code, err.count("Type 'yes'")) == (1, 1)
+    assert f"This will cancel 4 runs (3 on default, 1 on {east})." in err
     with down("default"):
-        code, _, err = command("cancel --before 0s --noinput")
+        code, _, err = command("cancel --before 0s", typed="yes\n")
 
-    assert (code, err) == (1, f"cannot use the database default; done on: {east}")
+    assert code == 1
+    assert f"(1 on {east}, default cannot be used and is left out)" in err
+    assert "database default: cannot use the database: shutting down" in err
     assert Run.objects.using(east).get().status == "cancelled"

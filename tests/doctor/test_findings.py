@@ -73,7 +73,8 @@ def test_a_sound_domain_with_a_run_in_each_state_has_no_finding(alias: str) -> N
 
 
 def test_every_kind_of_finding_is_broken_here() -> None:
-    assert {broken.kind for broken in BROKEN} | BY_SESSIONS == set(KINDS)
+    by_map = {"tenant_misplaced", "tenants_unchecked"}  # in commands/test_many_databases.py
+    assert {broken.kind for broken in BROKEN} | BY_SESSIONS | by_map == set(KINDS)
 
 
 @pytest.mark.parametrize("broken", BROKEN, ids=lambda broken: broken.kind)

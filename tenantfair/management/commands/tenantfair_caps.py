@@ -6,7 +6,7 @@ from argparse import ArgumentTypeError
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from django.core.management.base import CommandError, CommandParser
 from django.db import transaction
@@ -17,9 +17,10 @@ from tenantfair.display import quoted, scope_label
 from tenantfair.exceptions import StaleVersion
 from tenantfair.management.base import (
     EXIT_USAGE,
+    Answer,
     DomainCommand,
     acting,
-    as_json,
+    aliases_of,
     as_table,
     checked_alias,
     exit_codes,
@@ -37,13 +38,6 @@ OVERRIDE_HEADER: Final = ("SCOPE", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
 
-class Answer(NamedTuple):
-    """What an action prints in each format."""
-
-    text: str
-    document: dict[str, Any]
-
-
 class Command(DomainCommand):
     help = (
         "Show or change caps, weights, rates, groups and pauses. Each change is compare-and-set with"
@@ -56,9 +50,23 @@ class Command(DomainCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
-            alias = checked_alias(options["database"])
-            answer = getattr(self, f"_{options['action']}")(alias, options)
-        self.stdout.write(as_json(answer.document) if options["format"] == "json" else answer.text)
+            if _is_about_domain(options):
+                self._on_domains(options)
+            else:
+                is_set = options["action"] == "set"
+                tenant_id = _tenant_and_cap(options)[0] if is_set else _tenant(options["values"], options)
+                self.on_tenant(options, tenant_id, partial(self._act, options))
+
+    def _act(self, options: dict[str, Any], alias: str) -> Answer:
+        answer: Answer = getattr(self, f"_{options['action']}")(checked_alias(alias), options)
+        return answer
+
+    def _on_domains(self, options: dict[str, Any]) -> None:
+        """Act on each database. As in `tenantfair.policy`, the expected version is that of the first."""
+        first = aliases_of(options["database"])[0]
+        checked = {} if options.get("expected_version") is None else {first: self._act(options, first)}
+        unchecked = options | {"expected_version": None}
+        self.on_each(options, lambda alias: checked.get(alias) or self._act(unchecked, alias))
 
     def _list(self, alias: str, options: dict[str, Any]) -> Answer:
         default = policy.get_default(using=alias)
@@ -126,8 +134,9 @@ class Command(DomainCommand):
                 unknown_tenant_warning(tenant_id, alias),
                 new_parent_warning(changes.get("parent"), alias),
             ]
+            # Not `alias`: only without `using` is a parent on another database refused.
             entry = policy.configure(
-                tenant_id, expected_version=options["expected_version"], using=alias, **changes
+                tenant_id, expected_version=options["expected_version"], using=options["database"], **changes
             )
         for warning in warnings:
             self.warn(warning)
@@ -219,6 +228,12 @@ def _changes(options: dict[str, Any]) -> dict[str, Any]:
     if "parent" in given:
         given["parent"] = typed_tenant(given["parent"])
     return given | resets
+
+
+def _is_about_domain(options: dict[str, Any]) -> bool:
+    if options["action"] in {"pause", "resume"}:
+        return _names_no_scope(options)
+    return options["action"] in {"list", "default", "budget"}
 
 
 def _names_no_scope(options: dict[str, Any]) -> bool:

@@ -16,6 +16,7 @@ from tenantfair.management.base import (
     EXIT_USAGE,
     DomainCommand,
     add_common_arguments,
+    aliases_of,
     as_json,
     as_table,
     checked_alias,
@@ -89,6 +90,10 @@ class Command(DomainCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes():
+            if len(chosen := aliases_of(options["database"])) > 1:
+                # A certificate for one database must not be taken for one of them all.
+                message = f"a recording covers one database; choose it with --database: {', '.join(chosen)}"
+                raise CommandError(message, returncode=EXIT_USAGE)
             alias = checked_alias(options["database"])
             try:
                 if options["clean"]:

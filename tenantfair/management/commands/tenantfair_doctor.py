@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import asdict
+from functools import partial
 from typing import Any, Final
 
 from django.core.management.base import CommandError, CommandParser
@@ -11,14 +12,7 @@ from django.core.management.base import CommandError, CommandParser
 from tenantfair import doctor
 from tenantfair.display import printable
 from tenantfair.doctor import Change, Limits, Report, Severity
-from tenantfair.management.base import (
-    EXIT_CONFIG,
-    DomainCommand,
-    add_common_arguments,
-    alias_of,
-    as_json,
-    exit_codes,
-)
+from tenantfair.management.base import EXIT_CONFIG, Answer, DomainCommand, add_common_arguments
 from tenantfair.management.values import DAY, duration
 
 seconds: Final = duration(0, 365 * DAY)
@@ -61,24 +55,24 @@ class Command(DomainCommand):
         add_common_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        limits = Limits(stalled_after=options["stalled_after"], snapshot_after=options["snapshot_after"])
-        changes: list[Change] = []
-        with exit_codes():
-            alias = alias_of(options["database"])
-            if options["reinstall"]:
-                changes += doctor.reinstall(alias)
-            report = doctor.examine(alias, limits)
-            if options["fix"] and report.fits:
-                changes += doctor.repair(alias)
-                report = doctor.examine(alias, limits)
-        if options["format"] == "json":
-            self.stdout.write(as_json(_document(report, changes)))
-        else:
-            self.stdout.write("\n".join(map(printable, _lines(report, changes))))
-        if not report.fits:
-            raise CommandError("the schema does not fit, so nothing is repaired", returncode=EXIT_CONFIG)
-        if report.count(Severity.GRAVE) or report.count(Severity.WRONG):
-            raise CommandError(_summary(report), returncode=1)
+        self.on_each(options, partial(_examine, options))
+
+
+def _examine(options: dict[str, Any], alias: str) -> Answer:
+    limits = Limits(stalled_after=options["stalled_after"], snapshot_after=options["snapshot_after"])
+    changes: list[Change] = []
+    if options["reinstall"]:
+        changes += doctor.reinstall(alias)
+    report = doctor.examine(alias, limits)
+    if options["fix"] and report.fits:
+        changes += doctor.repair(alias)
+        report = doctor.examine(alias, limits)
+    failure = None
+    if not report.fits:
+        failure = CommandError("the schema does not fit, so nothing is repaired", returncode=EXIT_CONFIG)
+    elif report.count(Severity.GRAVE) or report.count(Severity.WRONG):
+        failure = CommandError(_summary(report))
+    return Answer("\n".join(map(printable, _lines(report, changes))), _document(report, changes), failure)
 
 
 def _summary(report: Report) -> str:

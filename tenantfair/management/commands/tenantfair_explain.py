@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from datetime import datetime
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -14,10 +15,10 @@ from tenantfair.display import printable, scope_label
 from tenantfair.exceptions import InvalidRun, RunNotFound
 from tenantfair.management.base import (
     EXIT_USAGE,
+    Answer,
     DomainCommand,
     add_common_arguments,
     alias_of,
-    as_json,
     checked_alias,
     exit_codes,
 )
@@ -61,24 +62,36 @@ class Command(DomainCommand):
         if (run_id is not None) + (tenant is not None) + options["tenantless"] != 1:
             raise CommandError("give exactly one of RUN_ID, --tenant and --tenantless", returncode=EXIT_USAGE)
         with exit_codes():
-            using = options["database"] and alias_of(options["database"])
             if run_id is not None:
-                found = _explain_run(run_id, using)
+                alias, found = _explain_run(run_id, options["database"] and alias_of(options["database"]))
+                self.on_one(options, alias, lambda _: _answer(found))
             else:
                 tenant_id = None if tenant is None else typed_tenant(tenant)
-                alias = checked_alias(databases.for_tenant(tenant_id, using))
-                self.warn(unknown_tenant_warning(tenant_id, alias))
-                found = runs.explain_tenant(tenant_id, using=alias)
-        values = {name: _plain(value) for name, value in asdict(found).items()}
-        if options["format"] == "json":
-            self.stdout.write(as_json({**values, "sentence": found.sentence, "advice": found.advice}))
-        else:
-            self.stdout.write(f"{found}\n\n{_table(values)}")
+                self.on_tenant(options, tenant_id, partial(self._explain_tenant, tenant_id))
+
+    def _explain_tenant(self, tenant_id: str | None, alias: str) -> Answer:
+        self.warn(unknown_tenant_warning(tenant_id, checked_alias(alias)))
+        return _answer(runs.explain_tenant(tenant_id, using=alias))
 
 
-def _explain_run(text: str, using: str | None) -> runs.Explanation:
+def _answer(found: runs.Explanation) -> Answer:
+    values = {name: _plain(value) for name, value in asdict(found).items()}
+    document = {**values, "sentence": found.sentence, "advice": found.advice}
+    return Answer(f"{found}\n\n{_table(values)}", document)
+
+
+def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
+    """Return the database that has the run, and the explanation."""
+
+    def explain_on(alias: str) -> tuple[str, runs.Explanation]:
+        found = runs.explain(text.strip(), using=checked_alias(alias))
+        if found.moved_to is not None and found.run_id is not None:
+            # The tenant has left, so another database may have a newer copy.
+            raise databases.InTransit(found.run_id, (alias, found))
+        return alias, found
+
     try:
-        return databases.search(lambda alias: runs.explain(text.strip(), using=checked_alias(alias)), using)
+        return databases.search(explain_on, using)
     except InvalidRun as error:
         raise CommandError(
             f"{printable(str(error))}. For a tenant use --tenant.", returncode=EXIT_USAGE

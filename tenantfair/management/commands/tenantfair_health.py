@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
 from dataclasses import fields
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, Final
 
 from django.core.management.base import CommandError, CommandParser
-from django.db import Error, connections, transaction
 
 from tenantfair import monitoring, schema
-from tenantfair.db import dedicated
-from tenantfair.db.deadlines import Deadline
+from tenantfair.db.probing import reading_within
 from tenantfair.display import printable, scope_label
 from tenantfair.management.base import (
+    Answer,
     DomainCommand,
     add_common_arguments,
-    alias_of,
-    as_json,
     as_table,
     exit_codes,
     row_limit,
@@ -75,28 +71,28 @@ class Command(DomainCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes():
             thresholds = Thresholds(**{name: _threshold(name, options[name]) for name in _HELP})
-            alias = alias_of(options["database"])
-            schema.require_postgresql(alias)
-            with _within(options["timeout"], alias):
-                schema.verify(alias)
-                figures = monitoring.read(using=alias)
-                problems = monitoring.problems(thresholds=thresholds, figures=figures)
-                totals, waits = figures.totals, list(figures.worst_waits().values())
-        show_tenants = options["show_tenants"]
-        if options["format"] == "json":
-            document = {
-                "database": alias,
-                "healthy": not problems,
-                "problems": [_problem_as_json(problem, show_tenants) for problem in problems],
-                "totals": {name: _total_as_json(value) for name, value in _items(totals)},
-                "waits": [_wait_as_json(wait, show_tenants) for wait in waits],
-                "all_tenants_measured": figures.is_complete,
-            }
-            self.stdout.write(as_json(document))
-        else:
-            self.stdout.write("\n\n".join(_paragraphs(problems, totals, waits, show_tenants)))
-        if problems:
-            raise CommandError(f"unhealthy: {', '.join(problem.kind for problem in problems)}")
+        self.on_each(options, partial(_probe, thresholds, options))
+
+
+def _probe(thresholds: Thresholds, options: dict[str, Any], alias: str) -> Answer:
+    schema.require_postgresql(alias)
+    with reading_within(options["timeout"], alias):
+        schema.verify(alias)
+        figures = monitoring.read(using=alias)
+        problems = monitoring.problems(thresholds=thresholds, figures=figures)
+        totals, waits = figures.totals, list(figures.worst_waits().values())
+    show_tenants = options["show_tenants"]
+    document = {
+        "database": alias,
+        "healthy": not problems,
+        "problems": [_problem_as_json(problem, show_tenants) for problem in problems],
+        "totals": {name: _total_as_json(value) for name, value in _items(totals)},
+        "waits": [_wait_as_json(wait, show_tenants) for wait in waits],
+        "all_tenants_measured": figures.is_complete,
+    }
+    kinds = ", ".join(problem.kind for problem in problems)
+    text = "\n\n".join(_paragraphs(problems, totals, waits, show_tenants))
+    return Answer(text, document, CommandError(f"unhealthy: {kinds}") if problems else None)
 
 
 def _threshold(name: str, value: Any) -> Any:
@@ -105,29 +101,6 @@ def _threshold(name: str, value: Any) -> Any:
 
 def _or_off(read: Callable[[str], object]) -> Callable[[str], object]:
     return lambda text: None if text.strip().lower() == "off" else read(text)
-
-
-@contextmanager
-def _within(seconds: float, alias: str) -> Iterator[None]:
-    """Limit the time for connecting, and the time of the block, which runs in one transaction."""
-    with ExitStack() as stack:
-        connection = connections[alias]
-        if connection.connection is None:
-            options = connection.settings_dict["OPTIONS"] | {"connect_timeout": math.ceil(seconds)}
-            connection = stack.enter_context(closing(dedicated.create(alias, options)))
-            stack.enter_context(dedicated.installed(connection))
-        deadline = stack.enter_context(Deadline(lambda: connection.connection, seconds))
-        try:
-            with transaction.atomic(using=alias):
-                with connection.cursor() as cursor:
-                    # Without it, the statement of every abandoned probe would keep waiting for its lock.
-                    cursor.execute("SELECT set_config('statement_timeout', %s, true)", [f"{seconds:f}s"])
-                yield
-                transaction.set_rollback(True, using=alias)
-        except Error as error:
-            if deadline.expired:
-                raise CommandError(f"cannot use the database: no answer within {seconds:g} s") from error
-            raise
 
 
 def _items(totals: Totals) -> list[tuple[str, object]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandParser
@@ -12,9 +13,9 @@ from tenantfair import policy
 from tenantfair.conf import get_settings
 from tenantfair.display import scope_label
 from tenantfair.management.base import (
+    Answer,
     DomainCommand,
     add_common_arguments,
-    as_json,
     checked_alias,
     exit_codes,
     row_limit,
@@ -62,25 +63,24 @@ class Command(DomainCommand):
         parser.add_argument("--exact", action="store_true", help="count every queued run, however many")
 
     def handle(self, *args: Any, **options: Any) -> None:
+        if not options["tenantless"] and options["scope"] is None:
+            self.on_each(options, partial(self._inspect, options, None))
+            return
         with exit_codes():
-            alias = checked_alias(options["database"])
-            if options["tenantless"]:
-                scope_keys = [TENANTLESS_SCOPE]
-            elif options["scope"] is not None:
-                scope_keys = [typed_tenant(options["scope"])]
-                self.warn(unknown_tenant_warning(scope_keys[0], alias))
-            else:
-                scope_keys = policy.list_scopes(options["limit"], using=alias)
-            default = policy.get_default(using=alias)
-            count_limit = None if options["exact"] else COUNT_LIMIT
-            found = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
+            scope_key = TENANTLESS_SCOPE if options["tenantless"] else typed_tenant(options["scope"])
+        self.on_tenant(options, scope_key, partial(self._inspect, options, scope_key))
+
+    def _inspect(self, options: dict[str, Any], only: str | None, alias: str) -> Answer:
+        self.warn(unknown_tenant_warning(only or None, checked_alias(alias)))
+        scope_keys = policy.list_scopes(options["limit"], using=alias) if only is None else [only]
+        default = policy.get_default(using=alias)
+        count_limit = None if options["exact"] else COUNT_LIMIT
+        found = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
         inspections = [found[scope_key] for scope_key in scope_keys]
-        if options["format"] == "json":
-            self.stdout.write(as_json(_document(default, inspections)))
-        else:
-            header = (*HEADER, *OPTION_HEADER, "HELD BY", "UNTIL")
-            table = table_of_used(header, [_cells(one) for one in inspections], always=len(HEADER))
-            self.stdout.write("\n".join([_summary(default), *domain_lines(default), table]))
+        header = (*HEADER, *OPTION_HEADER, "HELD BY", "UNTIL")
+        table = table_of_used(header, [_cells(one) for one in inspections], always=len(HEADER))
+        text = "\n".join([_summary(default), *domain_lines(default), table])
+        return Answer(text, _document(default, inspections))
 
 
 def _summary(default: DefaultPolicy) -> str:

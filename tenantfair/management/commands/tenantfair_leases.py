@@ -19,10 +19,10 @@ from tenantfair.leases.expired import DEFAULT_LIMIT
 from tenantfair.leases.reaping import refusal
 from tenantfair.management.base import (
     EXIT_USAGE,
+    Answer,
     DomainCommand,
     acting,
     add_common_arguments,
-    as_json,
     as_table,
     checked_alias,
     exit_codes,
@@ -78,9 +78,17 @@ class Command(DomainCommand):
             if options[name] is not None:
                 flag = name.replace("_", "-")
                 raise CommandError(f"--{flag} is not an option of {action}", returncode=EXIT_USAGE)
+        work = {"list": self._list, "reap": self._reap, "gates": self._gates}[action]
+
+        def answer(alias: str) -> Answer:
+            return work(options, checked_alias(alias))
+
+        if options["tenant"] is None and not options["tenantless"]:
+            self.on_each(options, answer)
+            return
         with exit_codes():
-            alias = checked_alias(options["database"])
-            {"list": self._list, "reap": self._reap, "gates": self._gates}[action](options, alias)
+            tenant_id = None if options["tenant"] is None else typed_tenant(options["tenant"])
+        self.on_tenant(options, tenant_id, answer)
 
     def _selection(self, options: Mapping[str, Any], alias: str) -> dict[str, Any]:
         among: QuerySet[Run] = Run.objects.all()
@@ -95,12 +103,9 @@ class Command(DomainCommand):
         limit = DEFAULT_LIMIT if options["limit"] is None else options["limit"]
         return {"limit": limit, "among": among, "using": alias}
 
-    def _list(self, options: Mapping[str, Any], alias: str) -> None:
+    def _list(self, options: Mapping[str, Any], alias: str) -> Answer:
         selection = self._selection(options, alias)
         expired = leases.stale(**selection)
-        if options["format"] == "json":
-            self.stdout.write(as_json(list(map(_plain, expired))))
-            return
         rows = [
             (
                 each.run_id,
@@ -114,29 +119,26 @@ class Command(DomainCommand):
             for each in expired
         ]
         header = ("RUN", "TENANT", "TASK", "OWNER", "ATTEMPTS", "OVERDUE", "WOULD")
-        self.stdout.write(as_table(header, rows) if rows else "no lease has expired")
-        if len(expired) == selection["limit"]:
+        if len(expired) == selection["limit"] and options["format"] != "json":
             self.warn("There may be more; raise --limit to see them.")
+        return Answer(as_table(header, rows) if rows else "no lease has expired", list(map(_plain, expired)))
 
-    def _reap(self, options: Mapping[str, Any], alias: str) -> None:
+    def _reap(self, options: Mapping[str, Any], alias: str) -> Answer:
         result = leases.reap(options["actor"], **self._selection(options, alias))
-        if options["format"] == "json":
-            facts = {
-                name: getattr(result, name) for name in ("refused", "reason", "retried", "dead_lettered")
-            }
-            self.stdout.write(as_json({**facts, "actions": list(map(_plain, result.actions))}))
-        elif not result.refused:
-            rows = [
-                (each.run_id, scope_label(each.tenant_id or ""), each.attempts, each.action, each.backoff)
-                for each in result.actions
-            ]
-            if rows:
-                self.stdout.write(as_table(("RUN", "TENANT", "ATTEMPTS", "ACTION", "BACK-OFF"), rows))
-            self.stdout.write(f"{result.retried} to be retried, {result.dead_lettered} poisoned")
+        facts = {name: getattr(result, name) for name in ("refused", "reason", "retried", "dead_lettered")}
+        document = {**facts, "actions": list(map(_plain, result.actions))}
         if result.reason is not None:
-            raise CommandError(f"refused ({result.reason}): {_REMEDIES[result.reason]}")
+            message = f"refused ({result.reason}): {_REMEDIES[result.reason]}"
+            return Answer("", document, CommandError(message))
+        rows = [
+            (each.run_id, scope_label(each.tenant_id or ""), each.attempts, each.action, each.backoff)
+            for each in result.actions
+        ]
+        table = [as_table(("RUN", "TENANT", "ATTEMPTS", "ACTION", "BACK-OFF"), rows)] if rows else []
+        summary = f"{result.retried} to be retried, {result.dead_lettered} poisoned"
+        return Answer("\n".join([*table, summary]), document)
 
-    def _gates(self, options: Mapping[str, Any], alias: str) -> None:
+    def _gates(self, options: Mapping[str, Any], alias: str) -> Answer:
         if gates := {name: options[name] for name in _GATES if options[name] is not None}:
             with acting(options):
                 stored = policy.put_reaper(**gates, using=alias)
@@ -148,15 +150,13 @@ class Command(DomainCommand):
             "dry_run_only": stored.reaper_dry_run_only,
             "refusal": refusal(stored),
         }
-        if options["format"] == "json":
-            self.stdout.write(as_json(facts))
-            return
-        self.stdout.write(f"lease recovery: {stored.lease_recovery}")
-        self.stdout.write(f"enabled: {'yes' if stored.reaper_enabled else 'no'}")
-        self.stdout.write(f"dry run only: {'yes' if stored.reaper_dry_run_only else 'no'}")
-        self.stdout.write(
-            f"a reap is refused ({facts['refusal']})" if facts["refusal"] else "a reap is allowed"
-        )
+        lines = [
+            f"lease recovery: {stored.lease_recovery}",
+            f"enabled: {'yes' if stored.reaper_enabled else 'no'}",
+            f"dry run only: {'yes' if stored.reaper_dry_run_only else 'no'}",
+            f"a reap is refused ({facts['refusal']})" if facts["refusal"] else "a reap is allowed",
+        ]
+        return Answer("\n".join(lines), facts)
 
 
 def _plain(record: leases.StaleLease | leases.ReapedLease) -> dict[str, Any]:

@@ -5,19 +5,13 @@ from __future__ import annotations
 from argparse import ArgumentTypeError
 from dataclasses import asdict
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final
 
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import runs
-from tenantfair.management.base import (
-    EXIT_USAGE,
-    DomainCommand,
-    add_common_arguments,
-    as_json,
-    checked_alias,
-    exit_codes,
-)
+from tenantfair.management.base import EXIT_USAGE, Answer, DomainCommand, add_common_arguments, checked_alias
 from tenantfair.management.values import DAY, duration, integer, spell_duration
 from tenantfair.runs.pruning import cutoff
 
@@ -62,25 +56,20 @@ class Command(DomainCommand):
                 older_than = age(older_than)
             except ArgumentTypeError as error:
                 raise CommandError(str(error), returncode=EXIT_USAGE) from error
-        with exit_codes():
-            alias = checked_alias(options["database"])
-            before = cutoff(older_than, using=alias)
-            if options["format"] == "table":
-                # Said first: the oldest runs go first, so there may be time to interrupt a mistake.
-                age_in_words = spell_duration(older_than.total_seconds())
-                self.stdout.write(f"cut-off: {before:%Y-%m-%d %H:%M:%S} UTC, {age_in_words} ago")
-                self.stdout.flush()
-            result = runs.prune(
-                older_than=older_than,
-                batch_size=options["batch_size"],
-                dry_run=options["dry_run"],
-                using=alias,
-            )
-        if options["format"] == "json":
-            moment = before.isoformat(timespec="seconds")
-            self.stdout.write(as_json({**asdict(result), "dry_run": options["dry_run"], "cutoff": moment}))
-            return
+        self.on_each(options, partial(self._prune, older_than, options))
+
+    def _prune(self, older_than: timedelta, options: dict[str, Any], alias: str) -> Answer:
+        before = cutoff(older_than, using=checked_alias(alias))
+        if options["format"] == "table":
+            # Said first: the oldest runs go first, so there may be time to interrupt a mistake.
+            age_in_words = spell_duration(older_than.total_seconds())
+            self.stdout.write(f"cut-off: {before:%Y-%m-%d %H:%M:%S} UTC, {age_in_words} ago")
+            self.stdout.flush()
+        result = runs.prune(
+            older_than=older_than, batch_size=options["batch_size"], dry_run=options["dry_run"], using=alias
+        )
         verb = "would delete" if options["dry_run"] else "deleted"
-        self.stdout.write(
-            f"{verb} {result.deleted} finished runs; {result.protected} protected by other tables"
+        return Answer(
+            f"{verb} {result.deleted} finished runs; {result.protected} protected by other tables",
+            {**asdict(result), "dry_run": options["dry_run"], "cutoff": before.isoformat(timespec="seconds")},
         )

@@ -10,10 +10,10 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from tenantfair import databases, runs
+from tenantfair import runs
 from tenantfair.display import quoted
-from tenantfair.management.base import acting, as_json, checked_alias, exit_codes
-from tenantfair.management.bulk import EXIT_INTERRUPTED, ConfirmedCommand, counted
+from tenantfair.management.base import EXIT_INTERRUPTED, Answer, acting, checked_alias, exit_codes
+from tenantfair.management.bulk import ConfirmedCommand, counted
 from tenantfair.management.scopes import suggestion, typed_tenant
 from tenantfair.management.values import DAY, duration
 from tenantfair.runs import RemovalResult
@@ -40,30 +40,31 @@ class Command(ConfirmedCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
             tenant = typed_tenant(options["tenant"])
-            alias = checked_alias(options["database"] or databases.for_tenant(tenant))
-            remove = partial(
-                runs.remove_tenant, tenant, timeout=options["timeout"], using=options["database"]
-            )
-            plan = remove(dry_run=True)
-            if plan.removed:
-                self.warn(f"Warning: there is no tenant {quoted(tenant)}.{suggestion(tenant, alias)}")
-            if plan.removed or options["dry_run"]:
-                said = "nothing to remove" if plan.removed else f"would {_describe(plan, tenant)}"
-                self._print(plan, said, options, is_interrupted=False)
-                return
-            if options["interactive"]:
-                self.confirm(f"This will {_describe(plan, tenant)}. It cannot be undone.")
-            result, is_interrupted = self._run(remove, plan, options)
+            self.on_tenant(options, tenant, partial(self._remove, tenant, options))
+
+    def _remove(self, tenant: str, options: Mapping[str, Any], alias: str) -> Answer:
+        checked_alias(alias)
+        remove = partial(runs.remove_tenant, tenant, timeout=options["timeout"], using=options["database"])
+        plan = remove(dry_run=True)
+        if plan.removed:
+            self.warn(f"Warning: there is no tenant {quoted(tenant)}.{suggestion(tenant, alias)}")
+        if plan.removed or options["dry_run"]:
+            said = "nothing to remove" if plan.removed else f"would {_describe(plan, tenant)}"
+            return Answer(said, asdict(plan) | {"dry_run": options["dry_run"], "interrupted": False})
+        if options["interactive"]:
+            self.confirm(f"This will {_describe(plan, tenant)}. It cannot be undone.")
+        result, is_interrupted = self._run(remove, plan, options)
         said = (
             f"{'removed' if result.removed else 'did not remove'} {quoted(tenant)}: cancelled"
             f" {counted(result.cancelled)}, deleted {_rows(result)}"
         )
-        self._print(result, said, options, is_interrupted=is_interrupted)
         if result.removed:
-            return
-        if is_interrupted:
-            raise CommandError("interrupted; run it again to resume", returncode=EXIT_INTERRUPTED)
-        raise CommandError(f"{_obstacle(result)}; run it again to resume")
+            failure = None
+        elif is_interrupted:
+            failure = CommandError("interrupted; run it again to resume", returncode=EXIT_INTERRUPTED)
+        else:
+            failure = CommandError(f"{_obstacle(result)}; run it again to resume")
+        return Answer(said, asdict(result) | {"dry_run": False, "interrupted": is_interrupted}, failure)
 
     def _run(
         self, remove: Callable[..., RemovalResult], plan: RemovalResult, options: Mapping[str, Any]
@@ -81,12 +82,6 @@ class Command(ConfirmedCommand):
         with suppress(KeyboardInterrupt), self.progress_bar(options) as show:
             return remove(progress=note), False
         return latest, True
-
-    def _print(
-        self, result: RemovalResult, said: str, options: Mapping[str, Any], *, is_interrupted: bool
-    ) -> None:
-        flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
-        self.stdout.write(as_json(asdict(result) | flags) if options["format"] == "json" else said)
 
 
 def _rows(result: RemovalResult) -> str:

@@ -164,6 +164,13 @@ def test_the_text_declares_every_family_and_prints_what_moved() -> None:
     assert metrics.render().endswith("\n")
 
 
+@pytest.mark.parametrize("count", [1_000_000, 1_234_567, 10**15])
+def test_a_large_count_is_printed_as_an_integer(count) -> None:
+    metrics.increment("tenantfair_claim_demand_total", count)
+
+    assert f"tenantfair_claim_demand_total {count}" in metrics.render().splitlines()
+
+
 def test_every_declared_series_is_zero_before_it_moves() -> None:
     samples = [line for line in metrics.render({}).splitlines() if not line.startswith("#")]
 

@@ -16,7 +16,8 @@ from tenantfair.metrics.store import Key, export, histogram_keys
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-_WHOLE_NUMBER: Final = re.compile(r"(?<=\d)\.0$", re.MULTILINE)
+# The value that ends a sample's line. prometheus-client writes 2.0 and 1.234567e+06.
+_VALUE: Final = re.compile(r"(?<= )\d+(\.\d+)?(e\+\d+)?$", re.MULTILINE)
 
 
 class LocalCollector(Collector):
@@ -51,8 +52,13 @@ def registry_of(*collectors: Collector) -> CollectorRegistry:
 def render(values: Mapping[Key, float] | None = None) -> str:
     """Return this process's counters and histograms as Prometheus text, or the counters of a `snapshot()`."""
     collector = LocalCollector() if values is None else LocalCollector(lambda: values, histograms=())
-    # Callers may parse a count with int().
-    return _WHOLE_NUMBER.sub("", generate_latest(registry_of(collector)).decode())
+    return _VALUE.sub(_as_integer, generate_latest(registry_of(collector)).decode())
+
+
+def _as_integer(value: re.Match[str]) -> str:
+    """Return a whole number in digits, because callers may parse a count with int()."""
+    number = float(value[0])
+    return str(int(number)) if number.is_integer() else value[0]
 
 
 def _counter(family: Family, values: Mapping[Key, float]) -> Metric:

@@ -72,7 +72,7 @@ class ConfirmedCommand(DomainCommand):
         self.stderr.flush()
         try:
             answer = input()
-        except EOFError:
+        except (EOFError, OSError, RuntimeError, ValueError):  # standard input is empty, closed or missing
             message = "there is no input to confirm with; pass --noinput"
             raise CommandError(message, returncode=EXIT_USAGE) from None
         except KeyboardInterrupt:

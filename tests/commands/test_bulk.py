@@ -3,6 +3,7 @@
 import json
 import signal
 from io import StringIO
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -84,6 +85,14 @@ def test_it_asks_with_the_count(command, line, typed, code, left):
     returned, _, asked = command(line, typed)
     assert "cancel 2 runs" in asked
     assert (returned, Run.objects.filter(finished_at=None).count()) == (code, left)
+
+
+@pytest.mark.parametrize("error", [OSError, ValueError, RuntimeError], ids=["unreadable", "closed", "none"])
+def test_without_standard_input_it_asks_for_noinput(command, monkeypatch, error):
+    monkeypatch.setattr("builtins.input", Mock(side_effect=error))
+    code, _, err = command("cancel --tenant acme")
+    assert (code, cancelled()) == (2, 0)
+    assert "pass --noinput" in err
 
 
 @pytest.mark.parametrize(

@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import ClassVar
 
-from django.db.models import DateTimeField, Expression, ExpressionWrapper, Q, Subquery, Value
-from django.db.models.functions import Coalesce, Now
+from django.db.models import DateTimeField, Func, Q
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.models.policy import Policy
 from tenantfair.models.runs import Run
 
 
-def expired_before() -> Expression:
+def expired_before() -> Func:
     """Return the time one lease ago, by the database's clock. A lease last renewed before it has expired."""
-    stored = Subquery(Policy.objects.filter(id=1).values("lease_seconds"))
-    seconds = Coalesce(stored, Policy._meta.get_field("lease_seconds").db_default)
-    return ExpressionWrapper(Now() - seconds * Value(timedelta(seconds=1)), DateTimeField())
+    return Func(template="(SELECT tenantfair_expired_before())", output_field=DateTimeField())
 
 
 def lease_has_expired() -> Q:

@@ -53,7 +53,12 @@ INSTALLED_BY: Final = {
         "tenantfair_run_inserted.v2",
         "tenantfair_nudges.v1",
     ),
-    "0009_monitoring": ("tenantfair_audit.v1", "tenantfair_explain.v1", "tenantfair_hold.v1"),
+    "0009_monitoring": (
+        "tenantfair_audit.v1",
+        "tenantfair_explain.v1",
+        "tenantfair_expired_before.v1",
+        "tenantfair_hold.v1",
+    ),
 }
 
 # Files whose functions a later migration drops without a successor.

@@ -444,6 +444,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 5a13cef3ff202ba78e38320521120af3
 
+-- FUNCTION tenantfair_expired_before()
+--     RETURNS timestamp with time zone
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 754d2f2d5c4f3d81c37850b331fdbeae
+
 -- FUNCTION tenantfair_explain(p_run_id uuid, p_now timestamp with time zone, p_queues text[], p_limit integer)
 --     RETURNS TABLE(reason text,
 --         run_id uuid,

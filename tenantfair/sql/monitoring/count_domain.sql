@@ -43,9 +43,7 @@ SELECT
 FROM (
     SELECT
         count(*) AS total,
-        count(*) FILTER (
-            WHERE claimed_at < (SELECT statement_timestamp() - make_interval(secs => lease_seconds) FROM tenantfair_policy)
-        ) AS expired,
+        count(*) FILTER (WHERE claimed_at < (SELECT tenantfair_expired_before())) AS expired,
         max(last_attempted_at) AS last_start
     FROM (
         SELECT claimed_at, last_attempted_at FROM tenantfair_run WHERE claim_token IS NOT NULL

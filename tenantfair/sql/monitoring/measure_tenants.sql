@@ -85,7 +85,7 @@ CROSS JOIN LATERAL (SELECT * FROM tenantfair_partition WHERE scope_key = wanted.
 CROSS JOIN LATERAL (SELECT * FROM tenantfair_schedule WHERE scope_key = part.scope_key AND in_ring LIMIT 1) AS ring
 CROSS JOIN (
     SELECT
-        statement_timestamp() - make_interval(secs => max(lease_seconds)) AS cutoff,
+        (SELECT tenantfair_expired_before()) AS cutoff,
         bool_or(admission_mode = 'tenant_fair') IS TRUE AS has_limits
     FROM tenantfair_policy
 ) AS lease

@@ -11,9 +11,10 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Final
 
-from django.db import connections, transaction
+from django.db import connections
 from django.db.models import Func, TextField
 
+from tenantfair.db.transactions import read_committed
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import AuditEntry
 from tenantfair.sql import load
@@ -59,18 +60,20 @@ def as_actor(name: str) -> str:
 @contextmanager
 def attributed(using: str) -> Iterator[None]:
     """Open an atomic block whose changes the database records as those of the current actor."""
-    with transaction.atomic(using=using):
-        if actor := _actor.get():
-            _tell_database(using, actor)
+    actor = _actor.get()
+    with read_committed(using):
+        previous = _set_actor(using, actor) if actor else None
         yield
-        if actor:
+        if previous is not None:
             # The caller's transaction may go on.
-            _tell_database(using, "")
+            _set_actor(using, previous)
 
 
-def _tell_database(using: str, actor: str) -> None:
+def _set_actor(using: str, actor: str) -> str:
+    """Name the transaction's actor, and return the name that it had."""
     with connections[using].cursor() as cursor:
         cursor.execute(load("set_actor"), [actor])
+        return str(cursor.fetchone()[0])
 
 
 def record(
@@ -90,7 +93,7 @@ def record(
             before=dict(before or {}),
             after=dict(after or {}),
         )
-        entry.refresh_from_db(fields=["actor"])
+        entry.refresh_from_db(using=using, fields=["actor"])
     return entry
 
 

@@ -63,6 +63,15 @@ def test_the_actor_ends_with_its_block_also_inside_a_transaction():
     assert history("actor") == [("billing",), (role(),), (role(),)]
 
 
+def test_an_inner_block_gives_the_actor_back_to_the_outer():
+    with audit.acting_as("outer"), audit.attributed("default"):
+        with audit.acting_as("inner"):
+            policy.put_override("a", 2)
+        Partition.objects.update(weight=5)
+
+    assert history("actor") == [("inner",), ("outer",)]
+
+
 def test_a_change_that_fails_or_is_rolled_back_leaves_no_entry():
     with pytest.raises(StaleVersion):
         policy.put_default(9, expected_version=77)

@@ -17,6 +17,7 @@ from django.db.models import QuerySet
 from tenantfair import audit, metrics, wakeups
 from tenantfair.claim import Poisoned
 from tenantfair.databases import on_each
+from tenantfair.db.transactions import read_committed
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs._arguments import database
@@ -99,7 +100,7 @@ def reap(
 
 def _reap_one(limit: int, among: QuerySet[Any] | None, alias: str) -> ReapResult:
     """Reap on one database, in one transaction."""
-    with transaction.atomic(using=alias):
+    with read_committed(alias):
         # With the lock, no reap commits after a pause or the closing of a gate has returned.
         with connections[alias].cursor() as cursor:
             cursor.execute(load("share_policy"))

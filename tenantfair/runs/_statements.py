@@ -12,6 +12,7 @@ from django.db import OperationalError, connections, transaction
 
 from tenantfair.db import prepared
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE, sqlstate
+from tenantfair.db.transactions import read_committed
 from tenantfair.sql import load
 
 T = TypeVar("T")
@@ -67,6 +68,14 @@ def retried(alias: str, work: Callable[[], T]) -> T:
                 raise
         time.sleep(random.uniform(0, min(_LONGEST_PAUSE, 0.005 * 2**attempt)))  # noqa: S311 - jitter
     return work()
+
+
+@contextmanager
+def short_transaction(alias: str) -> Iterator[None]:
+    """Open an atomic block for one step of a long action, with bounded waits for locks."""
+    alone = not in_transaction(alias)
+    with read_committed(alias), short_lock_waits(alias, alone=alone):
+        yield
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, NamedTuple
 
-from django.db import IntegrityError, OperationalError, transaction
+from django.db import IntegrityError, OperationalError
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
@@ -174,8 +174,7 @@ class _Action:
         return self._try(sorted(first), record) + self._try(second, record)
 
     def _commit(self, ids: Sequence[int], record: Record) -> list[int]:
-        alone = not _statements.in_transaction(self.alias)
-        with transaction.atomic(using=self.alias), _statements.short_lock_waits(self.alias, alone=alone):
+        with _statements.short_transaction(self.alias):
             rows = self._matching(ids, lock=True)
             skipped = self._matching(sorted(set(ids).difference(row.pk for row in rows)))
             free = self._with_free_keys(rows, set())

@@ -6,24 +6,24 @@ The progress is the state of the database, so a call that stopped anywhere is re
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from itertools import count
 from typing import Any, Final
 
-from django.db import IntegrityError, OperationalError, connections, transaction
+from django.db import IntegrityError, OperationalError, connections
 from django.db.models import F, Q
 
 from tenantfair import audit, databases, policy
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
+from tenantfair.models.leases import expired_before
 from tenantfair.policy.options import leave_group
 from tenantfair.runs import _arguments, _moved, _selection, _statements, batches
 from tenantfair.runs._transitions import CANCEL
 from tenantfair.runs.pruning import Deletion
-from tenantfair.runs.views import DatabaseClock
 from tenantfair.tenants import TenantKey, Tenantless
 
 _POLL_SECONDS: Final = 0.25
@@ -82,7 +82,7 @@ def removal_step(
 
 
 class _Everywhere:
-    """One call's work on one tenant: on its database, and on those that its moves link to that."""
+    """One call's work on one tenant: on its database, and on the others that keep something of it."""
 
     def __init__(
         self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
@@ -90,6 +90,11 @@ class _Everywhere:
         scope_key = _selection.scope_key_of(tenant_id)
         first = _arguments.database(databases.for_tenant(scope_key, using))
         aliases = _moved.databases_of(scope_key, first, follow=using is None)
+        if using is None:
+            # A periodic task on another database would create the tenant again at its next tick.
+            periodic = PeriodicTask.objects.filter(tenant=scope_key)
+            others = (alias for alias in databases.aliases() if alias not in aliases)
+            aliases = [*aliases, *(alias for alias in others if periodic.using(alias).exists())]
         self.progress = progress
         # A partition goes after those that it links to, so that a resumed call still finds them.
         self.parts = [_Removal(scope_key, alias, self._report) for alias in reversed(aliases)]
@@ -136,8 +141,7 @@ class _Removal:
         runs = Run.objects.using(self.alias).filter(scope_key=self.scope_key)
         self.finished = runs.filter(finished_at__isnull=False)
         self.unfinished = runs.filter(_selection.in_states(CANCEL.states))
-        lease = timedelta(seconds=policy.get_default(using=self.alias).lease_seconds)
-        is_running = Q(claim_token__isnull=False, claimed_at__gte=DatabaseClock() - lease)
+        is_running = Q(claim_token__isnull=False, claimed_at__gte=expired_before())
         self.running = runs.filter(is_running)
         self.idle = self.unfinished.exclude(is_running)
         self._refuse_parent()
@@ -187,7 +191,7 @@ class _Removal:
             raise InvalidOption("parent", message)
 
     def _stop_starts(self) -> None:
-        with self._transaction():
+        with _statements.short_transaction(self.alias):
             self.periodic.filter(enabled=True).update(enabled=False)
             _moved.drop_batch(self.scope_key, self.alias)
             # A move's hold may end before the removal does.
@@ -227,7 +231,7 @@ class _Removal:
     def _delete_tenant(self) -> None:
         """Delete the periodic tasks and the partition in one transaction, unless a run has arrived."""
         try:
-            with self._transaction():
+            with _statements.short_transaction(self.alias):
                 with connections[self.alias].cursor() as cursor:
                     # The caller's transaction may hold changes that the tenant's count lacks so far.
                     cursor.execute("SELECT tenantfair_fold()")
@@ -244,12 +248,6 @@ class _Removal:
             # A trigger refuses while the tenant has an unfinished run. Otherwise it is a foreign key.
             result = replace(self.result, protected=0 if self.has_runs() else 1)
         self._report(**asdict(result))
-
-    @contextmanager
-    def _transaction(self) -> Iterator[None]:
-        alone = not _statements.in_transaction(self.alias)
-        with transaction.atomic(using=self.alias), _statements.short_lock_waits(self.alias, alone=alone):
-            yield
 
     def _report(self, **counts: Any) -> None:
         self.result = replace(self.result, **counts)

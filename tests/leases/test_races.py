@@ -9,7 +9,7 @@ from django.db import connection, transaction
 from tenantfair import leases, policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
-from tenantfair.models import AuditEntry, Run
+from tenantfair.models import AuditEntry, Policy, Run
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
 from tests.support.rows import assert_exact, result
 from tests.support.threads import all_at_once, in_django_thread, until_someone_waits_for
@@ -111,6 +111,19 @@ def test_a_reap_waits_for_a_change_of_the_policy_and_obeys_it(domain, close, rea
         until_someone_waits_for(connection.connection, domain.db)
     assert result(reap).reason == reason
     assert leases.count_stale() == 1
+
+
+def test_under_repeatable_read_a_reap_goes_on_after_the_claim_that_it_waited_for(domain):
+    def reap():
+        connection.cursor().execute("SET default_transaction_isolation = 'repeatable read'")
+        return leases.reap("ann")
+
+    run_in("claimed")
+    with transaction.atomic():
+        Policy.objects.update(scan_turn_used=1)
+        reaped = in_django_thread(reap)
+        until_someone_waits_for(connection.connection, domain.db)
+    assert result(reaped).retried == 1
 
 
 def test_each_lease_goes_to_one_of_many_reapers_and_claims(domain):

@@ -30,6 +30,7 @@ from tenantfair.execution.caches import SharedCaches
 from tenantfair.models import Run
 from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, _arguments
 from tenantfair.runs.log_facts import report_poisoned
+from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
 from tenantfair.runs.views import database_now, views
 from tenantfair.tenant_schemas import schema_restored
@@ -107,7 +108,7 @@ def enqueued(
     if task is not None and not isinstance(task, Task):
         raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
     if using is None and task is not None:
-        using = getattr(getattr(task.get_backend(), "run_defaults", None), "database", None)
+        using = run_defaults(task).database
     found = Run.objects.order_by("pk")
     if task is not None:
         found = found.filter(task_path=task.module_path)

@@ -184,6 +184,8 @@ class TestOptionsOfTheApi:
                 assert runs.get(told).retry_limit == 1
                 assert Run.objects.count() == 1
                 assert task.get_backend().get_result(str(one)).id == str(one)
+                assert runs.cancel_many(task=task, tenant_id="acme", dry_run=True).matched == 2
+                assert runs.cancel_many(task=task).changed == 2
 
     def test_runs_of_several_databases_are_not_enqueued_together(self) -> None:
         with scratch_domain("tf_backend") as alias:

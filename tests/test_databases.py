@@ -8,6 +8,7 @@ from django.db import OperationalError, transaction
 
 from tenantfair import checks, periodic, policy, runs
 from tenantfair.backend import for_tenant
+from tenantfair.claim import claim_due
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import (
     ConfigurationError,
@@ -128,6 +129,40 @@ def test_a_change_of_the_domain_reaches_every_database_unless_its_version_is_sta
         assert (found.cap, found.paused_queues) == (6, ("mail",))
 
 
+def test_the_settings_are_written_to_every_database(east, settings):
+    settings.TENANTFAIR |= {"LEASE_RECOVERY": "manual"}
+
+    assert policy.synchronize().changed
+
+    assert policy.get_default().lease_recovery == policy.get_default(using=east).lease_recovery == "manual"
+    with pytest.raises(UnknownDatabase):
+        policy.synchronize("west")
+
+
+def test_a_holder_writes_to_the_database_of_each_leases_tenant(east):
+    ids = {runs.enqueue(echo, tenant_id=tenant) for tenant in ("acme", "emca")}
+    held = [claim_due(1, using=alias).leases[0] for alias in ("default", east)]
+
+    assert runs.heartbeat(held) == ids
+    held = [lease._replace(checkpoint_seq=runs.checkpoint(lease, 1)) for lease in held]
+    assert runs.finish([runs.Completed(lease, None) for lease in held]) == ids
+
+
+def test_a_removal_deletes_the_periodic_rows_that_enqueue_from_another_database(east):
+    for tenant in ("emca", "eve"):
+        PeriodicTask.objects.create(tenant=tenant, name="daily", task=ECHO, cron="0 6 * * *")
+    PeriodicTask.objects.using(east).create(tenant="acme", name="daily", task=ECHO, cron="0 6 * * *")
+
+    assert runs.remove_tenant("emca", dry_run=True) == runs.RemovalResult(periodic_tasks=1)
+    assert runs.remove_tenant("emca") == runs.RemovalResult(removed=True, periodic_tasks=1)
+    assert runs.remove_tenant("acme").periodic_tasks == 1
+    assert runs.remove_tenant("eve", using=east) == runs.RemovalResult(removed=True)
+
+    assert PeriodicTask.objects.get(enabled=True).tenant == "eve"
+    assert not PeriodicTask.objects.using(east).exists()
+    assert not Partition.objects.exists()
+
+
 def test_a_database_that_is_down_keeps_no_call_from_the_others(east):
     run_id = runs.enqueue(echo, tenant_id="emca")
 
@@ -162,6 +197,19 @@ def test_a_periodic_entry_fires_once_for_each_tenant_also_after_a_move(east, set
             PLACED["eve"] = "default"
 
     assert (tenants_on("default"), tenants_on(east)) == (["", "acme"], ["emca", "eve"])
+
+
+@pytest.mark.parametrize("error", [KeyError, Run.DoesNotExist])
+def test_a_tenant_that_the_map_does_not_know_keeps_no_other_from_its_tick(east, settings, caplog, error):
+    entry = {"task": ECHO, "cron": "0 6 * * *", "tenants": f"{__name__}.everyone"}
+    settings.TENANTFAIR |= {"PERIODIC": {"all": entry}}
+    PLACED["lost"] = error("lost")
+
+    periodic.fire_due(using=east, now=at("2090-01-01 06:00"))
+
+    assert tenants_on(east) == ["emca"]
+    assert error.__name__ in caplog.text
+    assert "lost" not in caplog.text
 
 
 def test_a_periodic_row_on_another_database_fires_once_on_its_tenants(east):

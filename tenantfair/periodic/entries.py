@@ -18,7 +18,7 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.periodic.schedules import Cron, Every, Schedule
-from tenantfair.runs.new import NewRun, Preparation, RunDefaults
+from tenantfair.runs.new import NewRun, Preparation, run_defaults
 from tenantfair.signatures import require_arguments_fit
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
@@ -53,8 +53,7 @@ class Entry:
     @property
     def database(self) -> str | None:
         """The alias that the task's backend names for its runs, if it names one."""
-        defaults = getattr(self.task.get_backend(), "run_defaults", None)
-        return defaults.database if isinstance(defaults, RunDefaults) else None
+        return run_defaults(self.task).database
 
     def aliases(self) -> tuple[str, ...]:
         """Return the databases that keep ticks of this entry. Each enqueues for its own tenants only."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from django.core.exceptions import ObjectDoesNotExist
 from django.db import transaction
 
 from tenantfair import runs
@@ -147,7 +148,7 @@ class SettingsTicker:
     def _list(self, name: str, entry: Entry, tenants: Callable[[], Iterable[object]]) -> Tenants:
         """Return the valid ids of this database that the callable gives, each once and in its order."""
         valid: dict[str | Tenantless, None] = {}
-        errors = []
+        errors: list[Exception] = []
         try:
             with in_public_schema():
                 returned = tenants()
@@ -165,6 +166,9 @@ class SettingsTicker:
                     valid[key] = None
             except (InvalidTenant, UnknownDatabase) as error:
                 errors.append(error)
+            except (LookupError, ObjectDoesNotExist) as error:
+                # The map does not know this tenant. Its other errors may pass, so they leave the tick open.
+                errors.append(InvalidTenant(f"DATABASE_FOR_TENANT raised {type(error).__name__}"))
         if errors:
             self._reports.bad_tenants(repr(name), len(errors), errors[0])
         return list(valid)

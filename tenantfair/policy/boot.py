@@ -8,7 +8,7 @@ from django.db import connections
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import audit, schema
+from tenantfair import audit, databases, schema
 from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy
@@ -25,14 +25,18 @@ def synchronize(using: str | None = None) -> SyncResult:
     The lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
     settings. If nothing differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a
     legacy domain is switched for good and its healthy claims are adopted in the same transaction. Pauses, the
-    reaper's gates, the tenants' options, epochs and the cursor are never touched.
+    reaper's gates, the tenants' options, epochs and the cursor are never touched. Without `using` it writes
+    to each database, and returns the result of the first.
 
     Raises `ConfigurationError` without a default cap, `SchemaMismatch` before anything is written, and
     `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. If another session has locked a claimed
     run, the switch changes nothing and raises `OperationalError` (55P03); a starting worker tries again.
     """
+    return databases.on_each(_synchronize, using)[databases.aliases(using)[0]]
+
+
+def _synchronize(alias: str) -> SyncResult:
     settings = get_settings()
-    alias = using or settings.database
     fair = settings.engine == "tenant_fair"
     cap = require_default_cap(settings) if fair else None
     schema.verify(alias)

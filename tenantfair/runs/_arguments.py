@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeVar
 from uuid import UUID
@@ -10,6 +11,7 @@ from django.conf import settings
 from django.utils import timezone
 
 from tenantfair import databases
+from tenantfair.claim.base import Lease
 from tenantfair.exceptions import InvalidRun
 from tenantfair.schema import require_postgresql
 
@@ -25,6 +27,23 @@ def database(using: str | None) -> str:
     alias = databases.aliases(using)[0]
     require_postgresql(alias)
     return alias
+
+
+def database_of(lease: Lease, using: str | None) -> str:
+    """Return `using`, or else the alias of the lease's tenant."""
+    return database(databases.for_tenant(lease.tenant_id, using))
+
+
+def by_database(
+    items: Sequence[T], lease_of: Callable[[T], Lease], using: str | None
+) -> dict[str, Sequence[T]]:
+    """Group `items` by the `database_of()` their leases."""
+    if using:
+        return {database(using): items} if items else {}
+    groups: dict[str, list[T]] = {}
+    for item in items:
+        groups.setdefault(database_of(lease_of(item), None), []).append(item)
+    return dict(groups)
 
 
 def run_id(value: object) -> UUID:

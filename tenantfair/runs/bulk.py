@@ -7,10 +7,11 @@ from dataclasses import fields
 from datetime import datetime, timedelta
 
 from tenantfair import audit, databases
-from tenantfair.compat import AnyTask
+from tenantfair.compat import AnyTask, Task
 from tenantfair.runs import _arguments, _selection
 from tenantfair.runs._transitions import CANCEL, RETRY, Transition
 from tenantfair.runs.batches import BulkResult, Progress, change_all
+from tenantfair.runs.new import run_defaults
 from tenantfair.runs.views import State
 from tenantfair.tenants import TenantKey, Tenantless
 
@@ -68,6 +69,8 @@ def _change_matching(
 ) -> BulkResult:
     chosen = _selection.select(transition, **filters)
     _arguments.callback(progress, what="progress")
+    if using is None and isinstance(task := filters["task"], Task):
+        using = run_defaults(task).database
     if chosen.scope_key is not None:
         using = databases.for_tenant(chosen.scope_key, using)
     so_far: dict[str, BulkResult] = {}

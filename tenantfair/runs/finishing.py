@@ -71,12 +71,14 @@ def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settleme
     busy. Inside the caller's transaction the counts move at the caller's commit, without that limit.
 
     It is safe to repeat, because a stored outcome has ended its lease. Of two outcomes for one run the first
-    counts. An error of the database as a whole raises `django.db.Error` if nothing is stored yet; otherwise
-    the outcomes that it hit are reported as busy.
+    counts. An error of the database as a whole raises `django.db.Error` if nothing is stored there yet;
+    otherwise the outcomes that it hit are reported as busy.
     """
-    if not outcomes:
-        return _together([])
-    alias = _arguments.database(using)
+    groups = _arguments.by_database(outcomes, lambda outcome: outcome.lease, using)
+    return _together(_settle_outcomes(own, alias) for alias, own in groups.items())
+
+
+def _settle_outcomes(outcomes: Sequence[Outcome], alias: str) -> Settlement:
     first: dict[UUID, Outcome] = {}
     for outcome in outcomes:
         first.setdefault(outcome.lease.run_id, outcome)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -26,28 +27,26 @@ def extend(leases: Sequence[Lease], *, using: str | None = None) -> dict[UUID, b
 
     It was not where another session has locked the row; try again soon, for the lease may end meanwhile.
     """
-    if not leases:
-        return {}
-    alias = _arguments.database(using)
-    params = {
-        "run_id": [lease.run_id for lease in leases],
-        "claim_token": [lease.claim_token for lease in leases],
-    }
-    return dict(_statements.retried(alias, lambda: _statements.rows(alias, load("heartbeat_leases"), params)))
+    return dict(_rows_of("heartbeat_leases", leases, using))
 
 
 def held_tokens(leases: Sequence[Lease], *, using: str | None = None) -> set[UUID]:
     """Return the claim tokens of the leases whose fence still holds, without extending them."""
-    params = {
-        "run_id": [lease.run_id for lease in leases],
-        "claim_token": [lease.claim_token for lease in leases],
-    }
-    return {token for (token,) in _statements.rows(_arguments.database(using), load("held_leases"), params)}
+    return {token for (token,) in _rows_of("held_leases", leases, using)}
+
+
+def _rows_of(statement: str, leases: Sequence[Lease], using: str | None) -> list[Any]:
+    """Run `statement` on the database of each lease, and return all rows."""
+    found = []
+    for alias, own in _arguments.by_database(leases, lambda lease: lease, using).items():
+        params = {"run_id": [each.run_id for each in own], "claim_token": [each.claim_token for each in own]}
+        found += _statements.retried(alias, partial(_statements.rows, alias, load(statement), params))
+    return found
 
 
 def saved_checkpoint(lease: Lease, *, using: str | None = None) -> int:
     """Return the number of the last checkpoint stored under the claim of `lease`, -1 when that is lost."""
-    alias = _arguments.database(using)
+    alias = _arguments.database_of(lease, using)
     params = {"run_id": lease.run_id, "claim_token": lease.claim_token}
     found = _statements.rows(alias, load("saved_checkpoint"), params)
     return int(found[0][0]) if found else -1
@@ -59,7 +58,7 @@ def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
     The lease's own `checkpoint_seq` must be the stored one: afterwards go on with
     `lease._replace(checkpoint_seq=...)`. Raises `StaleClaim` or `InvalidPayload`.
     """
-    alias = _arguments.database(using)
+    alias = _arguments.database_of(lease, using)
     params = {
         "run_id": lease.run_id,
         "claim_token": lease.claim_token,

@@ -42,6 +42,12 @@ class RunDefaults(NamedTuple):
     retry_limit: int | None = None
 
 
+def run_defaults(task: AnyTask) -> RunDefaults:
+    """Return what the backend of `task` says of its runs. Another project's backend says nothing."""
+    said = getattr(task.get_backend(), "run_defaults", None)
+    return said if isinstance(said, RunDefaults) else RunDefaults()
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NewRun:
     """One run to enqueue. What is None comes from the task and its backend, then from the settings.
@@ -160,10 +166,8 @@ class Preparation:
             raise InvalidRun(f"only a Task object can be enqueued, not {type(task).__name__}")
         _require_findable(task)
         alias = _arguments.label(task.backend, what="backend")
-        backend = task.get_backend()
-        queue = _queue(task, task.queue_name, backend.queues)
-        said = getattr(backend, "run_defaults", None)
-        database, limit = said if isinstance(said, RunDefaults) else (None, None)
+        queue = _queue(task, task.queue_name, task.get_backend().queues)
+        database, limit = run_defaults(task)
         options = options_of(task)
         if options.retry_limit is not None:
             limit = options.retry_limit

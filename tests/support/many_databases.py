@@ -9,12 +9,15 @@ from tenantfair import databases, policy
 from tests.support.domains import scratch_domain
 
 EAST = "scratch_east"
-# Exceptions to the rule, by tenant id.
+# Exceptions to the rule, by tenant id: an alias, or an error to raise.
 PLACED = {}
 
 
 def database_for(tenant_id):
-    return PLACED.get(tenant_id, EAST if tenant_id.startswith("e") else "default")
+    found = PLACED.get(tenant_id, EAST if tenant_id.startswith("e") else "default")
+    if isinstance(found, Exception):
+        raise found
+    return found
 
 
 @pytest.fixture

@@ -46,7 +46,8 @@ class Availability:
     """Collects failures of the database from all threads of one worker that use it.
 
     `on_renewed` is called when the heartbeat has got through after a failure, and `on_silent` when an
-    attempt to connect has got no answer.
+    attempt to connect has got no answer. `on_recovered` is called before claims go on after a failure, with
+    the seconds since the last answer before it, and whether more than a connection was lost.
     """
 
     def __init__(
@@ -55,9 +56,11 @@ class Availability:
         worker_id: str = "",
         on_renewed: Callable[[], None] = lambda: None,
         on_silent: Callable[[], None] = lambda: None,
+        on_recovered: Callable[[float, bool], None] = lambda seconds, was_down: None,
     ) -> None:
         self._on_silent = on_silent
         self._on_renewed = on_renewed
+        self._on_recovered = on_recovered
         self._connections = connections_of
         self._worker_id = worker_id
         self._lock = threading.Lock()
@@ -65,6 +68,9 @@ class Availability:
         self._announced = False
         self._disk_was_full = False
         self._last_outage = 0.0
+        self._answered_at = time.monotonic()
+        # The last answer before the failures that `verify()` has yet to recover from.
+        self._silent_since: float | None = None
         self._excuses: Counter[UUID] = Counter()
         # Whether the dispatcher has to call `verify()` before it claims again.
         self.in_doubt = False
@@ -89,6 +95,7 @@ class Availability:
         is_outage = not sqlstates.is_disconnect(error)
         with self._lock:
             self._failing |= {thread, DISPATCHER}
+            self._silent_since = self._silent_since or self._answered_at
             self.in_doubt = True
             self._disk_was_full |= sqlstates.sqlstate(error) == sqlstates.DISK_FULL
             is_new = is_outage and not self._announced
@@ -103,6 +110,7 @@ class Availability:
 
     def succeeded(self, thread: str) -> None:
         """Note that the worker's thread `thread` has done its work."""
+        self._answered_at = time.monotonic()
         if thread not in self._failing:
             return
         with self._lock:
@@ -126,9 +134,12 @@ class Availability:
         try:
             connection.close()
             self._probe(connection, needs_space=self._disk_was_full)
+            if (since := self._silent_since) is not None:
+                self._on_recovered(time.monotonic() - since, self._last_outage > since)
         except BaseException:
             self.in_doubt = True
             raise
+        self._answered_at, self._silent_since = time.monotonic(), None
         self._disk_was_full = False
         self.recoveries += 1
         for alias in connections:

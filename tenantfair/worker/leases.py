@@ -171,6 +171,11 @@ class HeldLeases:
         with self._changed:
             return [held for held in self._held.values() if not held.monitor.lost.is_set()]
 
+    def tokens(self) -> list[UUID]:
+        """Return the claim tokens of all leases."""
+        with self._changed:
+            return list(self._held)
+
     def unconcluded(self) -> list[HeldLease]:
         """Return the leases that have no outcome yet, lost ones included."""
         with self._changed:

@@ -26,6 +26,7 @@ from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.limiter import Limiter
 from tenantfair.worker.listener import Listener
+from tenantfair.worker.recovery import recover
 from tenantfair.worker.reporter import Reporter
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.shared import Shared
@@ -62,7 +63,11 @@ class Runtime:
         self._connections = connections_of
         self._activity = ActivityLog()
         self.availability = Availability(
-            connections_of, config.worker_id, on_renewed=self._poll, on_silent=self._free_threads
+            connections_of,
+            config.worker_id,
+            on_renewed=self._poll,
+            on_silent=self._free_threads,
+            on_recovered=self._recover,
         )
         self.watchdog = self._make_watchdog(connections_of) if Watchdog.supported else None
         self.leases = HeldLeases(
@@ -288,6 +293,10 @@ class Runtime:
             and time.monotonic() - oldest < _STALE_SECONDS
             and all(thread.is_alive() for name, thread in self._threads.items() if name not in optional)
         )
+
+    def _recover(self, seconds: float, was_down: bool) -> None:
+        lease = self.heartbeat.lease_seconds
+        recover(self._connections, self.leases, seconds=seconds, was_down=was_down, lease_seconds=lease)
 
     def _poll(self) -> None:
         self.dispatcher.request()

@@ -16,6 +16,12 @@ MUTANTS = (
         "worker/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
     ),
     Mutant(
+        "outage-renews",
+        "A lease that expired during an outage is not taken over at its end.",
+        PythonFunction("tenantfair.worker.recovery.recover", "seconds >= lease_seconds / 2", "False"),
+        "worker/test_recovery.py::test_after_a_long_outage_only_leases_that_had_expired_before_it_are_taken_over[True]",
+    ),
+    Mutant(
         "isolate-session",
         "A task gets a database session in the state of a new one.",
         PythonFunction("tenantfair.execution.connections._reset", "_send(session, b'DISCARD ALL')", "pass"),

@@ -18,6 +18,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Literal, NoReturn, Self
@@ -88,7 +89,8 @@ class PrivateServer:
     """One server of one's own, also usable as a context manager.
 
     With no ``data_dir`` the data lives in a temporary folder until ``stop``. ``options`` are server settings
-    laid over ``DEFAULT_OPTIONS``; ``ALTER SYSTEM`` overrides them. With ``tcp`` it listens on 127.0.0.1 too.
+    laid over ``DEFAULT_OPTIONS``; ``ALTER SYSTEM`` overrides them. With ``tcp`` it listens on ``address``
+    too. ``launcher`` is a command that executes the server, such as ``ip netns exec NAME``.
     """
 
     def __init__(
@@ -98,6 +100,8 @@ class PrivateServer:
         options: dict[str, str | int] | None = None,
         *,
         tcp: bool = False,
+        address: str = "127.0.0.1",
+        launcher: Sequence[str] = (),
         timeout: float = 60,
     ) -> None:
         self._given_bin_dir = Path(bin_dir) if bin_dir else find_binaries()
@@ -108,7 +112,9 @@ class PrivateServer:
         self._process: subprocess.Popen[bytes] | None = None
         self._owner = os.getpid()
         self._base: Path | None = None
+        self._launcher = launcher
         self.tcp = tcp
+        self.address = address
         self.port = _free_port() if tcp else 5432
         self.version = ""
 
@@ -145,10 +151,10 @@ class PrivateServer:
         return f"postgresql://postgres@:{self.port}/{dbname}?host={self.socket_dir}"
 
     def tcp_url(self, dbname: str = "postgres") -> str:
-        """URL of a database over 127.0.0.1; only a server made with ``tcp`` answers there."""
+        """URL of a database at ``address``; only a server made with ``tcp`` answers there."""
         if not self.tcp:
-            raise PostgresError("this server was not asked to listen on 127.0.0.1")
-        return f"postgresql://postgres@127.0.0.1:{self.port}/{dbname}"
+            raise PostgresError(f"this server was not asked to listen on {self.address}")
+        return f"postgresql://postgres@{self.address}:{self.port}/{dbname}"
 
     def start(self) -> Self:
         """Bring the server up and return once it takes connections; nothing happens if it already runs."""
@@ -265,14 +271,15 @@ class PrivateServer:
         )
 
     def _launch(self) -> None:
-        listen = "127.0.0.1" if self.tcp else ""
+        listen = self.address if self.tcp else ""
         server = [self._bin_dir / "postgres", "-D", self.data_dir, "-k", self.socket_dir]
         server += ["-p", str(self.port), "-c", f"listen_addresses={listen}"]
         account = [str(self._account.uid), str(self._account.gid)]
         self._owner = os.getpid()
+        python = [*self._launcher, sys.executable, "-I", "-S"]
         with self.log_path.open("ab") as log:
             self._process = _popen_from_lasting_thread(
-                [sys.executable, "-I", "-S", "-c", _BECOME_SERVER, *account, str(self._owner), *server],
+                [*python, "-c", _BECOME_SERVER, *account, str(self._owner), *server],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -75,12 +75,18 @@ class Ledger:
         return [line for line in self.lines() if line["event"] == event]
 
     def executions(self) -> list[Execution]:
-        """Pair each start with the end that the same process wrote for the same attempt at the run."""
-        ends = {_attempt(line): line["at"] for line in self.events("end")}
-        return [
-            Execution(line["run"], line["tenant"], line["pid"], line["at"], ends.get(_attempt(line)))
-            for line in self.events("start")
-        ]
+        """Pair each start with the end that the same process wrote for the same attempt at the run.
+
+        An attempt that an outage has interrupted starts again under the same number.
+        """
+        ends = defaultdict(list)
+        for line in reversed(self.events("end")):
+            ends[_attempt(line)].append(line["at"])
+        executions = []
+        for line in self.events("start"):
+            ended = ends[_attempt(line)].pop() if ends[_attempt(line)] else None
+            executions.append(Execution(line["run"], line["tenant"], line["pid"], line["at"], ended))
+        return executions
 
     def most_at_once(self, *, gone: dict[int, float] | None = None) -> dict[str | None, int]:
         """Return, by tenant, how many executions ran at the same time at most.

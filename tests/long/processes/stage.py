@@ -14,7 +14,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
@@ -136,12 +136,12 @@ class Stage:
             timeout=LONGEST_WAIT_SECONDS,
         )
 
-    def start_worker(self, *options: str, ready: bool = True) -> WorkerProcess:
-        """Start a worker and return once it claims, or at once when not `ready`."""
+    def start_worker(self, *options: str, ready: bool = True, launcher: Sequence[str] = ()) -> WorkerProcess:
+        """Start a worker through `launcher` and return once it claims, or at once when not `ready`."""
         log = self.folder / f"worker-{len(self.workers)}.log"
         with log.open("wb") as said:
             process = subprocess.Popen(
-                self._command("tenantfair_worker", *options),
+                [*launcher, *self._command("tenantfair_worker", *options)],
                 cwd=ROOT,
                 env=self.environment(),
                 stdin=subprocess.DEVNULL,

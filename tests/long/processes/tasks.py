@@ -103,6 +103,20 @@ def write(context: Any, gate: str) -> None:
         cursor.execute("UPDATE tenantfair_run SET queue_name = queue_name WHERE false")
 
 
+@task(takes_context=True)
+def query(context: Any) -> None:
+    with ledger.execution(context), connection.cursor() as cursor:
+        cursor.execute("SELECT pg_sleep(0.02)")
+
+
+@task(takes_context=True)
+def hold_by_process(context: Any, pid: int, its_gate: str, other_gate: str) -> int:
+    """Wait at one gate in the process `pid`, and at another elsewhere."""
+    with ledger.execution(context):
+        pass_gate(its_gate if os.getpid() == pid else other_gate)
+    return os.getpid()
+
+
 # Longer than any test waits, and still an end for what a failed test leaves.
 _LEFT_SECONDS = 120
 

@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from django.db import connection
+from django.db import connection, connections
 
 from tenantfair.compat import task
 from tests.long.processes import ledger
@@ -151,3 +151,17 @@ def freeze_when_draining(context: Any) -> None:
             time.sleep(0.01)
         # A C call that keeps the GIL.
         ctypes.PyDLL(None).sleep(_LEFT_SECONDS)
+
+
+@task(takes_context=True)
+def query_after_gate(context: Any, gate: str, using: str) -> None:
+    """Connect, wait at the gate, and then use the connection."""
+    with connections[using].cursor() as cursor, ledger.execution(context):
+        pass_gate(gate)
+        cursor.execute("SELECT 1")
+
+
+@task(takes_context=True)
+def nap(context: Any, seconds: float) -> None:
+    with ledger.execution(context):
+        time.sleep(seconds)

@@ -1,4 +1,4 @@
-"""Mutants of the heartbeat, of the isolation between tasks, and of outages."""
+"""Mutants of the heartbeat, of the isolation between tasks, of outages, and of the threads that databases share."""
 
 from tests.long.mutants.mutant import Mutant, PythonFunction, SqlStatement
 
@@ -98,5 +98,35 @@ MUTANTS = (
             "True",
         ),
         "worker/test_availability.py::test_after_an_outage_leases_are_renewed_before_anything_is_claimed",
+    ),
+    Mutant(
+        "threads-in-turn",
+        "Freed threads go to the database that has waited longest.",
+        PythonFunction(
+            "tenantfair.worker.threads.ThreadPool._serve_line", "self._line.popleft()", "self._line.pop()"
+        ),
+        "worker/test_threads.py::test_busy_databases_get_equal_starts_whichever_asks_first[1]",
+    ),
+    Mutant(
+        "threads-lapse",
+        "A claim that hangs keeps no thread from other databases.",
+        PythonFunction("tenantfair.worker.threads.ThreadShare.reserve", "pool._drop_lapsed()", "pass"),
+        "worker/test_threads.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
+    ),
+    Mutant(
+        "threads-late-grant",
+        "A late grant starts no more tasks than there are free threads.",
+        PythonFunction(
+            "tenantfair.worker.threads.ThreadShare.take", "min(count, pool._unreserved())", "count"
+        ),
+        "worker/test_threads.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
+    ),
+    Mutant(
+        "batch-all-databases",
+        "A batch looks at every database again after its last task.",
+        PythonFunction(
+            "tenantfair.worker.runtimes.Runtimes._stop_if_all_idle", "self.threads.last_start", "-math.inf"
+        ),
+        "worker/test_many_databases.py::test_a_batch_ends_only_when_no_task_has_left_work_on_another_database",
     ),
 )

@@ -67,7 +67,9 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[AuditEntry]:
         entries, access = super().get_queryset(request), Access(self.admin_site, request)
-        return entries.filter(scope_key__in=access.tenants.values("pk")) if access.is_limited else entries
+        if access.is_limited:
+            return entries.filter(scope_key__in=access.unhidden_tenants.values("pk"))
+        return entries
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         changelist = super().get_changelist_instance(request)
@@ -129,7 +131,7 @@ def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> Qu
     """Load `entries`, and blank out the names of parents that this user may not see."""
     if access.is_limited:
         sides = [side for entry in entries for side in (entry.before, entry.after) if side.get("group_key")]
-        visible = access.tenants.filter(pk__in={side["group_key"] for side in sides})
+        visible = access.unhidden_tenants.filter(pk__in={side["group_key"] for side in sides})
         names = set(visible.values_list("pk", flat=True))
         for side in sides:
             if side["group_key"] not in names:

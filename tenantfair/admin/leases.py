@@ -17,8 +17,8 @@ from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair import audit, leases, policy
-from tenantfair.admin.access import Access, acting_user, database_of
+from tenantfair import leases, policy
+from tenantfair.admin.access import Access, acting_user, actor_of, database_of
 from tenantfair.admin.markup import code, duration
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
@@ -67,7 +67,8 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         return [path("", view, name=f"{self.opts.app_label}_{self.opts.model_name}_changelist")]
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[Lease]:
-        return Access(self.admin_site, request).own(super().get_queryset(request))
+        found, access = super().get_queryset(request), Access(self.admin_site, request)
+        return found.filter(pk__in=access.unhidden_runs.values("pk")) if access.is_limited else found
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
@@ -150,8 +151,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         is_whole_page = "listed" in request.POST and not is_confirmed
         chosen = visible if is_whole_page else _ticked(request, visible)
         if is_confirmed:
-            actor = audit.as_actor(request.user.get_username())
-            return self._report(request, leases.reap(actor, LISTED, among=chosen, using=using))
+            return self._report(request, leases.reap(actor_of(request), LISTED, among=chosen, using=using))
         if not (expired := leases.stale(LISTED, among=chosen, using=using)):
             return self._back(request, gettext("No expired lease is selected."), messages.WARNING)
         question = ngettext("Reap %d expired lease?", "Reap %d expired leases?", len(expired))

@@ -135,7 +135,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
         key = object_id if from_field else self.key_of(object_id)
-        found = None if key is None else super().get_object(request, key, from_field)
+        found = None if key is None else super().get_object(request, key, from_field or None)
         if found is None:
             raise Http404
         return found

@@ -8,12 +8,12 @@ from typing import Final
 from django.contrib import messages
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
-from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair.admin.access import database_of
+from tenantfair.admin.access import Access, database_of
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.standalone import batched_view, question_page
@@ -42,6 +42,8 @@ def _view(page: BoundedAdminMixin[Partition], request: HttpRequest, object_id: s
     if not request.user.has_perm(PERMISSION):
         raise PermissionDenied
     scope_key = page.get_object(request, unquote(object_id)).scope_key
+    if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
+        raise Http404
     tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), database_of(request)
     tenant_url = page.url("change", quoted_id(scope_key))
     has_begun = request.method == "POST"

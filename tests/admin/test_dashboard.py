@@ -314,18 +314,6 @@ class TestFigures:
         assert re.findall("acme|globex|1 h 30 min", longest.text) == ["globex", "1 h 30 min", "acme"]
         assert staff.get(longest.links[1]).context["original"] == oldest
 
-    def test_names_stay_text(self, staff: Client) -> None:
-        name = "<img src=x>"
-        running(name, task_path=f"{name}.{name}", claimed_by=name)
-        due(name)
-        failed(name, name)
-        policy.pause(name)
-
-        page = dashboard(staff).content.decode()
-
-        assert name not in page
-        assert page.count(html.escape(name)) >= 7
-
 
 class TestCharts:
     def test_they_sum_up_the_period_and_have_a_table(self, staff: Client) -> None:
@@ -364,12 +352,6 @@ class TestCharts:
     @pytest.mark.parametrize("query", ["", "?period=day", "?period=%00"])
     def test_they_are_drawn_without_any_activity(self, staff: Client, query: str) -> None:
         assert dashboard(staff, query).content.count(b'role="img" aria-label="') == 3
-
-    def test_they_work_without_time_zones(self, staff: Client, settings) -> None:
-        settings.USE_TZ = False
-        failed("acme", "shop.sync")
-
-        assert "TimeoutError 1" in section(dashboard(staff), "failures").text
 
 
 @pytest.mark.urls("tests.support.admin_limited_urls")

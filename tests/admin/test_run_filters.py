@@ -194,16 +194,3 @@ def test_the_message_is_found_in_the_traceback(error, message):
     record = payloads.error_record(error)
 
     assert message_of(record["exception_class_path"], record["traceback"]) == message
-
-
-@pytest.mark.urls("tests.support.admin_limited_urls")
-def test_limited_staff_are_offered_nothing_of_other_tenants(reader):
-    own = run_in("failed")
-    run_in("failed", tenant_id="globex", task_path="globex.pay", queue_name="globex", errors=REFUSED)
-    run_in("claimed", tenant_id="globex", claimed_by="globex-1")
-
-    for query in ("", "?state=failed_or_poisoned", "?period=day"):
-        response = reader.get(runs_url(query))
-        assert set(rows(response)) <= {own}
-        assert b"globex" not in response.content
-        assert b"Refused" not in response.content

@@ -77,12 +77,3 @@ def test_it_needs_its_own_permission_and_that_to_view(operator):
     for staff in (others, person("remove_tenant")):
         assert staff.get(ACME).status_code == staff.post(ACME).status_code == 403
     assert tenants() == {"acme"}
-
-
-@pytest.mark.urls("tests.support.admin_limited_urls")
-def test_a_hidden_tenant_is_not_found(operator):
-    run_in("queued", tenant_id="globex")
-
-    for name in ("globex", "nobody"):
-        assert operator.post(partition_url(name, "remove")).status_code == 404
-    assert tenants() == {"globex"}

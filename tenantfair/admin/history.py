@@ -73,6 +73,7 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         changelist = super().get_changelist_instance(request)
+        changelist.title = gettext("History")
         changelist.result_list = _without_hidden_parents(
             changelist.result_list, Access(self.admin_site, request)
         )

@@ -10,6 +10,7 @@ from typing import Any, Final
 from django.contrib import messages
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
+from django.utils.formats import number_format
 from django.utils.functional import Promise
 from django.utils.translation import gettext, ngettext, ngettext_lazy
 from django.utils.translation import gettext_lazy as _
@@ -187,8 +188,8 @@ def report(
 
 
 def _count(text: Promise, number: int) -> str:
-    """Return a text that depends on one number. (A lazy plural takes the number by `%`.)"""
-    return str(text % number)
+    """Return a text that depends on one number, with the reader's thousands separator."""
+    return str(text % number).replace(str(number), number_format(number, force_grouping=True), 1)
 
 
 def derived(run: Run) -> str:

@@ -27,7 +27,7 @@ from tenantfair.models import Run, WorkerStatus
 from tenantfair.models.workers import SILENCE_LIMIT
 from tenantfair.monitoring.workers import ask_to_drain
 
-# The runs shown above the list, and the most recently seen workers among which they are looked for.
+# The runs shown below the list, and the most recently seen workers among which they are looked for.
 LONGEST_RUNS: Final = 10
 _SEARCHED_WORKERS: Final = 500
 _RUNS_PER_ROW: Final = 3
@@ -55,8 +55,9 @@ class Running:
 
     @property
     def link(self) -> SafeString:
-        """The task, linked to the run's page."""
-        task = code(self.task_path)
+        """The task's name, linked to the run's page."""
+        name = code(self.task_path.rpartition(".")[2])
+        task = format_html('<span title="{}">{}</span>', printable(self.task_path), name)
         return format_html('<a href="{}">{}</a>', self.url, task) if self.url else task
 
 

@@ -374,3 +374,26 @@ def test_limited_staff_see_their_own_figures_and_none_of_the_domain(admin_client
     assert response.context["alerts"] == []
     assert section(response, "shares").text.endswith("acme 100 % 1")
     assert "acme. sync TimeoutError 1" in section(response, "failures").text
+
+
+@pytest.mark.parametrize(
+    ("typed", "url"),
+    [
+        (" acme ", partition_url("acme")),
+        ("acm", partitions_url("?q=acm")),
+        ("a\0&b", partitions_url("?q=a%00%26b")),
+    ],
+)
+def test_a_typed_id_leads_to_the_tenant_or_to_the_search(staff: Client, typed: str, url: str) -> None:
+    policy.put_override("acme", 2)
+
+    assert staff.get(DASHBOARD_URL, {"tenant": typed}).headers["Location"] == url
+
+
+def test_staff_who_may_not_view_tenants_cannot_probe_for_one() -> None:
+    policy.put_override("acme", 2)
+
+    response = person("view_dashboard").get(DASHBOARD_URL, {"tenant": "acme"})
+
+    assert response.status_code == 200
+    assert b'name="tenant"' not in response.content

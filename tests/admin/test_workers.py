@@ -53,7 +53,7 @@ def test_the_longest_runs_come_first_and_runs_that_moved_on_are_left_out(busy, r
 
     listed, own = page_of(client.get(URL)), page_of(client.get(worker_url(busy)))
 
-    assert [link for link in listed.links if link in longest_first] == longest_first + longest_first[:3]
+    assert [link for link in listed.links if link in longest_first] == longest_first[:3] + longest_first
     assert [link for link in own.links if link in longest_first] == longest_first
     assert "and 1 more" in listed.text
     for page in (listed, own):

@@ -84,9 +84,7 @@ def _waits(points: list[Point], period: Period, links: Links) -> Chart:
     ]
     drawn = plot(columns, step_for=time_step, label=_seconds, minutes_per_tick=_MINUTES_PER_TICK[period])
     note = _("on average, at most %s") % _seconds(longest) if starts else _("no run started")
-    return Chart(
-        "waits", _("Wait before a start"), _seconds(mean), links.tenants_by("oldest_wait"), note, drawn
-    )
+    return Chart("waits", _("Waits"), _seconds(mean), links.tenants_by("oldest_wait"), note, drawn)
 
 
 def _counts(points: list[Point], values: list[int], period: Period) -> Plot:

@@ -6,16 +6,19 @@ from typing import Any, Final
 
 from django import forms
 from django.core.exceptions import PermissionDenied
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
+from django.utils.http import urlencode
 from django.utils.translation import gettext as _
 
 from tenantfair import monitoring
 from tenantfair.admin.access import Access, unless_denied
 from tenantfair.admin.dashboard import alerts, charts, tables, tiles
+from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.figures import Links
 from tenantfair.admin.mixins import BoundedAdminMixin, require_tables
+from tenantfair.admin.object_ids import quoted_id, to_scope_key
 from tenantfair.admin.run_filters import PERIOD_LABELS
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.db.plans import index_scans_only
@@ -63,9 +66,12 @@ class DashboardAdmin(DashboardAdminMixin, ThemedModelAdmin):
 
 def render_dashboard(
     page: BoundedAdminMixin[Any], request: HttpRequest, extra_context: dict[str, Any] | None = None
-) -> TemplateResponse:
-    """Return the dashboard. The caller has checked the permission."""
+) -> HttpResponse:
+    """Return the dashboard, or lead to the tenant that was asked for. The caller checks the permission."""
     require_tables()
+    access = Access(page.admin_site, request)
+    if "tenant" in request.GET and (url := _find_tenant(access, request.GET["tenant"])):
+        return HttpResponseRedirect(url)
     period: Period = "day" if request.GET.get("period") == "day" else "hour"
     refreshing = "refresh" in request.GET
     request.current_app = page.admin_site.name
@@ -79,13 +85,22 @@ def render_dashboard(
         "period_label": PERIOD_LABELS[period],
         "refreshing": refreshing,
         "refresh_seconds": REFRESH_SECONDS,
-        **_parts(Access(page.admin_site, request), period),
+        "finds_tenants": Links(access).admin_of(Partition) is not None,
+        **_parts(access, period),
         **(extra_context or {}),
     }
     response = TemplateResponse(request, "tenantfair/admin/dashboard.html", context)
     if refreshing:
         response.headers["Refresh"] = str(REFRESH_SECONDS)
     return response
+
+
+def _find_tenant(access: Access, typed: str) -> str:
+    """Return the address of this tenant's page, or of the search for it if no visible tenant has the id."""
+    links, scope_key = Links(access), to_scope_key(typed_tenant(typed))
+    if scope_key is not None and access.tenants.filter(pk=scope_key).exists():
+        return links.page(Partition, "change", quoted_id(scope_key))
+    return links.page(Partition, query=urlencode({"q": typed}))
 
 
 def _parts(access: Access, period: Period) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from tenantfair.management.values import integer
 HOST = "127.0.0.1"
 USER = "admin"
 CAP = 4
-THREADS = 12
+WORKER_OPTIONS = ("--concurrency=12", "--worker-id=worker-1")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -73,7 +73,7 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
         debug = {**environment, "DEBUG": "1"}
         address = f"{HOST}:{port}"
         with (
-            child("tenantfair_worker", f"--concurrency={THREADS}", environment=environment) as worker,
+            child("tenantfair_worker", *WORKER_OPTIONS, environment=environment) as worker,
             child("traffic", environment=environment) as traffic,
             child("runserver", "--noreload", address, environment=debug, quiet=False) as web,
         ):

@@ -19,9 +19,10 @@ from django.utils.translation import gettext_lazy as _
 
 from tenantfair import leases, policy
 from tenantfair.admin.access import Access, acting_user, actor_of, database_of
-from tenantfair.admin.markup import code, duration
+from tenantfair.admin.markup import duration, task_name
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.run_columns import short_id
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
 from tenantfair.display import printable
 from tenantfair.exceptions import StaleVersion
@@ -129,11 +130,11 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         run_list = self.link_to(request, Run, "tenantfair_run_changelist")
         rows = []
         for lease in expired:
-            run, pause = code(lease.run_id), backoff(lease)
+            run, pause = short_id(lease.run_id), backoff(lease)
             cells = (
                 format_html('<a href="{}?q={}">{}</a>', run_list, lease.run_id, run) if run_list else run,
                 scope_label(lease.tenant_id or ""),
-                printable(lease.task_path),
+                task_name(lease.task_path),
                 printable(lease.owner or "-"),
                 gettext("%(attempt)d of %(most)d") % {"attempt": lease.attempts, "most": lease.max_attempts},
                 duration(lease.overdue),

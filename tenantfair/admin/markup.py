@@ -57,6 +57,11 @@ def code(text: object) -> SafeString:
     return format_html('<code class="tenantfair-code">{}</code>', printable(str(text)))
 
 
+def task_name(path: str) -> SafeString:
+    """Return the last part of a task's path, with the whole path as its title."""
+    return format_html('<span title="{}">{}</span>', printable(path), code(path.rpartition(".")[2]))
+
+
 def block(text: str, length: int = 0) -> SafeString:
     """Return text, cut to fit the page. If `text` is cut already, `length` is its full length."""
     length = max(length, len(text))

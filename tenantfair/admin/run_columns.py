@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any, Final
+from uuid import UUID
 
 from django.contrib import admin
 from django.utils.html import format_html
@@ -37,6 +38,12 @@ def _to_the_second(field: str, label: Any = None) -> Callable[[Any, Run], str]:
     return shown
 
 
+def short_id(run_id: UUID) -> SafeString:
+    """Return the last digits of a run's id, with the whole id as their title."""
+    end = run_id.hex[-run_filters.SHORT_ID_DIGITS :]
+    return format_html('<code class="tenantfair-code" title="{}">…{}</code>', run_id, end)
+
+
 class RunColumns:
     """The display methods of `RunAdminMixin`."""
 
@@ -60,8 +67,7 @@ class RunColumns:
 
     @admin.display(description=gettext_lazy("run"))
     def short_id(self, obj: Run) -> SafeString:
-        end = obj.run_id.hex[-run_filters.SHORT_ID_DIGITS :]
-        return format_html('<code class="tenantfair-code" title="{}">…{}</code>', obj.run_id, end)
+        return short_id(obj.run_id)
 
     @admin.display(description=gettext_lazy("run id"))
     def whole_id(self, obj: Run) -> SafeString:

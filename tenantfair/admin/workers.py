@@ -18,7 +18,7 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.admin.access import Access
-from tenantfair.admin.markup import code, duration, exact_time
+from tenantfair.admin.markup import duration, exact_time, task_name
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
@@ -56,8 +56,7 @@ class Running:
     @property
     def link(self) -> SafeString:
         """The task's name, linked to the run's page."""
-        name = code(self.task_path.rpartition(".")[2])
-        task = format_html('<span title="{}">{}</span>', printable(self.task_path), name)
+        task = task_name(self.task_path)
         return format_html('<a href="{}">{}</a>', self.url, task) if self.url else task
 
 

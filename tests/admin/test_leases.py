@@ -25,7 +25,7 @@ def test_each_step_needs_its_permission():
     assert person("view_run", "reap_lease", name="blind").get(URL).status_code == 403
     viewer = person("view_lease")
     page = page_of(viewer.get(URL))
-    assert str(run) in page.text
+    assert run.run_id.hex[-8:] in page.text
     assert "Reaper enabled: yes Dry runs only: no" in page.text
     assert not {"_selected_action", "enabled"} & page.fields.keys()
     assert URL in page_of(viewer.get("/admin/")).links

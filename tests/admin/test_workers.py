@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from django.db import connection
 from django.urls import reverse
 from django.utils import timezone
 
@@ -119,6 +120,9 @@ def test_a_worker_that_stopped_before_the_confirmation_is_no_error(busy):
 
 @pytest.mark.urls("tests.support.admin_limited_urls")
 def test_limited_staff_see_their_own_runs_and_no_count_of_others(busy):
+    # A commit would have created the tenants' rows.
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT tenantfair_fold()")
     client = person("view_workerstatus", "view_run", "drain_worker")
     for address in (URL, worker_url(busy)):
         text = page_of(client.get(address)).text

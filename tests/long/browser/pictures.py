@@ -7,11 +7,11 @@ from tests.long.browser.site import CHROMIUM, ROOT, chromium, log_in, serving, s
 FOLDER = ROOT / "docs/pictures"
 # The file's name, the page, the mode, and the height in pixels. No page with a traceback: it has local paths.
 PICTURES = [
-    ("dashboard", "dashboard/", "light", 1240),
+    ("dashboard", "dashboard/", "light", 1215),
     ("dashboard-dark", "dashboard/", "dark", 860),
     ("tenant", "partition/acme/change/", "light", 420),
     ("failed-runs", "run/?state=failed_or_poisoned", "light", 640),
-    ("workers", "workerstatus/", "light", 520),
+    ("workers", "workerstatus/", "light", 560),
 ]
 
 
@@ -21,6 +21,7 @@ def main() -> None:
     FOLDER.mkdir(exist_ok=True)
     with serving() as site, chromium() as browser:
         page = log_in(browser, site)
+        page.get_by_role("button", name="Toggle navigation").click()
         wait_for_work(page)
         for name, path, mode, height in PICTURES:
             show_as(page, mode)

@@ -14,6 +14,8 @@ ROOT = DOCS.parent
 
 _LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")
 _TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
+# A fenced block, or a line of a paragraph that a list follows without a blank line.
+_BEFORE_LIST = re.compile(r"^```(?s:.*?)^```$|^(?!- |\d+\. |\s)(?P<line>.+)(?=\n(?:-|1\.) )", re.MULTILINE)
 _CODE = re.compile(r"`[^`]+`")
 
 
@@ -41,7 +43,7 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **kwargs: object) -> str:
-    """Point links at the files' places in the site, and unescape pipes in the code of table cells."""
+    """Point links at the files' places in the site, and adapt tables and lists to Python-Markdown."""
     source = Path(page.file.abs_src_path)
 
     def relocate(link: re.Match[str]) -> str:
@@ -53,6 +55,7 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: object) -> str:
     def unescape(row: re.Match[str]) -> str:
         return _CODE.sub(lambda code: code[0].replace(r"\|", "|"), row[0])
 
+    markdown = _BEFORE_LIST.sub(lambda found: found[0] + ("\n" if found["line"] else ""), markdown)
     return _TABLE_ROW.sub(unescape, _LINK.sub(relocate, markdown))
 
 

@@ -23,8 +23,6 @@ from tenantfair.models.runs import FAILED_AT
 
 # How many index entries are looked at where an index holds more than the wanted rows.
 WINDOW: Final = 5_000
-# A search for the end of an id looks at the newest `WINDOW` runs, and at this many older ones of each state.
-_SEARCH_WINDOW: Final = 500
 
 _SLICES: Final = {
     "queued": run_slices.QUEUED,
@@ -125,7 +123,8 @@ def _of_any_state(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     sources = [*newest, run_slices.failures(queryset, filters)]
     names, window = filters.conditions().keys(), WINDOW
     if names == {SEARCH}:
-        sources = [queryset.order_by("-id"), *(rows[: _SEARCH_WINDOW + 1] for rows in sources)]
+        # The end of an id usually comes from a list: of the newest runs, or the first pages of one state.
+        sources = [queryset.order_by("-id"), *(rows[: WINDOW // 10] for rows in sources)]
     elif names == {SCOPE}:
         # Every entry matches, so no source is read further than the pages reach.
         window = paginator.DEPTH + 1

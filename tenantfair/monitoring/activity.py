@@ -25,7 +25,8 @@ BUCKETS: Final = {"hour": (60, 60), "day": (1800, 48)}
 MAX_GROUPS: Final = 50
 # The error class under which poisoned runs are counted.
 POISONED: Final = f"{RunPoisoned.__module__}.{RunPoisoned.__qualname__}"
-_LATEST_FAILURES: Final = 1000
+# How many failed runs are read to complete the roll-ups.
+LATEST_FAILURES: Final = 1000
 _OTHER: Final = ("", "")
 # Two such names fit into an index entry, whatever their characters.
 _LONGEST_NAME: Final = 300
@@ -79,7 +80,7 @@ def corrected_series(period: Period, *, using: str) -> list[Point]:
     starts = [point.start for point in points]
     failures = Run.objects.using(using).filter(HAS_FAILED).annotate(at=FAILED_AT).filter(at__gte=starts[0])
     with index_scans_only(using):
-        times = failures.order_by("-at").values_list("at", flat=True)[:_LATEST_FAILURES]
+        times = failures.order_by("-at").values_list("at", flat=True)[:LATEST_FAILURES]
         stored = Counter(bisect_right(starts, at) - 1 for at in times)
     # A worker may count a failure in the bucket after its own, so only the difference of the sums is added.
     missing = stored.total() - sum(point.failed for point in points)

@@ -258,7 +258,7 @@ class TestFigures:
         assert response.context["activity"]["charts"][1].value == "3"
 
     def test_many_failures_are_estimated_from_the_workers_counts(self, staff: Client, monkeypatch) -> None:
-        monkeypatch.setattr(tables, "LIVE_ROWS", 3)
+        monkeypatch.setattr(tables, "LATEST_FAILURES", 3)
         failed("acme", "shop.sync", 5, minutes=9)
         run_in("failed", task_path="shop.mail", errors=TIMEOUT, finished_at=ago(minutes=1))
 

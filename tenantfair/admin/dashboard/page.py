@@ -117,7 +117,9 @@ def _parts(access: Access, period: Period) -> dict[str, Any]:
 
 
 def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, Any]:
-    figures = monitoring.read(among=access.tenants if access.is_limited else None, using=access.using)
+    figures = monitoring.read(
+        among=access.unhidden_tenants if access.is_limited else None, using=access.using
+    )
     parts: dict[str, Any]
     if access.is_limited:
         parts = {"alerts": alerts.of_tenants(figures, links), "tiles": tiles.of_tenants(figures, access)}

@@ -23,7 +23,7 @@ from tenantfair.models import Run
 from tenantfair.models.leases import lease_has_expired
 from tenantfair.models.runs import FAILED_AT
 from tenantfair.monitoring import Count, Figures
-from tenantfair.monitoring.activity import POISONED, Period, failure_groups
+from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 
 SHOWN: Final = 8
@@ -111,11 +111,11 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
     """
     since = None if period is None else timezone.now() - PERIODS[period]
     failed = run_slices.failures(access.runs, RunFilters(since=since))
-    latest = failed.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)[:LIVE_ROWS]
+    latest = failed.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)[:LATEST_FAILURES]
     times = defaultdict(list)
     for task, error, poisoned_at, at in latest:
         times[task, POISONED if poisoned_at else error or ""].append(at)
-    if len(latest) < LIVE_ROWS:
+    if len(latest) < LATEST_FAILURES:
         return {pair: (Count(len(each)), max(each)) for pair, each in times.items()}
     groups = {pair: (Count(len(each), "at_least"), max(each)) for pair, each in times.items()}
     if period is not None and not access.is_limited:

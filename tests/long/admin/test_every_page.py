@@ -155,7 +155,7 @@ def staff_without(*missing, name="staff"):
     return person(*set(every) - set(missing), name=name)
 
 
-def serve(settings, models, limited=()):
+def serve(settings, models, limited=(), **options):
     """Replace Django's site by one with these models. The `limited` ones show only the tenant acme."""
     site, urls = admin.AdminSite(name="house"), ModuleType("urls")
     for name in models:
@@ -165,7 +165,7 @@ def serve(settings, models, limited=()):
             return base.get_queryset(self, request).filter(**{column: "acme"})
 
         methods = {"get_queryset": get_queryset} if name in limited else {}
-        site.register(PAGES[name].model, type("HouseAdmin", (base,), methods))
+        site.register(PAGES[name].model, type("HouseAdmin", (base,), methods), **options.get(name, {}))
     vars(urls)["urlpatterns"] = [path("admin/", site.urls)]
     settings.ROOT_URLCONF = urls
 
@@ -277,10 +277,11 @@ def test_limited_staff_learn_nothing_of_another_tenant(acme, worker, settings, l
         assert b"acme" in client.get(reverse(f"admin:tenantfair_{model}_changelist")).content, model
 
 
-def test_limited_staff_need_no_other_permission_for_their_history(acme, settings):
+@pytest.mark.parametrize(("model", "text"), [("auditentry", b"acme"), ("dashboard", b"1 lease has expired")])
+def test_limited_staff_need_only_the_permission_of_a_combined_page(acme, settings, model, text):
     serve(settings, PAGES, ["run", "partition"])
 
-    assert b"acme" in person("view_auditentry").get("/admin/tenantfair/auditentry/").content
+    assert text in person(f"view_{model}").get(f"/admin/tenantfair/{model}/").content
 
 
 @pytest.mark.parametrize("model", PAGES)
@@ -325,3 +326,16 @@ def test_a_models_pages_work_alone_on_a_site(acme, settings, model):
     serve(settings, [model])
 
     open_every_page(acme, [model])
+
+
+def test_subclasses_keep_the_columns_of_the_first_release(acme, settings):
+    run = ("short_id", "standing", "scope", "task", "enqueued", "due_or_finished", "failed_attempts")
+    tenant = ("scope", "cap", "queued", "admitted_ready", "admitted_claimed", "debt", "unfinished")
+    tenant += ("oldest_wait", "ring_position", "grants")
+    options = {
+        "run": {"list_display": run, "list_filter": ()},
+        "partition": {"list_display": tenant, "actions": ("reset_overrides",)},
+    }
+    serve(settings, ["run", "partition", "policy"], ["run"], **options)
+
+    open_every_page(acme, ["run", "partition", "policy"])

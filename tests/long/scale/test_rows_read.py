@@ -10,8 +10,9 @@ import pytest
 from django.contrib import admin
 
 from tenantfair.admin import paginator, run_list
+from tenantfair.admin.dashboard import tables
 from tenantfair.models import Run
-from tenantfair.monitoring import figures
+from tenantfair.monitoring import activity, figures
 from tenantfair.policy import similar
 from tenantfair.runs import explaining
 from tests.long.scale.domain import GrowingDomain, rows_read
@@ -29,6 +30,8 @@ def bounds(monkeypatch):
         monkeypatch.setattr(paginator, "DEPTH", 100)
         monkeypatch.setattr(run_list, "WINDOW", 200)
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
+        for module in (activity, tables):
+            monkeypatch.setattr(module, "LATEST_FAILURES", 20)
         monkeypatch.setattr(similar, "NEIGHBOURS", 50)
         monkeypatch.setattr(explaining, "AHEAD_LIMIT", 200)
         for page in admin.site._registry.values():

@@ -143,9 +143,9 @@ class InvalidCap(TenantFairError, ValueError):
 
 
 class InvalidOption(TenantFairError, ValueError):
-    """A scheduling option cannot have this value; nothing was changed.
+    """An option cannot have this value; nothing was changed.
 
-    `option` is `weight`, `rate`, `burst`, `parent` or `queue`.
+    `option` is the argument's name, such as `weight`, `parent`, `actor` or `limit`.
     """
 
     def __init__(self, option: str, message: str) -> None:

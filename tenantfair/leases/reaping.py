@@ -18,6 +18,7 @@ from tenantfair import audit, metrics, wakeups
 from tenantfair.claim import Poisoned
 from tenantfair.databases import on_each
 from tenantfair.db.transactions import read_committed
+from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs._arguments import database
@@ -85,21 +86,26 @@ def reap(
     if actor is None or (isinstance(actor, str) and not actor.strip()):
         return ReapResult(reason="actor_required")
     with audit.acting_as(actor):
-        # Checked without a lock first, so that a refusal never makes a claim wait.
-        policies = on_each(lambda alias: get_default(using=database(alias)), using)
-        for policy in policies.values():
-            if reason := refusal(policy):
+        try:
+            # Checked without a lock first, so that a refusal never makes a claim wait.
+            policies = on_each(lambda alias: get_default(using=database(alias)), using)
+            if reason := next(filter(None, map(refusal, policies.values())), None):
                 return ReapResult(reason=reason)
-        limits = dict.fromkeys(policies, limit)
-        if len(limits) > 1:
-            limits = Counter(alias for alias, _ in oldest(limit, among, using))
-        results = [_reap_one(share, among, alias) for alias, share in limits.items()]
+            limits = Counter(dict.fromkeys(policies, limit))
+            if len(limits) > 1:
+                limits = Counter(alias for alias, _ in oldest(limit, among, using))
+        except DatabasesUnavailable as error:
+            # The other databases were only read.
+            raise DatabasesUnavailable(error.unavailable, []) from error.__cause__
+        results = on_each(lambda alias: _reap_one(limits[alias], among, alias), using).values()
     actions = tuple(action for result in results for action in result.actions)
     return ReapResult(actions=actions) if actions else next((r for r in results if r.refused), ReapResult())
 
 
 def _reap_one(limit: int, among: QuerySet[Any] | None, alias: str) -> ReapResult:
     """Reap on one database, in one transaction."""
+    if not limit:
+        return ReapResult()
     with read_committed(alias):
         # With the lock, no reap commits after a pause or the closing of a gate has returned.
         with connections[alias].cursor() as cursor:

@@ -299,7 +299,7 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
 
 
 def holding() -> HeldLease:
-    return HeldLease(lease=claimed_lease(), monitor=LeaseMonitor())
+    return HeldLease(lease=claimed_lease(), using="default", monitor=LeaseMonitor())
 
 
 def test_tasks_that_wait_for_each_other_all_run_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

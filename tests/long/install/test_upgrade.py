@@ -190,6 +190,7 @@ def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(
 
 def drained(alias):
     """Complete the runs one by one. Their task exists only in the other process."""
-    while leases := claim.claim_due(1, using=alias).leases:
-        runs.finish([runs.Completed(leases[0], 2)], using=alias)
-        yield leases[0]
+    # A claim can spend its whole scan budget on tenants that have no run left.
+    while (batch := claim.claim_due(1, using=alias)).leases or not batch.call.exhausted:
+        runs.finish([runs.Completed(lease, 2) for lease in batch.leases], using=alias)
+        yield from batch.leases

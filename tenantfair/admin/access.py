@@ -15,7 +15,7 @@ from django.http import HttpRequest
 from psycopg.errors import InsufficientPrivilege
 
 from tenantfair import audit
-from tenantfair.conf import get_settings
+from tenantfair.admin.shown import shown_database
 from tenantfair.models import Partition, Run
 
 M = TypeVar("M", bound=Model)
@@ -29,11 +29,6 @@ _INDEXED_BY_TENANT: Final = (
     Q(status="waiting"),
     Q(poisoned_at__isnull=False),
 )
-
-
-def database_of(request: HttpRequest) -> str:
-    """Return the alias of the database that this request is about."""
-    return get_settings().database
 
 
 def actor_of(request: HttpRequest) -> str:
@@ -67,7 +62,7 @@ class Access:
     def __init__(self, site: AdminSite, request: HttpRequest) -> None:
         self.site = site
         self.request = request
-        self.using = database_of(request)
+        self.using = shown_database()
 
     @cached_property
     def runs(self) -> QuerySet[Run]:

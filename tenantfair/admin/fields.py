@@ -12,9 +12,11 @@ from django.utils.formats import get_format
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair import databases
+from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import checkbox, text_area, text_input
 from tenantfair.conf import MAX_CAP
-from tenantfair.exceptions import InvalidOption, InvalidTenant
+from tenantfair.exceptions import InvalidOption, InvalidTenant, UnknownDatabase
 from tenantfair.rates import parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
@@ -103,6 +105,16 @@ def switch_field(label: Any) -> forms.BooleanField:
 def typed_tenant(text: str) -> str:
     """Return a search term in the form that tenant ids have: trimmed, with accents composed."""
     return unicodedata.normalize("NFC", text.strip())
+
+
+def require_shown_database(scope_key: str) -> None:
+    """Raise `ValidationError` unless the map assigns the tenant to the database that the page shows."""
+    try:
+        home = databases.for_tenant(scope_key)
+    except UnknownDatabase as error:
+        raise ValidationError(_("This tenant has no known database."), code="database") from error
+    if home != shown_database():
+        raise ValidationError(_("This tenant is on the database %s.") % home, code="database")
 
 
 def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerField:

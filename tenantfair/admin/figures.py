@@ -18,6 +18,7 @@ from tenantfair.admin.access import Access
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.admin.run_filters import RunFilters
 from tenantfair.admin.run_links import Filters, bulk_url, runs_url
+from tenantfair.admin.shown import with_database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
@@ -94,7 +95,7 @@ class Links:
             path = reverse(f"{self.site.name}:tenantfair_{model._meta.model_name}_{view}", args=args)
         except NoReverseMatch:
             return ""
-        return f"{path}?{query}" if query else path
+        return with_database(f"{path}?{query}" if query else path)
 
     def runs(self, **filters: Unpack[Filters]) -> str:
         """Return the address of the runs that match."""

@@ -124,7 +124,7 @@ def tenant_history(access: Access, scope_key: str) -> dict[str, Any] | None:
             (page.time(entry), page.who(entry), page.what(entry), page.details(entry))
             for entry in _without_hidden_parents(entries[:ON_TENANT_PAGE], access)
         ],
-        "url": f"{page.url('changelist')}?{urlencode({'scope_key': scope_key})}",
+        "url": page.url("changelist", query=urlencode({"scope_key": scope_key})),
     }
 
 

@@ -13,16 +13,17 @@ from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
-from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair import leases, policy
-from tenantfair.admin.access import Access, acting_user, actor_of, database_of
+from tenantfair.admin.access import Access, acting_user, actor_of
+from tenantfair.admin.figures import Links, link
 from tenantfair.admin.markup import duration, task_name
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.run_columns import short_id
+from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
 from tenantfair.display import printable
 from tenantfair.exceptions import StaleVersion
@@ -101,7 +102,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         raise BadRequest("unknown action")
 
     def _page(self, request: HttpRequest, visible: QuerySet[Lease], extra: dict[str, Any]) -> HttpResponse:
-        using = database_of(request)
+        using = shown_database()
         stored = policy.get_default(using=using)
         reason = refusal(stored)
         count = leases.count_stale(WINDOW + 1, among=visible, using=using)
@@ -127,12 +128,12 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         return TemplateResponse(request, "tenantfair/admin/leases.html", context)
 
     def _rows(self, request: HttpRequest, expired: list[leases.StaleLease]) -> list[dict[str, Any]]:
-        run_list = self.link_to(request, Run, "tenantfair_run_changelist")
+        links = Links(Access(self.admin_site, request))
         rows = []
         for lease in expired:
             run, pause = short_id(lease.run_id), backoff(lease)
             cells = (
-                format_html('<a href="{}?q={}">{}</a>', run_list, lease.run_id, run) if run_list else run,
+                link(run, links.page(Run, query=f"q={lease.run_id}")),
                 scope_label(lease.tenant_id or ""),
                 task_name(lease.task_path),
                 printable(lease.owner or "-"),
@@ -147,7 +148,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         """Ask for a confirmation, and then reap those of the confirmed leases that are still expired."""
         if not self.has_reap_permission(request):
             raise PermissionDenied
-        using = database_of(request)
+        using = shown_database()
         is_confirmed = request.POST.get("post") == "yes"
         is_whole_page = "listed" in request.POST and not is_confirmed
         chosen = visible if is_whole_page else _ticked(request, visible)
@@ -189,7 +190,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
             raise BadRequest("the policy's version is missing")
         try:
             with acting_user(request):
-                policy.put_reaper(**form.cleaned_data, using=database_of(request))
+                policy.put_reaper(**form.cleaned_data, using=shown_database())
         except StaleVersion:
             text = gettext(
                 "The policy was changed in the meantime. Nothing was saved; check it and try again."

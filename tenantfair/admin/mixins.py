@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+from contextlib import nullcontext
+from typing import Any, ClassVar, Final, TypeVar
 
 from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
@@ -12,7 +13,7 @@ from django.contrib.admin.widgets import url_params_from_lookup_dict
 from django.contrib.auth import get_permission_codename
 from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
-from django.db import connections
+from django.db import connections, transaction
 from django.db.models import Model, QuerySet
 from django.forms import BooleanField
 from django.http import Http404, HttpRequest, HttpResponse, QueryDict
@@ -21,12 +22,14 @@ from django.urls import NoReverseMatch, reverse
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 
-from tenantfair.admin.access import Access, acting_user, database_of
+from tenantfair.admin.access import Access, acting_user
+from tenantfair.admin.database_mixin import DatabaseAdminMixin, ModelAdmin
+from tenantfair.admin.database_views import PRESERVED, qualified_id
 from tenantfair.admin.explanations import explanation_of
 from tenantfair.admin.paginator import BoundedPaginator
 from tenantfair.admin.pause_notes import pause_notes
+from tenantfair.admin.shown import is_one_of_many, shown_database, with_database
 from tenantfair.admin.theme import STYLE_SHEETS
-from tenantfair.conf import get_settings
 from tenantfair.display import quoted
 from tenantfair.exceptions import InvalidOption, StaleVersion
 from tenantfair.models import Partition
@@ -34,23 +37,12 @@ from tenantfair.policy.similar import similar_tenants
 
 M = TypeVar("M", bound=Model)
 
-if TYPE_CHECKING:
-    ModelAdmin = admin.ModelAdmin
-else:
-
-    class ModelAdmin:
-        """The mixins name no base at run time, so that any ModelAdmin can be put behind them."""
-
-        def __class_getitem__(cls, _: Any) -> type:
-            return cls
-
-
 # A confirmation page sends up to two fields for a chosen row, and Django takes 1,000 fields unless told more.
 MAX_CHOSEN: Final = 400
 
 
 def _has_tables() -> bool:
-    return connections[get_settings().database].vendor == "postgresql"
+    return connections[shown_database()].vendor == "postgresql"
 
 
 def require_tables() -> None:
@@ -59,8 +51,8 @@ def require_tables() -> None:
         raise Http404("tenantfair has no tables on this database, which is not PostgreSQL.")
 
 
-class BoundedAdminMixin(ModelAdmin[M]):
-    """Lists that cost the same on ten rows and on ten million, on the database that the settings name.
+class BoundedAdminMixin(DatabaseAdminMixin[M]):
+    """Lists that cost the same on ten rows and on ten million, on the database that the address names.
 
     Override `get_queryset` to limit staff to some tenants: lists, searches, pages, actions and the dashboard
     see nothing else.
@@ -79,7 +71,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
         require_tables()
-        return super().get_queryset(request).using(database_of(request))
+        return super().get_queryset(request).using(shown_database())
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         require_tables()
@@ -92,7 +84,9 @@ class BoundedAdminMixin(ModelAdmin[M]):
             return super().changelist_view(request, {"pause_notes": pause_notes, **(extra_context or {})})
 
     def changeform_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
-        with acting_user(request):
+        # Django's own transaction is on the router's database.
+        is_write = request.method == "POST" and is_one_of_many()
+        with acting_user(request), transaction.atomic(shown_database()) if is_write else nullcontext():
             return super().changeform_view(request, *args, **kwargs)
 
     def render_change_form(
@@ -124,16 +118,12 @@ class BoundedAdminMixin(ModelAdmin[M]):
         declared = (limit() if callable(limit) else limit for limit in self.opts.related_fkey_lookups)
         return any((lookup, value) in url_params_from_lookup_dict(limit).items() for limit in declared)
 
-    def key_of(self, object_id: str) -> Any:
-        """Return the primary key that an object id names, or None when it can name none."""
-        # 18 digits always fit a bigint.
-        well_formed = object_id.isascii() and object_id.isdecimal() and len(object_id) <= 18
-        return int(object_id) if well_formed else None
-
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> M:
         """Return the row; 404 if it is missing or `get_queryset` hides it, 403 without view permission."""
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
+        if not self.is_keyed_by_tenant:
+            object_id = object_id.removesuffix(qualified_id(""))
         key = object_id if from_field else self.key_of(object_id)
         found = None if key is None else super().get_object(request, key, from_field or None)
         if found is None:
@@ -185,20 +175,15 @@ class BoundedAdminMixin(ModelAdmin[M]):
             },
         )
 
-    def url(self, view: str, *args: str) -> str:
-        """Return the address of one of this model's admin views."""
-        name = f"admin:{self.opts.app_label}_{self.opts.model_name}_{view}"
-        return reverse(name, args=args, current_app=self.admin_site.name)
-
     def list_url(self, request: HttpRequest) -> str:
         """Return the address of this model's list, filtered as the person left it, from the first page on.
 
         An action may leave fewer pages than there were.
         """
-        preserved = QueryDict(self.get_preserved_filters(request)).get("_changelist_filters", "")
+        preserved = QueryDict(self.get_preserved_filters(request)).get(PRESERVED, "")
         filters = QueryDict(preserved, mutable=True)
         filters.pop(PAGE_VAR, None)
-        return f"{self.url('changelist')}?{filters.urlencode()}" if filters else self.url("changelist")
+        return self.url("changelist", query=filters.urlencode())
 
     def link_to(self, request: HttpRequest, model: type[Model], name: str, *args: str) -> str:
         """Return the address of another model's page, empty where there is none or none for this person.
@@ -210,7 +195,7 @@ class BoundedAdminMixin(ModelAdmin[M]):
         if not self.admin_site.get_model_admin(model).has_view_or_change_permission(request):
             return ""
         try:
-            return reverse(f"admin:{name}", args=args, current_app=self.admin_site.name)
+            return with_database(reverse(f"admin:{name}", args=args, current_app=self.admin_site.name))
         except NoReverseMatch:
             return ""
 
@@ -218,7 +203,8 @@ class BoundedAdminMixin(ModelAdmin[M]):
         """Warn with `text`, and suggest the tenants like `tenant_id` whose partitions this person may see."""
         if self.admin_site.is_registered(Partition):
             partitions = self.admin_site.get_model_admin(Partition)
-            near = similar_tenants(tenant_id) if partitions.has_view_or_change_permission(request) else []
+            may_view = partitions.has_view_or_change_permission(request)
+            near = similar_tenants(tenant_id, using=shown_database()) if may_view else []
             visible = set(partitions.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
             if names := [quoted(key) for key in near if key in visible]:
                 text += " " + _("Did you mean %s?") % get_text_list([*names])

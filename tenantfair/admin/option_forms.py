@@ -12,9 +12,15 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import policy
-from tenantfair.admin.fields import RateField, TenantField, WholeNumberField, switch_field
+from tenantfair.admin.fields import (
+    RateField,
+    TenantField,
+    WholeNumberField,
+    require_shown_database,
+    switch_field,
+)
 from tenantfair.admin.object_ids import to_tenant
-from tenantfair.conf import get_settings
+from tenantfair.admin.shown import shown_database
 from tenantfair.display import printable
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
@@ -29,7 +35,7 @@ OPTIONS: Final = ("weight", "rate", "burst", "parent", "paused")
 def require_options_hold() -> None:
     """Raise `ValidationError` in a domain that accepts no scheduling option."""
     try:
-        require_scheduler(get_settings().database)
+        require_scheduler(shown_database())
     except InactiveEngine as error:
         text = _("This domain runs in legacy mode, which has no weights, rates, groups or pauses.")
         raise ValidationError(text, code="legacy") from error
@@ -106,12 +112,13 @@ class OptionFields(forms.Form):
         former = self.initial["parent"]
         if parent == former:
             return parent
-        stored = Partition.objects.using(get_settings().database).filter(pk__in={parent, former} - {None})
+        stored = Partition.objects.using(shown_database()).filter(pk__in={parent, former} - {None})
         groups = dict(stored.values_list("scope_key", "group_key"))
         if self.visible.filter(pk__in=groups).count() < len(groups):
             raise PermissionDenied
         if parent is None:
             return None
+        require_shown_database(parent)
         if parent == self.instance.scope_key:
             raise ValidationError(_("A tenant cannot be its own parent."), code="parent")
         if self.instance.group_key == self.instance.scope_key:
@@ -133,9 +140,12 @@ class OptionFields(forms.Form):
         changes = {name: self.cleaned_data[name] for name in self.changed_options}
         paused = changes.pop("paused", None)
         if changes:
-            version = policy.configure(tenant, expected_version=version, **changes).version
+            version = policy.configure(
+                tenant, expected_version=version, using=shown_database(), **changes
+            ).version
         if changes.get("parent") and not self.visible.filter(pk=changes["parent"]).exists():
             raise PermissionDenied
         if paused is not None:
-            version = (policy.pause if paused else policy.resume)(tenant, expected_version=version).version
+            write = policy.pause if paused else policy.resume
+            version = write(tenant, expected_version=version, using=shown_database()).version
         return version

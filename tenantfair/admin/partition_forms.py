@@ -13,10 +13,10 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import policy
-from tenantfair.admin.fields import TenantField, cap_field, version_field
+from tenantfair.admin.fields import TenantField, cap_field, require_shown_database, version_field
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.option_forms import OptionFields, require_options_hold, values_text
-from tenantfair.conf import get_settings
+from tenantfair.admin.shown import shown_database
 from tenantfair.models import Partition
 from tenantfair.tenants import TENANTLESS_SCOPE
 
@@ -44,7 +44,7 @@ def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:
 
 def require_initialized() -> None:
     """Raise `ValidationError` where the domain accepts no override yet."""
-    if policy.get_default().cap is None:
+    if policy.get_default(using=shown_database()).cap is None:
         raise ValidationError(
             _("The policy is not initialised: start a worker once, or set the default cap."),
             code="not_initialized",
@@ -136,9 +136,10 @@ class NewOverrideForm(_PartitionForm):
             return cleaned
         if bool(cleaned["tenant"]) == cleaned["tenantless"]:
             raise ValidationError(_("Either name a tenant or tick “No tenant”."), code="scope")
-        require_initialized()
         scope_key = cleaned["tenant"] or TENANTLESS_SCOPE
-        stored = Partition.objects.using(get_settings().database).filter(scope_key=scope_key).first()
+        require_shown_database(scope_key)
+        require_initialized()
+        stored = Partition.objects.using(shown_database()).filter(scope_key=scope_key).first()
         if stored is not None and not self.visible.filter(pk=scope_key).exists():
             raise PermissionDenied
         _require_here(stored)

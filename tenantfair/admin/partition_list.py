@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
-from django.contrib.admin.views.main import ORDER_VAR, ChangeList
+from django.contrib.admin.views.main import ORDER_VAR
 from django.db import connections
 from django.db.models import QuerySet
 from django.http import HttpRequest
@@ -15,10 +15,10 @@ from django.utils.formats import localize
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair import monitoring, policy
-from tenantfair.admin.access import Access, database_of, unless_denied
+from tenantfair.admin.access import Access, unless_denied
 from tenantfair.admin.figures import Links
 from tenantfair.admin.object_ids import quoted_id
-from tenantfair.conf import get_settings
+from tenantfair.admin.shown import DatabaseChangeList, shown_database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count, TenantLoad
@@ -34,7 +34,8 @@ MEASURES: Final[dict[str, Measure]] = {"running": "running", "backlog": "backlog
 
 def attach_inspections(partitions: Iterable[Partition]) -> None:
     """Give every partition its caps and counts, all from one statement."""
-    found = policy.inspect_many((one.scope_key for one in partitions), count_limit=COUNT_LIMIT)
+    keys = (one.scope_key for one in partitions)
+    found = policy.inspect_many(keys, count_limit=COUNT_LIMIT, using=shown_database())
     for partition in partitions:
         vars(partition)["inspection"] = found[partition.scope_key]
 
@@ -78,19 +79,19 @@ def full_scopes() -> dict[str, bool]:
     There is no limit, because callers filter the result by permission and search. The number of admitted runs
     bounds its length.
     """
-    alias = get_settings().database
+    alias = shown_database()
     with index_scans_only(alias), connections[alias].cursor() as cursor:
         cursor.execute(load("scopes_by_load"))
         return dict(cursor.fetchall())
 
 
-class PartitionChangeList(ChangeList):
+class PartitionChangeList(DatabaseChangeList):
     """A page of tenants with their figures and the domain's default. It sorts by one measure at a time."""
 
     measure: Measure | None = None
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
-        with index_scans_only(database_of(request)):
+        with index_scans_only(shown_database()):
             super().__init__(request, *args, **kwargs)
 
     def get_ordering_field_columns(self) -> dict[int, Literal["desc", "asc"]]:

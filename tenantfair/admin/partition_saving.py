@@ -17,11 +17,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import policy
-from tenantfair.admin.access import database_of
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label, to_object_id, to_tenant
 from tenantfair.admin.partition_forms import change_text, override_text
 from tenantfair.admin.partition_list import attach_inspections, inspection_of
+from tenantfair.admin.shown import shown_database
 from tenantfair.display import printable, quoted
 from tenantfair.models import Partition
 from tenantfair.policy import Inspection
@@ -36,16 +36,17 @@ class PartitionSaving(BoundedAdminMixin[Partition]):
         tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
         version = form.cleaned_data["expected_version"]
         parent = form.cleaned_data["parent"] if change and "parent" in form.changed_options else None
+        using = shown_database()
         # Asked first: a parent with a member counts as known.
-        new_parent = None if parent is None or is_known(parent) else parent
-        with transaction.atomic(using=database_of(request)):
+        new_parent = None if parent is None or is_known(parent, using=using) else parent
+        with transaction.atomic(using=using):
             if change:
                 # First, because a change of the parent locks several partitions in the order of their keys.
                 version = form.save_options(version)
             if "max_active" in form.changed_data and cap is None:
-                version = policy.reset_override(tenant, expected_version=version).version
+                version = policy.reset_override(tenant, expected_version=version, using=using).version
             elif "max_active" in form.changed_data:
-                version = policy.put_override(tenant, cap, expected_version=version).version
+                version = policy.put_override(tenant, cap, expected_version=version, using=using).version
             if not self.get_queryset(request).filter(pk=obj.scope_key).exists():
                 raise PermissionDenied
         obj.max_active, obj.partition_version = cap, version
@@ -72,7 +73,7 @@ class PartitionSaving(BoundedAdminMixin[Partition]):
 
     def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:
         """Warn if no run has named the tenant, and suggest similar ones that this person may see."""
-        if not scope_key or is_known(scope_key):
+        if not scope_key or is_known(scope_key, using=shown_database()):
             return
         text = _("No run has named the tenant %s, so this override limits nothing yet.") % quoted(scope_key)
         self.warn_with_near_matches(request, text, scope_key)

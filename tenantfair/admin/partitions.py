@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
+from django.contrib.admin.views.main import SEARCH_VAR
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.forms import ModelForm
@@ -35,6 +36,7 @@ from tenantfair.admin.partition_saving import PartitionSaving
 from tenantfair.admin.partition_summary import summary
 from tenantfair.admin.pauses import set_paused
 from tenantfair.admin.resets import confirm_reset, reset_scopes
+from tenantfair.admin.shown import shown_database
 from tenantfair.admin.tenant_removal import removal_pattern, removal_url
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.models import Partition
@@ -49,6 +51,7 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
     Nothing is deleted here, and a tenant is added only by setting an override for it.
     """
 
+    is_keyed_by_tenant = True
     list_display = COLUMNS
     list_display_links = ("scope",)
     list_filter = (LoadFilter, CapFilter)
@@ -98,7 +101,15 @@ class PartitionAdminMixin(PartitionColumns, CompareAndSetMixin[Partition], Parti
         found = queryset.filter(scope_key__startswith=term)
         if found.exists() or not to_scope_key(term):
             return found, False
-        return queryset.filter(scope_key__in=similar_tenants(term)), False
+        return queryset.filter(scope_key__in=similar_tenants(term, using=shown_database())), False
+
+    def finds(self, request: HttpRequest) -> bool:
+        """Return whether a tenant id begins with the search term. A similar id does not count."""
+        term = typed_tenant(request.GET[SEARCH_VAR])
+        return "\0" not in term and self.get_queryset(request).filter(scope_key__startswith=term).exists()
+
+    def tenant_to_add(self, request: HttpRequest) -> str | None:
+        return "" if request.POST.get("tenantless") else super().tenant_to_add(request) or None
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[PartitionChangeList]:
         return PartitionChangeList

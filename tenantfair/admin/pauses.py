@@ -14,6 +14,7 @@ from tenantfair import policy
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, to_tenant
 from tenantfair.admin.option_forms import require_options_hold
+from tenantfair.admin.shown import shown_database
 from tenantfair.models import Partition
 
 
@@ -43,8 +44,9 @@ def _write(
     # While a move holds a tenant, the operator's pause is in own_pause.
     here = queryset.filter(moved_to__isnull=True).alias(is_paused=Coalesce("own_pause", "paused"))
     partitions = list(here.exclude(is_paused=paused).order_by("scope_key"))
+    write = policy.pause if paused else policy.resume
     for partition in partitions:
-        written = (policy.pause if paused else policy.resume)(to_tenant(partition.scope_key))
+        written = write(to_tenant(partition.scope_key), using=shown_database())
         page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
     number = len(partitions)
     if paused:

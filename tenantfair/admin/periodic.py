@@ -18,8 +18,8 @@ from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.periodic_forms import PeriodicTaskForm
+from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import ThemedModelAdmin
-from tenantfair.conf import get_settings
 from tenantfair.display import printable, quoted
 from tenantfair.models import PeriodicTask
 from tenantfair.periodic.entries import InvalidEntry, read_schedule
@@ -79,10 +79,14 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         return (queryset.filter(matches) if term else queryset), False
 
     def save_model(self, request: HttpRequest, obj: PeriodicTask, form: Any, change: bool) -> None:
-        obj.save(using=get_settings().database)
-        if "tenant" in form.changed_data and obj.tenant and not is_known(obj.tenant):
+        obj.save(using=shown_database())
+        if "tenant" in form.changed_data and obj.tenant and not is_known(obj.tenant, using=shown_database()):
             text = gettext("No run has named the tenant %s so far.") % quoted(obj.tenant)
             self.warn_with_near_matches(request, text, obj.tenant)
+
+    def delete_model(self, request: HttpRequest, obj: PeriodicTask) -> None:
+        # A router could send this to the row with the same key on another database.
+        obj.delete(using=shown_database())
 
     @admin.display(description=_("name"))
     def label(self, obj: PeriodicTask) -> str:

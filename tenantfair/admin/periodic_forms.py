@@ -12,7 +12,7 @@ from django.db.models import QuerySet
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair import payloads
-from tenantfair.admin.fields import TenantField, WholeNumberField
+from tenantfair.admin.fields import TenantField, WholeNumberField, require_shown_database
 from tenantfair.admin.theme import select, text_area, text_input
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask
@@ -90,6 +90,12 @@ class PeriodicTaskForm(ModelForm):
     kwargs = _ArgumentsField(
         dict, _('Enter a JSON object, such as {"days": 7}.'), label=_("Keyword arguments")
     )
+
+    def clean_tenant(self) -> str:
+        tenant: str = self.cleaned_data["tenant"]
+        if self.instance._state.adding or "tenant" in self.changed_data:
+            require_shown_database(tenant)
+        return tenant
 
     def clean(self) -> dict[str, Any] | None:
         # Without a router, Django would check the unique name of a new row on the default database.

@@ -19,6 +19,7 @@ from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.option_forms import require_options_hold, values_text
 from tenantfair.admin.partition_forms import conflict
 from tenantfair.admin.partition_list import full_scopes
+from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
 from tenantfair.display import quoted
@@ -109,14 +110,15 @@ class PolicyForm(_PolicyForm):
 
     def save_pauses(self, version: int) -> int:
         """Write the changed pauses if `version` is the stored one, and return the new version."""
+        using = shown_database()
         if "paused" in self.changed_data:
             write = policy.pause_domain if self.cleaned_data["paused"] else policy.resume_domain
-            version = write(expected_version=version).version
+            version = write(expected_version=version, using=using).version
         if "paused_queues" in self.changed_data:
             before, after = set(self.initial["paused_queues"]), set(self.cleaned_data["paused_queues"])
             for name in sorted(before ^ after):
                 write_queue = policy.pause_queue if name in after else policy.resume_queue
-                version = write_queue(name, expected_version=version).version
+                version = write_queue(name, expected_version=version, using=using).version
         return version
 
 
@@ -177,13 +179,16 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
     def save_model(self, request: HttpRequest, obj: Policy, form: Any, change: bool) -> None:
         """Write the changes through `tenantfair.policy`, never by saving the row."""
         version = form.cleaned_data["expected_version"]
-        with transaction.atomic(using=get_settings().database):
+        using = shown_database()
+        with transaction.atomic(using=using):
             if "max_active" in form.changed_data:
                 version = policy.put_default(
-                    form.cleaned_data["max_active"], expected_version=version
+                    form.cleaned_data["max_active"], expected_version=version, using=using
                 ).version
             if "scan_budget" in form.changed_data:
-                version = policy.put_scan_budget(obj.scan_budget, expected_version=version).version
+                version = policy.put_scan_budget(
+                    obj.scan_budget, expected_version=version, using=using
+                ).version
             version = form.save_pauses(version)
         obj.policy_version = version
         for name in form.cleaned_data["paused_queues"]:

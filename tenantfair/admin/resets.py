@@ -16,6 +16,7 @@ from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label, to_object_id, to_tenant
 from tenantfair.admin.partition_forms import change_text, override_text
 from tenantfair.admin.partition_list import attach_inspections, inspection_of
+from tenantfair.admin.shown import shown_database
 from tenantfair.exceptions import NotInitialized, StaleVersion, TenantMoved
 from tenantfair.models import Partition
 
@@ -76,7 +77,9 @@ def reset_scopes(
         try:
             if expected is None:
                 raise StaleVersion(0, partition.partition_version)
-            written = policy.reset_override(to_tenant(partition.scope_key), expected_version=expected)
+            written = policy.reset_override(
+                to_tenant(partition.scope_key), expected_version=expected, using=shown_database()
+            )
         except StaleVersion:
             counted["stale"] += 1
         except TenantMoved:

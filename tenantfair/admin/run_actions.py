@@ -19,6 +19,7 @@ from tenantfair import runs
 from tenantfair.admin.markup import code, state_badge
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
+from tenantfair.admin.shown import shown_database
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
 from tenantfair.runs import batches
@@ -138,7 +139,7 @@ def _do(
             counted["unfit"] += 1
             continue
         try:
-            action.operation(run.run_id)
+            action.operation(run.run_id, using=shown_database())
         except RunBusy:
             counted["busy"] += 1
         except UniqueKeyTaken:

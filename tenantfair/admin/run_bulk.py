@@ -17,10 +17,10 @@ from django.forms import BooleanField
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext, ngettext
 
-from tenantfair.admin.access import database_of
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.run_actions import ACTIONS, RunAction, report
 from tenantfair.admin.run_filters import PARAMETERS, SEARCH, RunFilters
+from tenantfair.admin.shown import PARAMETER, is_one_of_many, shown_database
 from tenantfair.admin.standalone import question_page
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
@@ -55,12 +55,13 @@ class _Position:
 
 def has_only_own_filters(request: HttpRequest) -> bool:
     """Return whether the address has no filter of the host's, which an action on all matches would ignore."""
-    return request.GET.keys() <= _FILTERS | _PRESENTATION
+    database = {PARAMETER} if is_one_of_many() else set()
+    return request.GET.keys() <= _FILTERS | _PRESENTATION | database
 
 
 def confirmation_url(page: BoundedAdminMixin[Run], request: HttpRequest, action: RunAction) -> str:
     """Return the address of the confirmation for the list that the request shows."""
-    return page.url(action.bulk_view) + _query(request)
+    return page.url(action.bulk_view, query=_query(request))
 
 
 def tools(page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters) -> list[tuple[str, Any]]:
@@ -90,11 +91,11 @@ def view(page: BoundedAdminMixin[Run], action: RunAction, request: HttpRequest) 
     if not (page.has_view_or_change_permission(request) and action.is_allowed(page, request)):
         raise PermissionDenied
     visible = page.get_queryset(request)
-    salt = f"tenantfair.admin.{action.bulk_view}{_query(request)}"
+    salt = f"tenantfair.admin.{action.bulk_view}.{shown_database()}?{_query(request)}"
     if request.method == "POST":
         position = _Position.read(request.POST.get("position", ""), salt)
     else:
-        position = _Position(database_now(database_of(request)))
+        position = _Position(database_now(shown_database()))
     try:
         filters = RunFilters.parse(request.GET, now=position.shown_at)
     except IncorrectLookupParameters:
@@ -106,7 +107,7 @@ def view(page: BoundedAdminMixin[Run], action: RunAction, request: HttpRequest) 
         return _refuse(page, request, text)
 
     runs = _as_shown(visible, filters, position.shown_at)
-    list_url = page.url("changelist") + _query(request)
+    list_url = page.url("changelist", query=_query(request))
     if request.method == "POST":
         result = change_all(
             action.transition,
@@ -171,7 +172,7 @@ def _query(request: HttpRequest) -> str:
     query = request.GET.copy()
     for name in _PRESENTATION:
         query.pop(name, None)
-    return f"?{query.urlencode()}" if query else ""
+    return query.urlencode()
 
 
 def _refuse(page: BoundedAdminMixin[Run], request: HttpRequest, text: str) -> HttpResponse:

@@ -5,25 +5,24 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from django.contrib.admin.views.main import ChangeList
 from django.http import HttpRequest
 
 from tenantfair.admin import run_bulk, run_filters, run_list
-from tenantfair.admin.access import database_of
 from tenantfair.admin.paginator import DEPTH
 from tenantfair.admin.run_errors import with_last_error
 from tenantfair.admin.run_sidebar import OLDER
+from tenantfair.admin.shown import DatabaseChangeList, shown_database
 from tenantfair.db.plans import index_scans_only
 
 
-class RunChangeList(ChangeList):
+class RunChangeList(DatabaseChangeList):
     """A page of runs, with a word about what the list leaves out."""
 
     model_admin: Any
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
         self.filters = run_filters.RunFilters.parse(request.GET)
-        with index_scans_only(database_of(request)):
+        with index_scans_only(shown_database()):
             super().__init__(request, *args, **kwargs)
             len(self.result_list)  # Fetches the rows now, and not in the template.
 

@@ -11,6 +11,7 @@ from django.urls import NoReverseMatch, reverse
 
 from tenantfair.admin import run_filters
 from tenantfair.admin.object_ids import to_object_id
+from tenantfair.admin.shown import with_database
 
 # The operator's words. In an address, `waiting` and `failed` name the single states, as they did in 0.1.0.
 _STATES: Final = {
@@ -68,4 +69,4 @@ def _address(site: AdminSite, view: str, filters: Filters) -> str:
         run_filters.UNTIL: until and until.isoformat(),
     }
     query = urlencode({name: value for name, value in values.items() if value})
-    return f"{path}?{query}" if query else path
+    return with_database(f"{path}?{query}" if query else path)

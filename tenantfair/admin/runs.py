@@ -15,11 +15,12 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin import run_bulk, run_errors, run_filters, run_list, run_sidebar
+from tenantfair.admin.access import Access
 from tenantfair.admin.markup import (
     LONGEST_TEXT,
 )
 from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import quoted_id
+from tenantfair.admin.object_ids import quoted_id, to_scope_key
 from tenantfair.admin.run_actions import ACTIONS, CANCEL, RETRY, act, derived
 from tenantfair.admin.run_changelist import RunChangeList
 from tenantfair.admin.run_columns import RunColumns
@@ -80,6 +81,16 @@ class RunAdminMixin(RunColumns, BoundedAdminMixin[Run]):
         self, request: HttpRequest, queryset: QuerySet[Run], search_term: str
     ) -> tuple[QuerySet[Run], bool]:
         return (run_list.search(queryset, search_term) if search_term else queryset), False
+
+    def is_search(self, request: HttpRequest) -> bool:
+        return super().is_search(request) or bool(request.GET.get(run_filters.SCOPE))
+
+    def finds(self, request: HttpRequest) -> bool:
+        """Return whether this database has the run that is searched for, or else the tenant of the filter."""
+        if super().is_search(request):
+            return super().finds(request)
+        scope_key = to_scope_key(request.GET[run_filters.SCOPE])
+        return Access(self.admin_site, request).tenants.filter(pk=scope_key).exists()
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Run:
         found = super().get_object(request, object_id, from_field)

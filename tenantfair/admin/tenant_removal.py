@@ -13,9 +13,10 @@ from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair.admin.access import Access, database_of
+from tenantfair.admin.access import Access
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import quoted_id, scope_label
+from tenantfair.admin.shown import shown_database
 from tenantfair.admin.standalone import batched_view, question_page
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition
@@ -44,7 +45,7 @@ def _view(page: BoundedAdminMixin[Partition], request: HttpRequest, object_id: s
     scope_key = page.get_object(request, unquote(object_id)).scope_key
     if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
         raise Http404
-    tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), database_of(request)
+    tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), shown_database()
     tenant_url = page.url("change", quoted_id(scope_key))
     has_begun = request.method == "POST"
     try:

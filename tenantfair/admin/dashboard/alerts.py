@@ -32,6 +32,8 @@ class Alert(NamedTuple):
     detail: str
     remedy: str
     url: str
+    # The alias, where there are several.
+    database: str = ""
 
 
 def of_domain(figures: Figures, links: Links) -> list[Alert]:

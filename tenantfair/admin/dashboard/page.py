@@ -14,15 +14,17 @@ from django.utils.translation import gettext as _
 
 from tenantfair import monitoring
 from tenantfair.admin.access import Access, unless_denied
-from tenantfair.admin.dashboard import alerts, charts, tables, tiles
+from tenantfair.admin.dashboard import alerts, charts, databases, tables, tiles
 from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.figures import Links
 from tenantfair.admin.mixins import BoundedAdminMixin, require_tables
 from tenantfair.admin.object_ids import quoted_id, to_scope_key
 from tenantfair.admin.run_filters import PERIOD_LABELS
+from tenantfair.admin.shown import is_one_of_many
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Dashboard, Partition, Run
+from tenantfair.monitoring import Figures
 from tenantfair.monitoring.activity import Period
 
 # Seconds between two reloads, where a person asks for them.
@@ -89,6 +91,9 @@ def render_dashboard(
         **_parts(access, period),
         **(extra_context or {}),
     }
+    if is_one_of_many():
+        url = f"{request.path}?{request.GET.urlencode()}"
+        context |= databases.of_all(context, lambda: _summary(Access(page.admin_site, request)), url)
     response = TemplateResponse(request, "tenantfair/admin/dashboard.html", context)
     if refreshing:
         response.headers["Refresh"] = str(REFRESH_SECONDS)
@@ -116,19 +121,29 @@ def _parts(access: Access, period: Period) -> dict[str, Any]:
     return parts
 
 
-def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, Any]:
-    figures = monitoring.read(
-        among=access.unhidden_tenants if access.is_limited else None, using=access.using
-    )
-    parts: dict[str, Any]
+def _summary(access: Access) -> dict[str, Any]:
+    """Read the alerts and the totals alone, for a database that the page does not show."""
+    links = Links(access)
+    with index_scans_only(access.using):
+        parts = _alerts_and_tiles(_read(access), access, links)
+        return parts | {"alerts": parts["alerts"] + alerts.of_policy(access, links)}
+
+
+def _read(access: Access) -> Figures:
+    return monitoring.read(among=access.unhidden_tenants if access.is_limited else None, using=access.using)
+
+
+def _alerts_and_tiles(figures: Figures, access: Access, links: Links) -> dict[str, Any]:
     if access.is_limited:
-        parts = {"alerts": alerts.of_tenants(figures, links), "tiles": tiles.of_tenants(figures, access)}
-    else:
-        parts = {
-            "alerts": alerts.of_domain(figures, links),
-            "tiles": tiles.of_domain(figures, links),
-            "activity": charts.activity(period, links, using=access.using),
-        }
+        return {"alerts": alerts.of_tenants(figures, links), "tiles": tiles.of_tenants(figures, access)}
+    return {"alerts": alerts.of_domain(figures, links), "tiles": tiles.of_domain(figures, links)}
+
+
+def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, Any]:
+    figures = _read(access)
+    parts = _alerts_and_tiles(figures, access, links)
+    if not access.is_limited:
+        parts["activity"] = charts.activity(period, links, using=access.using)
     if links.admin_of(Partition):
         parts |= {
             "waits": tables.waits(figures, links),

@@ -12,8 +12,8 @@ from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import databases
 from tenantfair.display import quoted
-from tenantfair.management.base import acting, add_actor_argument, as_json, exit_codes
-from tenantfair.management.bulk import EXIT_INTERRUPTED, ConfirmedCommand, counted
+from tenantfair.management.base import EXIT_INTERRUPTED, acting, add_actor_argument, as_json, exit_codes
+from tenantfair.management.bulk import ConfirmedCommand, counted
 from tenantfair.management.scopes import suggestion, typed_tenant
 from tenantfair.management.values import DAY, duration
 from tenantfair.models import Partition

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from django.db import connections, transaction
 
+from tenantfair.db.prepared import uuid_array
 from tenantfair.sql import statement
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
@@ -39,5 +40,5 @@ def recover(
         if is_long:
             cursor.execute(statement("recovery_extend"), {"seconds": seconds})
         # The unanswered claim began at most one deadline before the outage was noticed.
-        unanswered = {"seconds": seconds + connections_of.deadline_seconds, "held": leases.tokens()}
-        cursor.execute(statement("recovery_refund"), unanswered)
+        window = seconds + connections_of.deadline_seconds
+        cursor.execute(statement("recovery_refund"), {"seconds": window, "held": uuid_array(leases.tokens())})

@@ -25,6 +25,7 @@ from tenantfair import policy
 from tenantfair.admin import PartitionAdmin, PolicyAdmin, RunAdmin
 from tenantfair.models import Partition, Policy, Run
 from tests.support.admin_pages import (
+    DASHBOARD_URL,
     EVERYTHING,
     OVERVIEW_URL,
     POLICY_URL,
@@ -32,6 +33,7 @@ from tests.support.admin_pages import (
     partition_url,
     partitions_url,
     person,
+    run_url,
     runs_url,
 )
 from tests.support.factories import STATES, policy_in_force, run_in
@@ -61,14 +63,47 @@ def domain() -> None:
     policy.put_override("acme", 1)
 
 
-def test_a_strict_content_security_policy_refuses_no_form_with_errors() -> None:
-    client = person(*EVERYTHING)
-
+def every_page(client: Client) -> Iterator[str]:
+    """Yield the HTML of every kind of page that this app adds to the admin."""
+    newest = run_in("failed").pk
+    for url in (
+        "/admin/",
+        "/admin/tenantfair/",
+        runs_url(),
+        runs_url("?state=failed&scope=acme"),
+        runs_url("?q=nothing"),
+        run_url(newest),
+        run_url(newest).replace("change", "history"),
+        partitions_url(),
+        partition_url("acme"),
+        partition_url(" tenantless"),
+        partition_url("acme", "history"),
+        "/admin/tenantfair/partition/add/",
+        OVERVIEW_URL,
+        DASHBOARD_URL + "?refresh&period=day",
+        partitions_url("?o=4"),
+        POLICY_URL,
+    ):
+        response = client.get(url)
+        assert response.status_code == 200, url
+        yield response.content.decode()
     for url, fields in (
+        (runs_url(), {"action": "cancel_runs", "_selected_action": newest}),
+        (runs_url(), {"action": "retry_runs", "_selected_action": newest}),
+        (partitions_url(), {"action": "reset_overrides", "_selected_action": ["acme", " tenantless"]}),
         (partition_url("acme"), {"max_active": 4, "expected_version": 7}),
         (POLICY_URL, {"max_active": 0, "scan_budget": 32, "expected_version": 1}),
     ):
-        assert page_of(client.post(url, fields)).forbidden == [], url
+        response = client.post(url, fields)
+        assert response.status_code == 200, url
+        yield response.content.decode()
+
+
+def test_a_strict_content_security_policy_refuses_nothing() -> None:
+    from tests.support.admin_pages import Page
+
+    for html in every_page(person(*EVERYTHING)):
+        assert Page(html).forbidden == [], html[:300]
 
 
 def test_colours_come_from_the_admins_variables_alone() -> None:

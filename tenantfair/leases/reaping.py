@@ -89,8 +89,9 @@ def reap(
         try:
             # Checked without a lock first, so that a refusal never makes a claim wait.
             policies = on_each(lambda alias: get_default(using=database(alias)), using)
-            if reason := next(filter(None, map(refusal, policies.values())), None):
-                return ReapResult(reason=reason)
+            for policy in policies.values():
+                if reason := refusal(policy):
+                    return ReapResult(reason=reason)
             limits = Counter(dict.fromkeys(policies, limit))
             if len(limits) > 1:
                 limits = Counter(alias for alias, _ in oldest(limit, among, using))

@@ -2,17 +2,28 @@
 
 import sys
 
-from tests.long.browser.site import CHROMIUM, ROOT, chromium, log_in, serving, show_as, wait_for_work
+from tests.long.browser.site import (
+    CHROMIUM,
+    ROOT,
+    chromium,
+    log_in,
+    reload_until,
+    serving,
+    show_as,
+    wait_for_work,
+)
 
 FOLDER = ROOT / "docs/pictures"
-# The file's name, the page, the mode, and the height in pixels. No page with a traceback: it has local paths.
+# The file's name, the page, the mode, and the element below which the picture ends. A picture waits for its
+# element, because the flood is below its cap between two runs. Tracebacks are left out: they have local paths.
 PICTURES = [
-    ("dashboard", "dashboard/", "light", 1215),
-    ("dashboard-dark", "dashboard/", "dark", 860),
-    ("tenant", "partition/acme/change/", "light", 420),
-    ("failed-runs", "run/?state=failed_or_poisoned", "light", 640),
-    ("workers", "workerstatus/", "light", 560),
+    ("dashboard", "dashboard/", "light", "#content:has(.tenantfair-at_cap) #tenantfair-failures"),
+    ("dashboard-dark", "dashboard/", "dark", "#tenantfair-waits:has(.tenantfair-at_cap)"),
+    ("tenant", "partition/acme/change/", "light", "[data-reason=at_cap] ~ .tenantfair-actions"),
+    ("failed-runs", "run/?state=failed_or_poisoned", "light", "#result_list tbody tr:nth-child(6)"),
+    ("workers", "workerstatus/", "light", ".tenantfair-longest"),
 ]
+MARGIN = 8
 
 
 def main() -> None:
@@ -23,9 +34,12 @@ def main() -> None:
         page = log_in(browser, site)
         page.get_by_role("button", name="Toggle navigation").click()
         wait_for_work(page)
-        for name, path, mode, height in PICTURES:
+        for name, path, mode, selector in PICTURES:
             show_as(page, mode)
             page.goto(site.url(path))
+            reload_until(page, page.locator(selector))
+            last = page.locator(selector).bounding_box()
+            height = last["y"] + last["height"] + MARGIN
             area = {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": height}
             file = FOLDER / f"{name}.png"
             page.screenshot(path=file, clip=area, full_page=True, animations="disabled")

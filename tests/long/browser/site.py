@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, sync_playwright
 
 ROOT = Path(__file__).resolve().parents[3]
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
@@ -92,17 +92,22 @@ def log_in(browser: Browser, site: Site) -> Page:
     return page
 
 
+def reload_until(page: Page, *elements: Locator) -> None:
+    """Reload the page until it has all these elements."""
+    deadline = time.monotonic() + 60
+    while missing := [element for element in elements if not element.count()]:
+        assert time.monotonic() < deadline, f"never shown: {missing}"
+        page.reload()
+
+
 def wait_for_work(page: Page) -> None:
     """Reload the dashboard until the worker has reported, and runs the long task and the flood."""
-    deadline = time.monotonic() + 60
-    signs = [
+    reload_until(
+        page,
         page.get_by_role("link", name="Workers: 1"),
         page.locator("#tenantfair-longest tbody tr").first.get_by_text("rebuild_ledger"),
         page.locator("#tenantfair-waits tr", has_text="acme").get_by_text("at its cap"),
-    ]
-    while not all(sign.count() for sign in signs):
-        assert time.monotonic() < deadline, "the worker never got busy"
-        page.reload()
+    )
 
 
 def show_as(page: Page, mode: str) -> None:

@@ -15,7 +15,7 @@ from tests.long.browser.site import (
 
 FOLDER = ROOT / "docs/pictures"
 # The file's name, the page, the mode, and the element below which the picture ends. A picture waits for its
-# element, because the flood is below its cap between two runs. Tracebacks are left out: they have local paths.
+# element, because the flood is below its cap between two runs. No traceback: it would show local paths.
 PICTURES = [
     ("dashboard", "dashboard/", "light", "#content:has(.tenantfair-at_cap) #tenantfair-failures"),
     ("dashboard-dark", "dashboard/", "dark", "#tenantfair-waits:has(.tenantfair-at_cap)"),

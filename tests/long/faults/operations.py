@@ -22,7 +22,8 @@ from tests.long.faults.tasks import work
 
 FAULTY = "faulty"
 _ERROR = {"exception_class_path": "builtins.ValueError", "traceback": "as the test wants it"}
-_MARKER, _COMMIT = b"tenantfair_", b"COMMIT"
+# With its terminator, so that READ COMMITTED does not match.
+_MARKER, _COMMIT = b"tenantfair_", b"COMMIT\0"
 # What an operation may say when a fault hits it, besides a database error; nothing is changed then.
 REFUSALS = (ClaimUnavailable, RunBusy)
 

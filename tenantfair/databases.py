@@ -7,7 +7,7 @@ Each alias of `TENANTFAIR["DATABASES"]` is a fairness domain of its own, and the
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar, cast
 from uuid import UUID
 
@@ -131,7 +131,11 @@ def on_each(action: Callable[[str], T], using: str | None = None) -> dict[str, T
     With several databases, one that does not answer keeps no other from its turn: `DatabasesUnavailable` is
     raised at the end. Any other error ends the loop.
     """
-    chosen = aliases(using)
+    return on_these(action, aliases(using))
+
+
+def on_these(action: Callable[[str], T], chosen: Sequence[str]) -> dict[str, T]:
+    """Do what `on_each()` does, for the given aliases."""
     results: dict[str, T] = {}
     errors: dict[str, Error] = {}
     for alias in chosen:

@@ -28,6 +28,7 @@ from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
 from tenantfair.models import Run
+from tenantfair.moving import forwarding
 from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, _arguments
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
@@ -63,7 +64,7 @@ def drain(
     real clock. With `now`, and only then, each periodic task fires its latest tick up to that moment.
 
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
-    many starts as it would until `now`.
+    many starts as it would until `now`. Runs of a tenant that has moved are forwarded, as by a worker.
 
     Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
     django-tenants the test's schema is restored after each task.
@@ -90,6 +91,8 @@ def drain(
                 _count_delay_from_due_time(outcomes[-1], alias)
         if len(outcomes) > before:
             pending += [other for other in aliases if other != alias and other not in pending]
+        if forwarding.forward(forwarding.pending(alias)):
+            pending += [other for other in aliases if other not in pending]
     return outcomes
 
 

@@ -100,6 +100,8 @@ def claim_due(
         earlier.append(batch.call)
         if preference is not None:
             preference = "expired" if preference == "ready" else "ready"
+    if len(get_settings().aliases) > 1:
+        batch = replace(batch, leases=[lease._replace(database=alias) for lease in batch.leases])
     return replace(batch, earlier=earlier) if earlier else batch
 
 

@@ -48,6 +48,8 @@ class Lease(NamedTuple):
     eligible_at: datetime
     priority: int = 0
     trace_context: str | None = None
+    # Where it was claimed, if there are several databases. During a move, the tenant's may be another.
+    database: str | None = None
 
     @property
     def waited(self) -> float:

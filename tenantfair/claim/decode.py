@@ -18,7 +18,9 @@ T = TypeVar("T")
 
 # PostgreSQL's JSON text has no surrounding white space, so `json.loads` need not strip any.
 _read: Final = json.JSONDecoder().raw_decode
-_LEASE_COLUMNS: Final = ["claim_attempt" if name == "attempt" else name for name in Lease._fields]
+_LEASE_COLUMNS: Final = [
+    "claim_attempt" if name == "attempt" else name for name in Lease._fields if name != "database"
+]
 _ORDER: Final = ("visit_ordinal", "outcome_ordinal")
 _POISONED: Final = [each.name for each in fields(Poisoned)]
 # Indexes of a lease's JSON fields. `args` comes first, because an unreadable later column clears it.
@@ -110,7 +112,7 @@ def _lease(columns: Sequence[Any]) -> Lease:
     Raw SQL can store JSON that Python cannot read, such as a number of 5,000 digits. The claim is already
     committed, so such a run gets arguments that fit no task. It then fails without affecting the batch.
     """
-    values = list(columns)
+    values = [*columns, None]  # `database` is no column
     for place in _JSON_PLACES:
         text = values[place]
         # Most of them are empty.

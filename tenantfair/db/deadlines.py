@@ -57,6 +57,10 @@ class Deadline:
     def __exit__(self, *_: object) -> None:
         _watcher.discard(self)
 
+    def renew(self) -> None:
+        """Give the block the whole time again, because it has made progress."""
+        self._waited_on_current = -_TICK_SECONDS
+
     def _tick(self) -> None:
         self._waited += _TICK_SECONDS
         self._waited_on_current += _TICK_SECONDS

@@ -57,7 +57,7 @@ class Attempt:
     """One attempt at a run: its lease as checkpoints move it, and how many signals the task has taken."""
 
     def __init__(self, lease: Lease, *, using: str | None, monitor: LeaseMonitor) -> None:
-        self.using = using if using is not None else get_settings().database
+        self.using = using or lease.database or get_settings().database
         self.monitor = monitor
         self.taken = 0
         self._lease = self._committed = lease

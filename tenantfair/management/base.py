@@ -141,6 +141,12 @@ class DomainCommand(BaseCommand):
         """
         with exit_codes():
             chosen = aliases_of(options["database"])
+        self.on_these(options, chosen, action)
+
+    def on_these(
+        self, options: Mapping[str, Any], chosen: Sequence[str], action: Callable[[str], Answer]
+    ) -> None:
+        """Do what `on_each()` does, for the given aliases."""
         if len(chosen) == 1:
             self.on_one(options, chosen[0], action)
             return

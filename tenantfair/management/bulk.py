@@ -33,6 +33,8 @@ from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import DAY, duration
 from tenantfair.queue_names import queue_problem
 from tenantfair.runs import TENANTLESS, BulkResult
+from tenantfair.runs._moved import databases_with_runs
+from tenantfair.runs._selection import scope_key_of
 from tenantfair.runs.batches import Transition
 from tenantfair.tenants import tenant_text
 
@@ -151,13 +153,10 @@ class BulkCommand(ConfirmedCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
             filters = self._filters(options)
-            if "tenant_id" in filters:
-                tenant_id = None if options["tenantless"] else filters["tenant_id"]
-                self.on_tenant(
-                    options, tenant_id, lambda alias: self._prepare(filters, options, [alias])(alias)
-                )
-            else:
-                self.on_each(options, self._prepare(filters, options, aliases_of(options["database"])))
+            aliases: Sequence[str] = aliases_of(options["database"])
+            if "tenant_id" in filters and not options["database"]:
+                aliases = databases_with_runs(scope_key_of(filters["tenant_id"]))
+            self.on_these(options, aliases, self._prepare(filters, options, aliases))
 
     def _prepare(
         self, filters: Mapping[str, Any], options: Mapping[str, Any], aliases: Sequence[str]

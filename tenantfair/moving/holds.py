@@ -12,7 +12,7 @@ from django.db.models.functions import Cast, Greatest, Now
 from tenantfair import audit, databases, wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import Partition
-from tenantfair.moving.route import Route, state_of, transaction_on
+from tenantfair.moving.route import Route, listed, state_of, transaction_on
 from tenantfair.policy.caps import announce
 
 # The values of a tenant that has no limits of its own.
@@ -35,16 +35,19 @@ def check(route: Route, source: Partition | None, target: Partition | None) -> N
     for row, alias, other in ((source, route.source, route.target), (target, route.target, route.source)):
         if row is not None and row.group_key is not None:
             raise MoveRefused(f"the tenant is in a group on {alias!r}; dissolve or leave the group first")
-        if row is not None and row.moving_from not in {None, other}:
-            raise MoveRefused(
-                f"the tenant is moving from {row.moving_from!r} to {alias!r}; finish that first"
-            )
+        origin = None if row is None else row.moving_from
+        # A hold is void once the tenant has left its origin for another database.
+        if origin is not None and origin != other and route.moved_to(listed(origin)) in {None, alias}:
+            raise MoveRefused(f"the tenant is moving from {origin!r} to {alias!r}; finish that first")
+    held_on = state_of(source).get("held_on", route.target)
+    if held_on != route.target and route.partition(listed(held_on)).filter(moving_from=route.source).exists():
+        raise MoveRefused(f"the tenant is held on {held_on!r} for a move; finish or undo that first")
     # A tenant that has left the target may return only from where it is now.
     home = None if target is None else target.moved_to
     for _ in databases.aliases():
         if home in {None, route.source}:
             return
-        following = route.partition(databases.known(str(home))).values_list("moved_to", flat=True).first()
+        following = route.moved_to(listed(str(home)))
         if following is None:
             break
         home = following
@@ -64,9 +67,11 @@ def begin(route: Route, *, hold_only: bool) -> bool:
         if "batch" in state_of(target):
             return False
         _hold(route, source, target, has_limits=is_known)
-        if not hold_only:
+        if hold_only:
+            route.store(source, held_on=route.target)
+        else:
             _set_hold(route, source, moved_to=route.target, moving_from=None)
-            route.store(source, sent=0, copied=None, keeps_slots=None)
+            route.store(source, sent=0, held_on=None, copied=None, keeps_slots=None)
             _record(route, "move_started", route.source)
     return True
 
@@ -113,7 +118,7 @@ def _hold(route: Route, source: Partition, target: Partition, *, has_limits: boo
     # Admitted runs bypass the cap, so they keep their slots only if the target has given out none itself.
     has_slots = route.unfinished(route.target).filter(tenant_admitted_at__isnull=False).exists()
     received = {route.source: {}} | state_of(target).get("received", {})
-    route.store(target, copied=limits, keeps_slots=not has_slots, received=received, sent=None)
+    route.store(target, copied=limits, keeps_slots=not has_slots, received=received, sent=None, held_on=None)
     if target.moving_from is None:
         _record(route, "move_started", route.target)
 

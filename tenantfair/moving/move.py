@@ -12,12 +12,11 @@ from typing import Any, Final
 from django.db import OperationalError, connections, transaction
 
 from tenantfair import audit, databases, policy, schema
-from tenantfair.conf import SETTING, get_settings
-from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused, UnknownDatabase
+from tenantfair.conf import get_settings, require_default_cap
+from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import holds, rows, transfer
-from tenantfair.moving.route import Route
-from tenantfair.policy.caps import require_scheduler
+from tenantfair.moving.route import Route, listed
 from tenantfair.runs import _arguments, _statements
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, validate_tenant
@@ -58,8 +57,9 @@ def move_tenant(
 
     It waits up to `timeout` (a timedelta or seconds) for the runs that are running on the source. Call it
     again if the result is not `moved`, or after any error. With `hold_only`, it only keeps the tenant from
-    starting runs on the target. Raises `MoveRefused`, `UnknownDatabase`, `SchemaMismatch`, `NotInitialized`
-    or `InactiveEngine`; if the cause is there from the start, nothing is written.
+    starting runs on the target. A database on which no worker has ever started is initialised from the
+    settings. Raises `MoveRefused`, `UnknownDatabase`, `SchemaMismatch`, `ConfigurationError` or
+    `InactiveEngine`; if the cause is there from the start, nothing is written.
     """
     deadline = time.monotonic() + _arguments.seconds(timeout, what="timeout")
     route = Route(validate_tenant(tenant_id), listed(source), listed(target))
@@ -74,23 +74,19 @@ def move_tenant(
     return move.result
 
 
-def listed(alias: str) -> str:
-    """Return `alias`; raise `UnknownDatabase` unless tenants can be on it."""
-    if alias not in (known := databases.aliases()):
-        raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(known)}")
-    return alias
-
-
 def _check_databases(route: Route) -> None:
     if route.source == route.target:
         raise InvalidOption("target", f"the source and the target are both {route.source!r}")
     for alias in (route.source, route.target):
         schema.verify(alias)
-        if _statements.in_transaction(alias):
+        if _is_in_transaction(alias):
             raise MoveRefused(f"a move commits its own steps, but a transaction is open on {alias!r}")
-        require_scheduler(alias)
-        if "legacy" in {policy.get_default(using=alias).mode, get_settings().engine}:
-            raise InactiveEngine("legacy", f" on {alias!r}, which cannot hold a tenant")
+        if get_settings().engine == "legacy":
+            raise InactiveEngine("legacy", ", which cannot hold a tenant")
+        if _is_unstarted(alias):
+            require_default_cap(get_settings())
+            if Run.objects.using(alias).filter(claim_token__isnull=False).exists():
+                raise InactiveEngine("legacy", f" on {alias!r}, which cannot hold a tenant")
     number = {"number": secrets.randbits(31)}
     with transaction.atomic(using=route.source):
         for alias in (route.source, route.target):
@@ -98,6 +94,17 @@ def _check_databases(route: Route) -> None:
                 cursor.execute(load("move_probe"), number)
                 if not cursor.fetchone()[0]:
                     raise MoveRefused(f"{route.source!r} and {route.target!r} lead to the same tables")
+
+
+def _is_in_transaction(alias: str) -> bool:
+    """Return whether a transaction is open. As for Django's durable blocks, that of a `TestCase` is none."""
+    blocks = connections[alias].atomic_blocks
+    return _statements.in_transaction(alias) and not (blocks and getattr(blocks[-1], "_from_testcase", False))
+
+
+def _is_unstarted(alias: str) -> bool:
+    """Return whether no worker with the fair engine has ever started on a database."""
+    return policy.get_default(using=alias).mode == "legacy"
 
 
 class _Move:
@@ -129,7 +136,7 @@ class _Move:
     def rehearse(self) -> MoveResult:
         """Count what would be moved and waited for."""
         route = self.route
-        ids = list(route.unfinished(route.source).values_list("pk", flat=True))
+        ids = route.unfinished_ids()
         periodic_tasks = route.periodic_tasks().count()
         return replace(
             self.result,
@@ -155,8 +162,10 @@ class _Move:
 
     def _begin(self, *, hold_only: bool) -> bool:
         route = self.route
-        if earlier := route.partition(route.target).values_list("moved_to", flat=True).first():
-            transfer.finish_batch(Route(route.tenant, route.target, listed(earlier)))
+        for alias in filter(_is_unstarted, (route.source, route.target)):
+            policy.synchronize(alias)
+        if earlier := route.onward():
+            transfer.finish_batch(earlier)
         self._has_begun = holds.begin(route, hold_only=hold_only)
         self._report(held=route.partition(route.target).filter(moving_from=route.source).exists())
         return self._has_begun
@@ -165,7 +174,7 @@ class _Move:
         # Counted first: a run that comes back as a retry must be on the target before that is released.
         running = self._count_running()
         self._report(running=running, key_taken=0, protected=0)
-        self._add(transfer.send_runs(self.route))
+        self._add(transfer.send_runs(self.route, self.route.may_leave()))
         self._add(transfer.send_periodic_tasks(self.route))
         if running or not holds.release(self.route):
             return False
@@ -182,11 +191,10 @@ class _Move:
     def _referring_tables(self) -> list[str]:
         """Return the referring table of each row that a foreign key keeps on the source."""
         route = self.route
-        found = ((Run, route.unfinished(route.source)), (PeriodicTask, route.periodic_tasks()))
+        task_ids = list(route.periodic_tasks().values_list("pk", flat=True))
         return [
-            table
-            for model, own in found
-            for table in rows.referenced(model, list(own.values_list("pk", flat=True)), route.source).values()
+            *rows.referenced(Run, route.unfinished_ids(), route.source).values(),
+            *rows.referenced(PeriodicTask, task_ids, route.source).values(),
         ]
 
     def _report(self, **counts: Any) -> None:

@@ -10,14 +10,16 @@ from typing import Any
 from django.db import connections
 from django.db.models import Q, QuerySet
 
-from tenantfair import audit, policy
-from tenantfair.exceptions import MoveRefused
+from tenantfair import audit, databases, policy
+from tenantfair.conf import SETTING
+from tenantfair.exceptions import MoveRefused, UnknownDatabase
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.leases import lease_has_expired
 from tenantfair.policy.options import lock_partition
-from tenantfair.runs._selection import in_states
-from tenantfair.runs._statements import short_lock_waits
+from tenantfair.runs._selection import ids_in_states, in_states
+from tenantfair.runs._statements import in_transaction, short_lock_waits
 from tenantfair.runs._transitions import CANCEL
+from tenantfair.sql import load
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,20 @@ class Route:
     def unfinished(self, alias: str) -> QuerySet[Run]:
         """Return the tenant's unfinished runs on `alias`."""
         return Run.objects.using(alias).filter(in_states(CANCEL.states), scope_key=self.tenant)
+
+    def unfinished_ids(self, *conditions: Q) -> list[int]:
+        """Return the sorted ids of the tenant's unfinished runs on the source that meet `conditions`."""
+        runs = Run.objects.using(self.source).filter(*conditions, scope_key=self.tenant)
+        return ids_in_states(runs, CANCEL.states)
+
+    def moved_to(self, alias: str) -> str | None:
+        """Return where the tenant has moved to from `alias`, if it has left that database."""
+        return self.partition(alias).values_list("moved_to", flat=True).first()
+
+    def onward(self) -> Route | None:
+        """Return the route by which the tenant has left the target, if it has."""
+        following = self.moved_to(self.target)
+        return None if following is None else Route(self.tenant, self.target, listed(following))
 
     def periodic_tasks(self) -> QuerySet[PeriodicTask]:
         """Return the tenant's periodic tasks on the source."""
@@ -65,6 +81,13 @@ class Route:
             raise MoveRefused(f"the move from {self.source!r} was reversed, or the tenant was removed")
 
 
+def listed(alias: str) -> str:
+    """Return `alias`; raise `UnknownDatabase` unless tenants can be on it."""
+    if alias not in (known := databases.aliases()):
+        raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(known)}")
+    return alias
+
+
 def state_of(row: Partition | None) -> dict[str, Any]:
     """Return a partition's `move_state`, whose entries decision 0044 lists."""
     return {} if row is None else row.move_state or {}
@@ -73,8 +96,9 @@ def state_of(row: Partition | None) -> dict[str, Any]:
 @contextmanager
 def transaction_on(alias: str) -> Iterator[None]:
     """Open a transaction with short waits for locks: no server can detect a deadlock across two databases."""
-    with audit.attributed(alias), short_lock_waits(alias, alone=True):
-        with connections[alias].cursor() as cursor:
-            # A mover whose host vanishes must not keep the tenant's partition locked.
-            cursor.execute("SET LOCAL idle_in_transaction_session_timeout = '60s'")
+    alone = not in_transaction(alias)
+    with audit.attributed(alias), short_lock_waits(alias, alone=alone):
+        if alone:
+            with connections[alias].cursor() as cursor:
+                cursor.execute(load("move_session"))
         yield

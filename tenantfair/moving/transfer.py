@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
-from django.db.models import F, QuerySet
+from django.db.models import F, Q, QuerySet
 
 from tenantfair import wakeups
 from tenantfair.db import plans
@@ -34,21 +34,20 @@ class Counts(NamedTuple):
     protected: int = 0
 
 
-def send_runs(route: Route) -> Iterator[Counts]:
-    """Finish the open batch, then move the runs that may leave now, oldest first. Yields after each batch."""
+def send_runs(route: Route, may_leave: Q) -> Iterator[Counts]:
+    """Finish the open batch, then move the runs that may leave, oldest first. Yields after each batch."""
     yield finish_batch(route)
-    ids = route.unfinished(route.source).filter(route.may_leave()).values_list("pk", flat=True)
-    for chosen in _chunks(sorted(ids), BATCH_SIZE):
+    for chosen in _chunks(route.unfinished_ids(may_leave), BATCH_SIZE):
         taken = with_taken_keys(route, chosen)
         yield Counts(key_taken=len(taken))
         if free := [pk for pk in chosen if pk not in taken]:
-            yield from _send(route, free, [])
+            yield from _send(route, free, [], may_leave)
 
 
 def send_periodic_tasks(route: Route) -> Iterator[Counts]:
     """Move the tenant's periodic tasks. Yields after each batch."""
     for chosen in _chunks(sorted(route.periodic_tasks().values_list("pk", flat=True)), _WHOLE_RUNS):
-        yield from _send(route, [], chosen)
+        yield from _send(route, [], chosen, Q())
 
 
 def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
@@ -69,13 +68,15 @@ def finish_batch(route: Route) -> Counts:
     return Counts() if receipt is None else _delete(route, receipt)
 
 
-def _send(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int]) -> Iterator[Counts]:
-    while (protected := _freeze(route, run_ids, periodic_ids)) is None:
+def _send(
+    route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], may_leave: Q
+) -> Iterator[Counts]:
+    while (protected := _freeze(route, run_ids, periodic_ids, may_leave)) is None:
         yield finish_batch(route)  # that of another mover
     yield finish_batch(route)._replace(protected=protected)
 
 
-def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int]) -> int | None:
+def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], may_leave: Q) -> int | None:
     """Open a batch and return how many rows foreign keys keep out of it; None if a batch is open already."""
     with transaction_on(route.source):
         source = route.lock(route.source)
@@ -83,7 +84,7 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int]) -
         if "batch" in state_of(source):
             return None
         # A locked run is waited for, not skipped, so that no later run overtakes it.
-        locked = _lock(_runs(route, run_ids).filter(route.may_leave(), finished_at__isnull=True))
+        locked = _lock(_runs(route, run_ids).filter(may_leave, finished_at__isnull=True))
         kept_runs = rows.referenced(Run, locked, route.source)
         leaving = [pk for pk in locked if pk not in kept_runs]
         # An expired lease ends as if the run had been given back, and its former holder can write no more.

@@ -30,8 +30,8 @@ def database(using: str | None) -> str:
 
 
 def database_of(lease: Lease, using: str | None) -> str:
-    """Return `using`, or else the alias of the lease's tenant."""
-    return database(databases.for_tenant(lease.tenant_id, using))
+    """Return `using`, or else the alias on which the lease was claimed, or else that of its tenant."""
+    return database(databases.for_tenant(lease.tenant_id, using or lease.database))
 
 
 def by_database(

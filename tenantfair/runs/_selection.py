@@ -13,6 +13,7 @@ from django.db.models import Q, QuerySet
 from django.db.models.lookups import In
 
 from tenantfair.compat import Task
+from tenantfair.db import plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
 from tenantfair.runs import _arguments, pruning
@@ -23,14 +24,14 @@ from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
 _UNADMITTED: Final = Q(wake_at__isnull=False, tenant_admitted_at__isnull=True)
 _ADMITTED: Final = Q(wake_at__isnull=False, tenant_admitted_at__isnull=False)
 # The partial indexes that hold the runs of each state. Without them PostgreSQL reads all finished runs, too.
-_INDEXED: Final[Mapping[State, Q]] = {
-    "queued": _UNADMITTED,
-    "ready": _ADMITTED,
-    "scheduled": _UNADMITTED | _ADMITTED,
-    "claimed": Q(claim_token__isnull=False),
-    "waiting": Q(status="waiting"),
-    "poisoned": Q(poisoned_at__isnull=False),
-    "failed": Q(status="failed"),
+_INDEXED: Final[Mapping[State, tuple[Q, ...]]] = {
+    "queued": (_UNADMITTED,),
+    "ready": (_ADMITTED,),
+    "scheduled": (_UNADMITTED, _ADMITTED),
+    "claimed": (Q(claim_token__isnull=False),),
+    "waiting": (Q(status="waiting"),),
+    "poisoned": (Q(poisoned_at__isnull=False),),
+    "failed": (Q(status="failed"),),
 }
 
 
@@ -54,7 +55,21 @@ class Selection:
 
 def in_states(states: Collection[State]) -> Q:
     """Return the condition that a run is in one of `states`, none of which is completed or cancelled."""
-    return reduce(operator.or_, (_INDEXED[state] for state in states)) & Q(In(STATE_EXPRESSION, list(states)))
+    indexes = (index for state in states for index in _INDEXED[state])
+    return reduce(operator.or_, indexes) & Q(In(STATE_EXPRESSION, list(states)))
+
+
+def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
+    """Return the sorted ids of those of `runs` that are in one of `states`, as for `in_states()`.
+
+    Each partial index gets a branch of its own. For an OR of them, or for an order by id, PostgreSQL may read
+    the whole table. The branches are one statement, so a run that changes its state is not missed.
+    """
+    matching = runs.filter(In(STATE_EXPRESSION, list(states))).order_by().values_list("pk", flat=True)
+    indexes = dict.fromkeys(index for state in states for index in _INDEXED[state])
+    first, *others = (matching.filter(index) for index in indexes)
+    with plans.index_scans_only(runs.db):
+        return sorted(set(first.union(*others, all=True) if others else first))
 
 
 def select(

@@ -75,9 +75,8 @@ def change_all(
     """
     # As for any write, routers must not send this to a replica.
     alias = _arguments.database(runs.select_for_update().db)
-    runs = runs.using(alias).filter(_selection.in_states(transition.states))
-    found = runs.filter(pk__gt=after).order_by("pk").values_list("pk", flat=True)
-    ids = list(found if limit is None else found[: limit + 1])
+    runs = runs.using(alias)
+    ids = [pk for pk in _selection.ids_in_states(runs, transition.states) if pk > after]
     chosen = ids[:limit]
     action = _Action(transition, runs, len(chosen), progress)
     if dry_run:
@@ -115,7 +114,7 @@ class _Action:
     ) -> None:
         self.transition = transition
         self.alias = runs.db
-        self.runs = plans.without_indexes(runs.order_by())
+        self.runs = plans.without_indexes(runs.filter(_selection.in_states(transition.states)).order_by())
         self.progress = progress
         self.result = BulkResult(matched=matched)
         self.tenants: Counter[str] = Counter()

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
-from tenantfair.runs import _arguments, _selection
+from tenantfair.runs import _arguments, _moved, _selection
 from tenantfair.runs._transitions import CANCEL, RETRY, Transition
 from tenantfair.runs.batches import BulkResult, Progress, change_all
 from tenantfair.runs.new import run_defaults
@@ -71,8 +71,10 @@ def _change_matching(
     _arguments.callback(progress, what="progress")
     if using is None and isinstance(task := filters["task"], Task):
         using = run_defaults(task).database
-    if chosen.scope_key is not None:
-        using = databases.for_tenant(chosen.scope_key, using)
+    if chosen.scope_key is None or using:
+        aliases = list(databases.aliases(using))
+    else:
+        aliases = _moved.databases_with_runs(chosen.scope_key)
     so_far: dict[str, BulkResult] = {}
 
     def change_on(alias: str) -> None:
@@ -87,7 +89,7 @@ def _change_matching(
         )
 
     with audit.acting_as_given(actor):
-        databases.on_each(change_on, using)
+        databases.on_these(change_on, aliases)
     return _total(so_far.values())
 
 

@@ -37,6 +37,7 @@ def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, 
 
 def _lease(run: Run) -> Lease:
     renamed = {
+        "database": None,
         "attempt": run.claim_attempts,
         "signals": run.pending_signals,
         "abandons": run.claim_abandons,

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
-from tenantfair import metrics
+from tenantfair import databases, metrics
 from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.runs import Outcome, Released
@@ -76,6 +76,7 @@ class Runtimes:
         self._is_stopped = self._is_draining = False
         self._lock = threading.Lock()
         self._idle_at: dict[str, float] = {}
+        self._forwarded_at = -math.inf
         self._healthy_at: dict[str, float] = {}
         self._metrics_server: MetricsServer | None = None
 
@@ -226,10 +227,17 @@ class Runtimes:
             if self._is_stopped or self._is_busy():
                 return
             last_start = self.threads.last_start
-            unsure = [alias for alias in self.boots if self._idle_at.get(alias, -math.inf) <= last_start]
+            since = max(last_start, self._forwarded_at)
+            unsure = [alias for alias in self.boots if self._idle_at.get(alias, -math.inf) <= since]
             if awaited := [alias for alias in unsure if not self._is_away(alias)]:
                 for alias in self.running.keys() & awaited:
                     self.running[alias].dispatcher.request()
+                return
+            if len(databases.aliases()) > 1 and self.running and self._forwarded_at <= last_start:
+                # Tasks may have enqueued on a database that their tenant has left.
+                for runtime in self.running.values():
+                    runtime.timekeeper.forward_again()
+                self._forwarded_at = time.monotonic()
                 return
             if unsure:
                 done = [alias for alias in self.boots if alias not in unsure]

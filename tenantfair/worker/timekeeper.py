@@ -42,6 +42,7 @@ _JOBS: Final = {
     "_prune": "Pruning",
     "_survey": "Surveying the tenants",
     "_forward": "Forwarding runs",
+    "_begin_forwarding": "Forwarding runs",
     "_collect": "Forwarding runs",
 }
 
@@ -77,13 +78,14 @@ class Timekeeper:
         self._entries = SettingsTicker(config.using, worker_id=config.worker_id, start=_in_thread)
         self._rows = RowTicker(config.using, worker_id=config.worker_id)
         self._retention = Retention(config.using)
-        self._forwarder = Forwarder(config.using, start=_in_thread)
+        self._forwarder = Forwarder(connections_of, start=_in_thread)
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + _SURVEY_DELAY
         self._is_read_only = False
         self._failures: Counter[str] = Counter()
         self._stopped = threading.Event()
+        self._woken = threading.Event()
         # Whether a worker that ends when idle has to wait for this thread.
         self.is_busy = config.until_idle
 
@@ -93,9 +95,8 @@ class Timekeeper:
             with self._connections.own():
                 if self._config.until_idle:
                     self._catch_up()
-                    self.is_busy = False
-                    self._on_done()
-                    self._stopped.wait()
+                    while self._rest():
+                        self._forward_all()
                 while not self._stopped.is_set():
                     self._attempt(self._check_connection)
                     # Entries that failed on a read-only session would back off beyond the end of the outage.
@@ -109,6 +110,21 @@ class Timekeeper:
     def stop(self) -> None:
         """Start nothing more. A transaction under way commits or is rolled back as a whole."""
         self._stopped.set()
+        self._woken.set()
+
+    def forward_again(self) -> None:
+        """In a worker that ends when idle, forward runs once more and then call `on_done` again."""
+        self.is_busy = True
+        self._woken.set()
+
+    def _rest(self) -> bool:
+        """Report that all is done, and return whether `forward_again()` was called before `stop()`."""
+        self._woken.clear()
+        self.is_busy = False
+        self._on_done()
+        if not self._stopped.is_set():
+            self._woken.wait()
+        return not self._stopped.is_set()
 
     def _catch_up(self) -> None:
         self._attempt(self._fire_entries)
@@ -117,12 +133,15 @@ class Timekeeper:
         while self._entries.is_listing and not self._stopped.wait(_BATCH_PAUSE):
             if self._attempt(self._finish_entries) == math.inf:
                 break
-        self._attempt(self._forward)
-        while self._forwarder.is_sending and not self._stopped.wait(_BATCH_PAUSE):
-            self._attempt(self._collect)
+        self._forward_all()
         wait = self._attempt(self._prune)
         while self._retention.is_pruning and not self._stopped.wait(wait):
             wait = self._attempt(self._prune)
+
+    def _forward_all(self) -> None:
+        self._attempt(self._begin_forwarding)
+        while self._forwarder.is_sending and not self._stopped.wait(_BATCH_PAUSE):
+            self._attempt(self._collect)
 
     def _check_connection(self) -> float:
         """Fail on a read-only connection, and on a deaf one sooner than the long deadline of a tick would."""
@@ -151,6 +170,10 @@ class Timekeeper:
 
     def _forward(self) -> float:
         return self._forwarder.step()
+
+    def _begin_forwarding(self) -> float:
+        self._forwarder.begin()
+        return math.inf
 
     def _collect(self) -> float:
         self._forwarder.collect()
@@ -196,7 +219,7 @@ class Timekeeper:
 
 
 def _in_thread(call: Callable[[], T]) -> Future[T]:
-    """Start a `tenants` callable or a forwarding on the host's connections, where it delays no other step."""
+    """Start a `tenants` callable or a forwarding round in a thread, where it delays no other step."""
     future: Future[T] = Future()
 
     def run() -> None:

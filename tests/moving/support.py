@@ -53,7 +53,7 @@ def move_until(step, tenant="acme", **options):
 
 
 def forward(alias="default"):
-    forwarding.forward(forwarding.pending(alias))
+    return forwarding.forward(forwarding.pending(alias))
 
 
 def enqueue(tenant="acme", using="default", **options):

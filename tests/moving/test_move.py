@@ -1,7 +1,7 @@
 """What a move takes along, what holds the tenant meanwhile, and what is refused."""
 
 import json
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from copy import deepcopy
 from datetime import timedelta
 from io import StringIO
@@ -13,18 +13,20 @@ from django.test import override_settings
 
 from tenantfair import policy, runs
 from tenantfair.exceptions import (
+    DatabasesUnavailable,
     InactiveEngine,
     InvalidOption,
     InvalidRun,
     InvalidTenant,
     MoveRefused,
-    NotInitialized,
     SchemaMismatch,
     TenantMoved,
     UnknownDatabase,
 )
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run
 from tenantfair.moving import MoveResult, transfer
+from tenantfair.moving.route import transaction_on
+from tenantfair.testing import drain
 from tests.moving.support import (
     BOTH,
     claim,
@@ -41,7 +43,7 @@ from tests.moving.support import (
 )
 from tests.support.domains import scratch_alias, scratch_domain
 from tests.support.factories import FINISHED, LONG_AGO, STATES, lease_of, run_in
-from tests.support.many_databases import PLACED
+from tests.support.many_databases import PLACED, down
 from tests.support.rows import sessions
 
 
@@ -124,6 +126,18 @@ def test_the_target_waits_for_running_work_and_gets_what_comes_back(east):
     assert move() == MoveResult(moved=True, runs=2)
     assert {lease.run_id for lease in claim(east)} == set(ids[1:])
     assert runs.explain_tenant("acme").moved_to == east
+
+
+def test_a_lease_stays_with_its_database_when_the_map_changes(east):
+    run_id = enqueue()
+    (lease,) = claim("default")
+    move()
+    PLACED["acme"] = east
+
+    saved = lease._replace(checkpoint_seq=runs.checkpoint(lease, "half"))
+    runs.finish([runs.Completed(lease=saved, result=None)])
+
+    assert runs.get(run_id).state == "completed"
 
 
 def test_a_lease_that_is_renewed_at_the_last_moment_keeps_the_target_held(east):
@@ -316,6 +330,8 @@ def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
         move(hold_only=True)
         with pytest.raises(MoveRefused, match="finish that first"):
             move(source=east, target=west)
+        with pytest.raises(MoveRefused, match="finish or undo that first"):
+            move(target=west)
         move()
         with pytest.raises(MoveRefused, match="has moved from"):
             move(target=west)
@@ -324,11 +340,22 @@ def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
         assert move(source=east, target=west).moved
         run_id = enqueue()
 
-        move()
+        forward()
 
-        assert claim(east) == []
-        forward(east)
         assert [lease.run_id for lease in claim(west)] == [run_id]
+
+
+def test_the_hold_of_a_killed_move_does_not_outlast_a_move_elsewhere(east, settings):
+    with scratch_domain("west") as west:
+        also_listed(settings, west)
+        run_id = enqueue()
+        move(hold_only=True)
+        Partition.objects.update(move_state=None)  # as if only the target had committed
+        assert move(target=west).moved
+
+        assert move(source=west, target=east).moved
+
+        assert [lease.run_id for lease in claim(east)] == [run_id]
 
 
 def test_a_move_that_cannot_work_writes_nothing(east, settings):
@@ -363,11 +390,67 @@ def test_a_move_that_cannot_work_writes_nothing(east, settings):
         settings.TENANTFAIR = settings.TENANTFAIR | {"DATABASES": list(BOTH)}
     assert everything() == before
 
+    enqueue("e", using=east)
+    claim(east)
     Policy.objects.using(east).update(admission_mode="legacy")
+    before = everything()
     refused(InactiveEngine)
-    Policy.objects.using(east).all()._raw_delete(east)
-    refused(NotInitialized)
-    assert everything()[:3] + everything()[4:7] == before[:3] + before[4:7]
+    assert everything() == before
+
+
+def test_a_database_on_which_no_worker_has_started_is_initialised(east):
+    for alias in BOTH:
+        Policy.objects.using(alias).all()._raw_delete(alias)
+        policy.restore_policy_row(using=alias)
+    ids = [enqueue() for _ in range(4)]
+    before = everything()
+
+    assert "would move" in command("--dry-run", target=east)
+    assert (everything(), policy.get_default(using=east).cap) == (before, None)
+    assert "moved" in command(target=east)
+
+    assert ([lease.run_id for lease in claim(east)], claim("default")) == (ids[:3], [])
+
+
+def test_a_move_works_inside_a_test_case(east):
+    with ExitStack() as stack:
+        for alias in BOTH:
+            stack.enter_context(transaction.atomic(using=alias))
+            connections[alias].atomic_blocks[-1]._from_testcase = True
+            stack.callback(transaction.set_rollback, True, using=alias)
+        first = enqueue()
+        assert move().moved
+        late = enqueue()
+
+        assert [outcome.lease.run_id for outcome in drain()] == [first, late]
+
+
+@pytest.mark.parametrize("setting", ["off", "local", "remote_apply"])
+def test_each_step_is_durable_before_the_next(east, setting):
+    with connections[east].cursor() as cursor:
+        cursor.execute(f"SET synchronous_commit = {setting}")
+        with transaction_on(east):
+            cursor.execute("SHOW synchronous_commit")
+            (found,) = cursor.fetchone()
+        cursor.execute("RESET synchronous_commit")
+
+    assert found == ("remote_apply" if setting == "remote_apply" else "on")
+
+
+def test_bulk_actions_reach_the_runs_on_every_database_that_the_tenant_was_on(east):
+    failed = [run_in("failed").run_id, run_in("failed").run_id]
+    enqueue()
+    move()
+    PLACED["acme"] = east
+
+    assert runs.retry_many(tenant_id="acme", using=east).matched == 0
+    assert runs.retry_many(tenant_id="acme").changed == 2
+    assert ids_on("default") == failed
+    with down("default"), pytest.raises(DatabasesUnavailable):
+        runs.cancel_many(tenant_id="acme")
+    assert ids_on(east) == []
+    call_command("tenantfair_cancel", "--tenant=acme", "--noinput", stdout=StringIO(), stderr=StringIO())
+    assert ids_on("default") == []
 
 
 def test_the_command_says_what_it_did_and_what_is_left(east):

@@ -321,3 +321,34 @@ def test_other_tenants_are_served_in_the_middle_of_every_batch(other, monkeypatc
     assert len(served) == 3
     assert all(served)
     assert_exact(other)
+
+
+@pytest.mark.parametrize("limit", [None, 2])
+@pytest.mark.parametrize("transition", [batches.CANCEL, batches.RETRY], ids=["cancel", "retry"])
+def test_no_completed_run_is_read_even_if_the_statistics_know_of_none(transition, limit):
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "INSERT INTO tenantfair_run (task_path, status, finished_at)"
+            " SELECT 't', 'failed', now() FROM generate_series(1, 300)"
+        )
+        cursor.execute(
+            "INSERT INTO tenantfair_run (task_path, wake_at) SELECT 't', now() FROM generate_series(1, 300)"
+        )
+        cursor.execute("ANALYZE tenantfair_run")
+    Run.objects.update(status="completed", wake_at=None, finished_at=LONG_AGO)
+    some(3, "claimed")
+    some(3, "failed")
+    read = (
+        "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables"
+        " WHERE relid = 'tenantfair_run'::regclass"
+    )
+
+    with connection.cursor() as cursor:
+        cursor.execute(read)
+        (before,) = cursor.fetchone()
+        found = batches.change_all(transition, Run.objects.all(), limit=limit, dry_run=True)
+        cursor.execute(read)
+        (after,) = cursor.fetchone()
+
+    assert found.matched == (limit or 3)
+    assert after - before < 50

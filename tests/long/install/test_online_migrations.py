@@ -100,9 +100,10 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     with connection.execute_wrapper(watch):
         migrate(alias)
 
-    assert [read >= RUNS for read in builds] == [True, True, False, False, True, False, True, True, True]
+    # Six indexes are on the runs, and four on the tenants.
+    assert sorted(read >= RUNS for read in builds) == [False] * 4 + [True] * 6
     assert sum(others) < 1000
-    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(9))})
+    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(10))})
 
 
 class Interrupted(Exception):

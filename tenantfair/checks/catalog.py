@@ -1,0 +1,112 @@
+"""Lists the system checks, each with its meaning and its hint."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Check(NamedTuple):
+    """One system check: its stable id, its meaning and its hint."""
+
+    id: str
+    meaning: str
+    hint: str
+
+
+CHECKS: Final = {
+    check.id: check
+    for check in (
+        Check(
+            "tenantfair.E001",
+            "settings.TENANTFAIR cannot work as it is.",
+            "Correct the named key; the settings reference lists all keys and their ranges.",
+        ),
+        Check(
+            "tenantfair.E002",
+            "No default cap is configured, so no worker would start.",
+            "Set DEFAULT_MAX_ACTIVE_RUNS to the number of runs that one tenant may have active at a time.",
+        ),
+        Check(
+            "tenantfair.E003",
+            "The database is not PostgreSQL.",
+            'Let TENANTFAIR["DATABASE"], TENANTFAIR["LISTEN_DATABASE"] and OPTIONS["database"] of entries of'
+            ' TASKS name aliases with ENGINE "django.db.backends.postgresql".',
+        ),
+        Check(
+            "tenantfair.E004",
+            "TenantMiddleware has no usable TENANT_FROM_REQUEST, so no request would be answered.",
+            "Give the dotted path of a synchronous callable that takes a request and returns a tenant id"
+            " or None.",
+        ),
+        Check(
+            "tenantfair.E005",
+            "The connection runs on psycopg2.",
+            "Install psycopg 3.2 or newer; Django prefers it where both are installed.",
+        ),
+        Check(
+            "tenantfair.E006",
+            "A database router keeps tenantfair's tables off the database that its runs belong to.",
+            "Let allow_migrate() accept the app label tenantfair on that alias, or change"
+            ' TENANTFAIR["DATABASE"] or OPTIONS["database"] of the entry of TASKS.',
+        ),
+        Check(
+            "tenantfair.E007",
+            "The PostgreSQL server is too old.",
+            "PostgreSQL 15 or newer is needed.",
+        ),
+        Check(
+            "tenantfair.E008",
+            "The database is not encoded in UTF8, so task arguments and tenant ids would not fit.",
+            "Create the database with ENCODING 'UTF8' and migrate it.",
+        ),
+        Check(
+            "tenantfair.E009",
+            "All migrations are applied, but the database lacks what they install: counts would not move and"
+            " runs would not be claimed.",
+            "Run `manage.py tenantfair_doctor --reinstall --fix`; it names what is left.",
+        ),
+        Check(
+            "tenantfair.E010",
+            "A query cache serves tenantfair's tables, so finished runs and changed caps would not be seen.",
+            'Add "tenantfair.*": None to CACHEOPS, and remove any entry for a single model of tenantfair.',
+        ),
+        Check(
+            "tenantfair.E011",
+            "An entry of PERIODIC cannot be fired as it is.",
+            "Correct the named key; the guide to periodic tasks lists all keys.",
+        ),
+        Check(
+            "tenantfair.W001",
+            "No entry of TASKS uses tenantfair, so task.enqueue() does not reach it.",
+            'Add to settings: TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}.',
+        ),
+        Check(
+            "tenantfair.W002",
+            "Database routers send queries about tenantfair's models to another alias than"
+            ' TENANTFAIR["DATABASE"].',
+            "Let db_for_read() and db_for_write() return that alias for the app label tenantfair.",
+        ),
+        Check(
+            "tenantfair.W003",
+            "Transactions do not start at READ COMMITTED. Workers do, but elsewhere claims are refused, and a"
+            " commit that enqueues can fail with 40001 beside another for the same tenant.",
+            'Retry such commits, or remove "isolation_level" from the alias\'s OPTIONS (and'
+            " default_transaction_isolation from the database and role).",
+        ),
+        Check(
+            "tenantfair.W004",
+            "On Django 5.2 the django-tasks backport is not an installed app.",
+            'Put "django_tasks" into INSTALLED_APPS, before "tenantfair".',
+        ),
+        Check(
+            "tenantfair.W005",
+            "LISTEN_DATABASE leads to another database than DATABASE, so no wake-up would arrive.",
+            "Let both aliases name the same database on the same server, and not a replica.",
+        ),
+        Check(
+            "tenantfair.W006",
+            "QUEUE_CAPS names a queue that no backend accepts runs for, so that cap limits nothing.",
+            "Correct the name, or add it to QUEUES of the entry of TASKS.",
+        ),
+    )
+}

@@ -7,7 +7,10 @@ import json
 from argparse import ArgumentParser
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import asdict
+from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
@@ -79,6 +82,11 @@ def add_common_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--database", metavar="ALIAS", help="only this database (default: the tenant's, or else each)"
     )
+    add_format_argument(parser)
+
+
+def add_format_argument(parser: ArgumentParser) -> None:
+    """Add `--format`."""
     parser.add_argument(
         "--format",
         type=str.lower,
@@ -243,6 +251,20 @@ def as_json(value: Any) -> str:
     """Return `value` as indented JSON text, with invisible characters as JSON escapes."""
     text = json.dumps(value, indent=2, ensure_ascii=False)
     return "".join(char if char == "\n" or is_visible(char) else json.dumps(char)[1:-1] for char in text)
+
+
+def json_value(value: object) -> object:
+    """Return a time or an id as text, a duration in seconds, and anything else as it is."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, datetime):
+        return value.isoformat()
+    return str(value) if isinstance(value, UUID) else value
+
+
+def json_fields(record: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass as JSON values."""
+    return {name: json_value(value) for name, value in asdict(record).items()}
 
 
 def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:

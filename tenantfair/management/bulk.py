@@ -1,12 +1,10 @@
-"""What the commands that act on many runs share: the filters, the confirmation, progress and Ctrl-C."""
+"""The base of the commands that cancel or retry the runs that match some filters."""
 
 from __future__ import annotations
 
-import signal
-import threading
-from argparse import ArgumentParser, ArgumentTypeError
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from argparse import ArgumentTypeError
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from functools import partial
@@ -15,20 +13,17 @@ from typing import Any, ClassVar, Final
 from django.core.management.base import CommandError, CommandParser
 from django.utils import timezone
 from django.utils.dateparse import parse_datetime
-from tqdm import tqdm
 
 from tenantfair.management.base import (
     EXIT_INTERRUPTED,
     EXIT_USAGE,
     Answer,
-    DomainCommand,
     acting,
-    add_actor_argument,
-    add_common_arguments,
     aliases_of,
     checked_alias,
     exit_codes,
 )
+from tenantfair.management.confirming import ConfirmedCommand, counted
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import DAY, duration
 from tenantfair.queue_names import queue_problem
@@ -49,79 +44,6 @@ def time_or_age(text: str) -> datetime | timedelta:
         if moment := parse_datetime(text):
             return timezone.make_aware(moment) if timezone.is_naive(moment) else moment
     raise ArgumentTypeError(f"{text!r} is not a time; write it as 2026-03-01 or '2026-03-01 04:00'")
-
-
-def counted(number: int, noun: str = "run") -> str:
-    """Return a number with its noun, such as "1,200 runs"."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
-class ConfirmedCommand(DomainCommand):
-    """A command that asks before it changes many runs, and shows its progress."""
-
-    def add_shared_arguments(self, parser: ArgumentParser) -> None:
-        """Add `--dry-run`, `--noinput`, `--actor`, `--database` and `--format`."""
-        parser.add_argument("--dry-run", action="store_true", help="count only, change nothing")
-        parser.add_argument(
-            "--noinput", "--no-input", action="store_false", dest="interactive", help="do not ask first"
-        )
-        add_actor_argument(parser)
-        add_common_arguments(parser)
-
-    def confirm(self, question: str) -> None:
-        """Ask on standard error, and raise `CommandError` unless the answer is yes."""
-        self.stderr.write(f"{question} Type 'yes' to continue: ", style_func=str, ending="")
-        self.stderr.flush()
-        try:
-            answer = input()
-        except (EOFError, OSError, RuntimeError, ValueError):  # standard input is empty, closed or missing
-            message = "there is no input to confirm with; pass --noinput"
-            raise CommandError(message, returncode=EXIT_USAGE) from None
-        except KeyboardInterrupt:
-            raise CommandError("interrupted; nothing was changed", returncode=EXIT_INTERRUPTED) from None
-        if answer.strip().lower() != "yes":
-            raise CommandError("not confirmed; nothing was changed")
-
-    @contextmanager
-    def progress_bar(self, options: Mapping[str, Any]) -> Iterator[Callable[[int, int, str], None]]:
-        """Yield a function that shows (done, total, note) on a terminal.
-
-        After Ctrl-C or SIGTERM that function raises `KeyboardInterrupt`. It is called between batches, so the
-        caller knows exactly what has been committed. A second signal interrupts at once.
-        """
-        is_shown = options["verbosity"] > 0 and self.stderr.isatty()
-        # Django's wrapper would end each refresh with a newline.
-        with (
-            _deferred_signals() as stop,
-            tqdm(file=self.stderr._out, unit=" runs", disable=not is_shown) as bar,
-        ):
-
-            def show(done: int, total: int, note: str) -> None:
-                bar.total = total
-                bar.set_postfix_str(note, refresh=False)
-                bar.update(done - bar.n)
-                if stop.is_set():
-                    raise KeyboardInterrupt
-
-            yield show
-
-
-@contextmanager
-def _deferred_signals() -> Iterator[threading.Event]:
-    stop = threading.Event()
-
-    def handle(*_: object) -> None:
-        if stop.is_set():
-            raise KeyboardInterrupt
-        stop.set()
-
-    is_main = threading.current_thread() is threading.main_thread()
-    previous = {each: signal.signal(each, handle) for each in (signal.SIGINT, signal.SIGTERM) if is_main}
-    try:
-        yield stop
-    finally:
-        for number, handler in previous.items():
-            signal.signal(number, handler)
 
 
 class BulkCommand(ConfirmedCommand):
@@ -194,7 +116,9 @@ class BulkCommand(ConfirmedCommand):
         if options["dry_run"]:
             result, is_interrupted = self.act(**arguments, dry_run=True), False
         else:
-            result, is_interrupted = self._run(arguments, options)
+            result, is_interrupted = self.with_progress(
+                partial(self.act, **arguments), BulkResult(), _progress, options
+            )
         if not (result.matched or is_interrupted):
             self._warn_of_typos(filters, alias)
         return self._answer(result, options, is_interrupted=is_interrupted)
@@ -211,19 +135,6 @@ class BulkCommand(ConfirmedCommand):
         elif options["tenant"] is not None:
             filters["tenant_id"] = typed_tenant(tenant_text(options["tenant"]))
         return filters
-
-    def _run(self, filters: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[BulkResult, bool]:
-        """Return what was committed, and whether a signal stopped the work."""
-        latest = BulkResult()
-
-        def note(result: BulkResult) -> None:
-            nonlocal latest
-            latest = result
-            show(result.changed + result.key_taken + result.locked, result.matched, "")
-
-        with suppress(KeyboardInterrupt), self.progress_bar(options) as show:
-            return self.act(**filters, progress=note), False
-        return latest, True
 
     def _warn_of_typos(self, filters: Mapping[str, Any], alias: str) -> None:
         if isinstance(tenant_id := filters.get("tenant_id"), str):
@@ -248,3 +159,7 @@ class BulkCommand(ConfirmedCommand):
             failure = CommandError(f"other sessions kept {counted(result.locked)} locked; run it again")
         flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
         return Answer("; ".join([summary, *parts]), asdict(result) | flags, failure)
+
+
+def _progress(result: BulkResult) -> tuple[int, int, int]:
+    return result.changed + result.key_taken + result.locked, result.matched, 0

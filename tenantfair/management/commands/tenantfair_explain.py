@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from datetime import datetime
 from functools import partial
 from typing import Any
-from uuid import UUID
 
 from django.core.management.base import CommandError, CommandParser, no_translations
 
@@ -21,6 +18,7 @@ from tenantfair.management.base import (
     alias_of,
     checked_alias,
     exit_codes,
+    json_fields,
 )
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.tenants import TENANTLESS_SCOPE
@@ -75,7 +73,7 @@ class Command(DomainCommand):
 
 
 def _answer(found: runs.Explanation) -> Answer:
-    values = {name: _plain(value) for name, value in asdict(found).items()}
+    values = json_fields(found)
     document = {**values, "sentence": found.sentence, "advice": found.advice}
     return Answer(f"{found}\n\n{_table(values)}", document)
 
@@ -98,12 +96,6 @@ def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
         ) from error
     except RunNotFound as error:
         raise CommandError(f"no run has the id {error.run_id}; it may have been pruned") from error
-
-
-def _plain(value: object) -> object:
-    if isinstance(value, datetime):
-        return value.isoformat()
-    return str(value) if isinstance(value, UUID) else value
 
 
 def _table(values: dict[str, Any]) -> str:

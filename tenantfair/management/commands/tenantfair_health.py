@@ -19,6 +19,7 @@ from tenantfair.management.base import (
     add_common_arguments,
     as_table,
     exit_codes,
+    json_value,
     row_limit,
 )
 from tenantfair.management.values import DAY, HOUR, duration
@@ -110,7 +111,7 @@ def _items(totals: Totals) -> list[tuple[str, object]]:
 def _total_as_json(value: object) -> object:
     if isinstance(value, Count):
         return {"value": value.value, "kind": value.kind}
-    return value.isoformat() if isinstance(value, datetime) else value
+    return json_value(value)
 
 
 def _wait_as_json(wait: Wait, show_tenants: bool) -> dict[str, object]:

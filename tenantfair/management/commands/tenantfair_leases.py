@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from argparse import BooleanOptionalAction
 from collections.abc import Mapping
-from dataclasses import asdict
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Any, Final
-from uuid import UUID
 
 from django.core.management.base import CommandError, CommandParser
 from django.db.models import QuerySet
@@ -26,6 +24,7 @@ from tenantfair.management.base import (
     as_table,
     checked_alias,
     exit_codes,
+    json_fields,
 )
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import integer
@@ -121,12 +120,14 @@ class Command(DomainCommand):
         header = ("RUN", "TENANT", "TASK", "OWNER", "ATTEMPTS", "OVERDUE", "WOULD")
         if len(expired) == selection["limit"] and options["format"] != "json":
             self.warn("There may be more; raise --limit to see them.")
-        return Answer(as_table(header, rows) if rows else "no lease has expired", list(map(_plain, expired)))
+        return Answer(
+            as_table(header, rows) if rows else "no lease has expired", list(map(json_fields, expired))
+        )
 
     def _reap(self, options: Mapping[str, Any], alias: str) -> Answer:
         result = leases.reap(options["actor"], **self._selection(options, alias))
         facts = {name: getattr(result, name) for name in ("refused", "reason", "retried", "dead_lettered")}
-        document = {**facts, "actions": list(map(_plain, result.actions))}
+        document = {**facts, "actions": list(map(json_fields, result.actions))}
         if result.reason is not None:
             message = f"refused ({result.reason}): {_REMEDIES[result.reason]}"
             return Answer("", document, CommandError(message))
@@ -157,16 +158,3 @@ class Command(DomainCommand):
             f"a reap is refused ({facts['refusal']})" if facts["refusal"] else "a reap is allowed",
         ]
         return Answer("\n".join(lines), facts)
-
-
-def _plain(record: leases.StaleLease | leases.ReapedLease) -> dict[str, Any]:
-    """Return a record's fields as JSON values; a duration is in seconds."""
-    return {name: _json_value(value) for name, value in asdict(record).items()}
-
-
-def _json_value(value: object) -> object:
-    if isinstance(value, timedelta):
-        return value.total_seconds()
-    if isinstance(value, datetime):
-        return value.isoformat()
-    return str(value) if isinstance(value, UUID) else value

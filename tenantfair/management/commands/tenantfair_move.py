@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from dataclasses import asdict
 from functools import partial
 from typing import Any
@@ -12,10 +11,16 @@ from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import databases
 from tenantfair.display import quoted
-from tenantfair.management.base import EXIT_INTERRUPTED, acting, add_actor_argument, as_json, exit_codes
-from tenantfair.management.bulk import ConfirmedCommand, counted
+from tenantfair.management.base import (
+    EXIT_INTERRUPTED,
+    acting,
+    add_actor_argument,
+    add_format_argument,
+    as_json,
+    exit_codes,
+)
+from tenantfair.management.confirming import ConfirmedCommand, add_timeout_argument, counted
 from tenantfair.management.scopes import suggestion, typed_tenant
-from tenantfair.management.values import DAY, duration
 from tenantfair.models import Partition
 from tenantfair.moving import MoveResult, move_tenant
 
@@ -36,22 +41,10 @@ class Command(ConfirmedCommand):
             action="store_true",
             help="only keep the tenant from starting runs on the target; do this before you switch the map",
         )
-        parser.add_argument(
-            "--timeout",
-            type=duration(0, 365 * DAY),
-            default=60,
-            metavar="DURATION",
-            help="how long to wait for running work (default: 60s)",
-        )
+        add_timeout_argument(parser)
         parser.add_argument("--dry-run", action="store_true", help="check and count only, change nothing")
         add_actor_argument(parser)
-        parser.add_argument(
-            "--format",
-            type=str.lower,
-            choices=("table", "json"),
-            default="table",
-            help="how to print (default: table)",
-        )
+        add_format_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
@@ -65,7 +58,9 @@ class Command(ConfirmedCommand):
                 said = f"would move {way}: {_rows(plan)}; wait for {plan.running:,} running"
                 self._print(plan, said, options, is_interrupted=False)
                 return
-            result, is_interrupted = self._run(partial(move, hold_only=options["hold_only"]), plan, options)
+            result, is_interrupted = self.with_progress(
+                partial(move, hold_only=options["hold_only"]), MoveResult(), partial(_progress, plan), options
+            )
             is_mapped = databases.for_tenant(tenant) == target
         if is_held := options["hold_only"] and result.held:
             said = f"held {quoted(tenant)} on {target}; switch the map, then run this without --hold-only"
@@ -80,27 +75,15 @@ class Command(ConfirmedCommand):
             raise CommandError("interrupted; run it again to resume", returncode=EXIT_INTERRUPTED)
         raise CommandError(f"{_obstacle(result, options)}; run it again to resume")
 
-    def _run(
-        self, move: Callable[..., MoveResult], plan: MoveResult, options: Mapping[str, Any]
-    ) -> tuple[MoveResult, bool]:
-        """Return what was committed, and whether a signal stopped the work."""
-        latest = MoveResult()
-
-        def note(result: MoveResult) -> None:
-            nonlocal latest
-            latest = result
-            waiting = f"waiting for {counted(result.running)}" if result.running else ""
-            show(result.runs, max(result.runs, plan.runs), waiting)
-
-        with suppress(KeyboardInterrupt), self.progress_bar(options) as show:
-            return move(progress=note), False
-        return latest, True
-
     def _print(
         self, result: MoveResult, said: str, options: Mapping[str, Any], *, is_interrupted: bool
     ) -> None:
         flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
         self.stdout.write(as_json(asdict(result) | flags) if options["format"] == "json" else said)
+
+
+def _progress(plan: MoveResult, result: MoveResult) -> tuple[int, int, int]:
+    return result.runs, max(result.runs, plan.runs), result.running
 
 
 def _rows(result: MoveResult) -> str:

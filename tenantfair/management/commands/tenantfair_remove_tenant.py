@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from dataclasses import asdict
 from functools import partial
 from typing import Any
@@ -13,9 +12,8 @@ from django.core.management.base import CommandError, CommandParser
 from tenantfair import runs
 from tenantfair.display import quoted
 from tenantfair.management.base import EXIT_INTERRUPTED, Answer, acting, checked_alias, exit_codes
-from tenantfair.management.bulk import ConfirmedCommand, counted
+from tenantfair.management.confirming import ConfirmedCommand, add_timeout_argument, counted
 from tenantfair.management.scopes import suggestion, typed_tenant
-from tenantfair.management.values import DAY, duration
 from tenantfair.runs import RemovalResult
 
 
@@ -28,13 +26,7 @@ class Command(ConfirmedCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("tenant", help="the tenant's id")
-        parser.add_argument(
-            "--timeout",
-            type=duration(0, 365 * DAY),
-            default=60,
-            metavar="DURATION",
-            help="how long to wait for running work (default: 60s)",
-        )
+        add_timeout_argument(parser)
         self.add_shared_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -53,7 +45,9 @@ class Command(ConfirmedCommand):
             return Answer(said, asdict(plan) | {"dry_run": options["dry_run"], "interrupted": False})
         if options["interactive"]:
             self.confirm(f"This will {_describe(plan, tenant)}. It cannot be undone.")
-        result, is_interrupted = self._run(remove, plan, options)
+        result, is_interrupted = self.with_progress(
+            remove, RemovalResult(), partial(_progress, plan), options
+        )
         said = (
             f"{'removed' if result.removed else 'did not remove'} {quoted(tenant)}: cancelled"
             f" {counted(result.cancelled)}, deleted {_rows(result)}"
@@ -66,22 +60,10 @@ class Command(ConfirmedCommand):
             failure = CommandError(f"{_obstacle(result)}; run it again to resume")
         return Answer(said, asdict(result) | {"dry_run": False, "interrupted": is_interrupted}, failure)
 
-    def _run(
-        self, remove: Callable[..., RemovalResult], plan: RemovalResult, options: Mapping[str, Any]
-    ) -> tuple[RemovalResult, bool]:
-        """Return what was committed, and whether a signal stopped the work."""
-        latest = RemovalResult()
 
-        def note(result: RemovalResult) -> None:
-            nonlocal latest
-            latest = result
-            done = result.cancelled + result.deleted
-            waiting = f"waiting for {counted(result.running)}" if result.running else ""
-            show(done, max(done, plan.cancelled + plan.deleted), waiting)
-
-        with suppress(KeyboardInterrupt), self.progress_bar(options) as show:
-            return remove(progress=note), False
-        return latest, True
+def _progress(plan: RemovalResult, result: RemovalResult) -> tuple[int, int, int]:
+    done = result.cancelled + result.deleted
+    return done, max(done, plan.cancelled + plan.deleted), result.running
 
 
 def _rows(result: RemovalResult) -> str:

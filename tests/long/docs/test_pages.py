@@ -35,7 +35,7 @@ from tenantfair import (
 )
 from tenantfair.execution import RunContext
 from tenantfair.management import base
-from tenantfair.management.bulk import EXIT_INTERRUPTED
+from tenantfair.management.base import EXIT_INTERRUPTED
 from tenantfair.metrics.families import HISTOGRAMS
 from tenantfair.models import Run
 from tenantfair.monitoring.gauges import GAUGES

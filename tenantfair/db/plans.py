@@ -2,44 +2,47 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
-from typing import Final, TypeVar
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from typing import TypeVar
 
 from django.db import connections, transaction
 from django.db.models import BooleanField, F, Func, Model, QuerySet, Value
 from django.db.models.sql.where import WhereNode
 
-M = TypeVar("M", bound=Model)
+from tenantfair.sql import statement
 
-_SWITCHES: Final = ("enable_seqscan", "enable_bitmapscan", "jit")
-_READ: Final = "SELECT " + ", ".join(f"current_setting('{name}')" for name in _SWITCHES)
-_SET: Final = "SELECT " + ", ".join(f"set_config('{name}', %s::text, true)" for name in _SWITCHES)
+M = TypeVar("M", bound=Model)
 
 
 @contextmanager
 def index_scans_only(alias: str) -> Iterator[None]:
     """Rule out sequential and bitmap scans in the block: they read every matching row despite a LIMIT."""
-    with transaction.atomic(using=alias), connections[alias].cursor() as cursor:
-        cursor.execute(_READ)
-        before = cursor.fetchone()
-        if set(before) == {"off"}:
-            yield
-            return
-        cursor.execute(_SET, ["off"] * len(_SWITCHES))
+    with transaction.atomic(using=alias), _switched_off(alias, "enable_seqscan", "enable_bitmapscan", "jit"):
         yield
-        # The caller's transaction may go on. After an error the rollback restores the settings.
-        cursor.execute(_SET, before)
+
+
+def without_sorts(alias: str) -> AbstractContextManager[None]:
+    """Make queries in the block use the index that has their order. Use it inside `index_scans_only`."""
+    return _switched_off(alias, "enable_sort")
 
 
 @contextmanager
-def without_sorts(alias: str) -> Iterator[None]:
-    """Make queries in the block use the index that has their order. Use it inside `index_scans_only`."""
+def _switched_off(alias: str, *names: str) -> Iterator[None]:
+    off = dict.fromkeys(names, "off")
+    before = _swap(alias, off)
+    yield
+    # The caller's transaction may go on. After an error the rollback restores the settings.
+    if before != off:
+        _swap(alias, before)
+
+
+def _swap(alias: str, settings: Mapping[str, str]) -> dict[str, str]:
     with connections[alias].cursor() as cursor:
-        cursor.execute("SELECT current_setting('enable_sort'), set_config('enable_sort', 'off', true)")
-        before, _ = cursor.fetchone()
-        yield
-        cursor.execute("SELECT set_config('enable_sort', %s::text, true)", [before])
+        cursor.execute(
+            statement("swap_settings"), {"names": list(settings), "values": list(settings.values())}
+        )
+        return {name: before for name, before, _ in cursor.fetchall()}
 
 
 def pk_in(keys: Iterable[int]) -> Func:

@@ -8,14 +8,14 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
-from django.db import connections
 from django.db.models import F, Func, IntegerField, QuerySet, Value
 from django.db.models.functions import Now
 
 from tenantfair.db.plans import index_scans_only
+from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
-from tenantfair.monitoring.measuring import measure, rows_of
+from tenantfair.monitoring.measuring import measure
 from tenantfair.monitoring.records import (
     CAUSES,
     MEASURES,
@@ -28,8 +28,10 @@ from tenantfair.monitoring.records import (
     Wait,
 )
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
+from tenantfair.policy.inspection import count_own_writes
 from tenantfair.runs._arguments import database
 from tenantfair.runs.capacity import read_capacity
+from tenantfair.sql import statement
 
 # With up to this many tenants that have unfinished runs, all of them are measured.
 LIVE_TENANTS: Final = 250
@@ -110,9 +112,9 @@ class Figures:
         """The counts of the whole domain. `InvalidOption` for a reading of some tenants."""
         if self.among is not None:
             raise InvalidOption("among", "totals are those of the whole domain; read them without `among`")
-        _count_own_writes(self.using)
+        count_own_writes(self.using)
         with index_scans_only(self.using):
-            [row] = rows_of("count_domain", {"count_limit": LIVE_ROWS}, self.using)
+            [row] = named_rows(self.using, statement("count_domain"), {"count_limit": LIVE_ROWS})
         workers = WorkerStatus.objects.using(self.using).live().only("threads", "busy", "is_listening")
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
         is_surveyed = any(count.kind == "surveyed" for count in counts.values())
@@ -145,7 +147,7 @@ class Figures:
 
     @cached_property
     def _measured(self) -> tuple[list[TenantLoad], bool]:
-        _count_own_writes(self.using)
+        count_own_writes(self.using)
         capacity = read_capacity(self.using)
         with index_scans_only(self.using):
             scope_keys, is_complete = self._candidates()
@@ -168,7 +170,7 @@ class Figures:
         if len(first) <= LIVE_TENANTS:
             return first, True
         sizes = {"tenants": _TENANTS_PER_PROBE, "runs": LIVE_ROWS, "leaders": LEADERS}
-        probed = {row["scope_key"] for row in rows_of("probe_tenants", sizes, self.using)}
+        probed = {row["scope_key"] for row in named_rows(self.using, statement("probe_tenants"), sizes)}
         return probed | self._surveyed.leaders, False
 
     @cached_property
@@ -180,13 +182,6 @@ class Figures:
         is_fresh = survey.age is not None and survey.age < _SURVEY_LIFETIME
         leaders = finished.scope_keys() | SurveyPass(**survey.current).scope_keys()
         return _Surveyed(leaders, finished.counts if is_fresh else {}, survey.finished_at)
-
-
-def _count_own_writes(alias: str) -> None:
-    """Update the tenants' counters for the runs of an open transaction, as `policy.inspect` does."""
-    if not connections[alias].get_autocommit():
-        with connections[alias].cursor() as cursor:
-            cursor.execute("SELECT tenantfair_fold() WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
 
 
 def read(*, among: QuerySet[Partition] | None = None, using: str | None = None) -> Figures:

@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
 from typing import Any, Final
 
-from django.db import connections
-
+from tenantfair.db.queries import named_rows
 from tenantfair.monitoring.records import STATES, Count, TenantLoad, Wait
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.runs.capacity import Capacity
 from tenantfair.sql import statement
 
 _NO_TIME: Final = timedelta(0)
-
-
-def rows_of(name: str, parameters: Mapping[str, Any], alias: str) -> list[dict[str, Any]]:
-    """Run the statement in the SQL file `name` and return its rows by column."""
-    with connections[alias].cursor() as cursor:
-        cursor.execute(statement(name), parameters)
-        columns = [column.name for column in cursor.description or ()]
-        return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
 
 
 def measure(scope_keys: Iterable[str], capacity: Capacity, alias: str) -> list[TenantLoad]:
@@ -33,7 +24,7 @@ def measure(scope_keys: Iterable[str], capacity: Capacity, alias: str) -> list[T
             _counts(row),
             tuple(sorted(_waits(row, capacity), key=lambda wait: (wait.since, wait.cause))),
         )
-        for row in rows_of("measure_tenants", parameters, alias)
+        for row in named_rows(alias, statement("measure_tenants"), parameters)
     ]
 
 

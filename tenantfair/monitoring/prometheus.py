@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
@@ -20,8 +19,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from tenantfair import databases
-from tenantfair.db import dedicated
-from tenantfair.db.deadlines import Deadline
+from tenantfair.db.probing import reading_within
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.logs import log_safely
 from tenantfair.metrics import CONTENT_TYPE
@@ -30,7 +28,6 @@ from tenantfair.monitoring import gauges
 from tenantfair.monitoring.figures import read
 from tenantfair.monitoring.gauges import GAUGES, UP, Gauge, Sample
 from tenantfair.monitoring.survey import LEADERS
-from tenantfair.sql import statement
 
 __all__ = ["DomainCollector", "metrics_view"]
 
@@ -103,21 +100,9 @@ class DomainCollector(Collector):
             reading.set_exception(error)
 
     def _read(self, alias: str) -> list[Sample]:
-        """Read the gauges on a connection of their own, outside the project's pool and transaction."""
-        options = {**connections.settings[alias]["OPTIONS"], "connect_timeout": math.ceil(self._timeout)}
-        connection = dedicated.create(alias, options)
-        try:
-            with (
-                dedicated.installed(connection),
-                Deadline(lambda: connection.connection, self._timeout),
-                transaction.atomic(using=alias),
-                connection.cursor() as cursor,
-            ):
-                limit = {"milliseconds": math.ceil(self._timeout * 1000)}
-                cursor.execute(statement("bound_statements"), limit)
-                return list(gauges.samples(read(using=alias), self._top_tenants))
-        finally:
-            connection.close()
+        """Read the gauges. This thread is new, so it connects outside the project's pool and transaction."""
+        with reading_within(self._timeout, alias):
+            return list(gauges.samples(read(using=alias), self._top_tenants))
 
     def _samples(self, alias: str, reading: Future[list[Sample]]) -> list[Sample]:
         """Return what was read. A failure is logged when it begins, and not at every scrape."""

@@ -5,8 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from django.db import connections
-
+from tenantfair.db.queries import named_rows
 from tenantfair.sql import statement
 
 
@@ -15,12 +14,8 @@ def fetch(alias: str, sql_file: str, /, **params: Any) -> list[dict[str, Any]]:
 
     The statements return times in UTC without a zone, because Django drops the zone when USE_TZ is off.
     """
-    with connections[alias].cursor() as cursor:
-        cursor.execute(statement(sql_file), params)
-        if cursor.description is None:
-            return []
-        names = [column[0] for column in cursor.description]
-        return [dict(zip(names, map(_aware, row), strict=True)) for row in cursor.fetchall()]
+    rows = named_rows(alias, statement(sql_file), params)
+    return [{name: _aware(value) for name, value in row.items()} for row in rows]
 
 
 def _aware(value: object) -> object:

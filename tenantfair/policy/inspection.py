@@ -12,6 +12,7 @@ from django.db.models import Q
 from tenantfair import databases
 from tenantfair.conf import MAX_CAP
 from tenantfair.db.plans import index_scans_only
+from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.options import CONFIGURED
@@ -72,15 +73,19 @@ def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
     return list(dict.fromkeys(found))[:limit]
 
 
-def _rows(scope_keys: list[str], alias: str, count_limit: int | None = None) -> list[dict[str, Any]]:
-    connection = connections[alias]
-    with connection.cursor() as cursor:
-        if not connection.get_autocommit():
+def count_own_writes(alias: str) -> None:
+    """Update the scopes' counters for the runs that the caller's open transaction has written."""
+    if not connections[alias].get_autocommit():
+        with connections[alias].cursor() as cursor:
             cursor.execute("SELECT tenantfair_fold() WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
-        with nullcontext() if count_limit is None else index_scans_only(alias):
-            cursor.execute(load("inspect_scopes"), {"scope_keys": scope_keys, "count_limit": count_limit})
-        columns = [column.name for column in cursor.description or ()]
-        return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
+
+
+def _rows(scope_keys: list[str], alias: str, count_limit: int | None = None) -> list[dict[str, Any]]:
+    count_own_writes(alias)
+    with nullcontext() if count_limit is None else index_scans_only(alias):
+        return named_rows(
+            alias, load("inspect_scopes"), {"scope_keys": scope_keys, "count_limit": count_limit}
+        )
 
 
 def _decode(row: dict[str, Any]) -> Inspection:

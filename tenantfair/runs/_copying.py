@@ -11,6 +11,7 @@ from uuid import UUID
 
 from django.db import IntegrityError, connections
 
+from tenantfair.db.queries import utc_now
 from tenantfair.exceptions import RunExists
 from tenantfair.runs.new import Columns
 from tenantfair.sql import load
@@ -30,20 +31,12 @@ def copy(alias: str, rows: Sequence[Columns]) -> None:
     Runs in the caller's transaction and breaks it when an id is taken.
     """
     connection = connections[alias]
-    now = clock(alias)
+    now = utc_now(alias).replace(tzinfo=None)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _STATEMENT_ROWS):
             with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:
                 for start in range(first, min(first + _STATEMENT_ROWS, len(rows)), _CHUNK_ROWS):
                     stream.write(_lines(rows[start : start + _CHUNK_ROWS], now))
-
-
-def clock(alias: str) -> datetime:
-    """Return the database's clock in UTC, as a naive datetime."""
-    with connections[alias].cursor() as cursor:
-        cursor.execute("SELECT clock_timestamp() AT TIME ZONE 'UTC'")
-        now: datetime = cursor.fetchone()[0]
-    return now
 
 
 @contextmanager

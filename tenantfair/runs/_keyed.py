@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -11,6 +11,7 @@ from django.db import IntegrityError, OperationalError, connections, transaction
 
 from tenantfair import wakeups
 from tenantfair.db import sqlstates
+from tenantfair.db.queries import utc_now
 from tenantfair.exceptions import RunBusy
 from tenantfair.runs import _copying, _statements
 from tenantfair.runs.new import Columns
@@ -84,7 +85,7 @@ def _insert_without_deadlock(alias: str, rows: list[Columns]) -> dict[Key | UUID
 def _insert_all(alias: str, rows: list[Columns]) -> dict[Key | UUID, Enqueued]:
     found: dict[Key | UUID, Enqueued] = {}
     with _copying.duplicates_as_run_exists(), transaction.atomic(using=alias):
-        now = _copying.clock(alias).replace(tzinfo=UTC) if len(rows) > _STATEMENT_ROWS else None
+        now = utc_now(alias) if len(rows) > _STATEMENT_ROWS else None
         for start in range(0, len(rows), _STATEMENT_ROWS):
             found |= _insert_or_find(alias, rows[start : start + _STATEMENT_ROWS], now)
         due = {row.run_after or row.delay for row in rows if found[_identity(row)].is_new}

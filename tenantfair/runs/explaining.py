@@ -9,9 +9,8 @@ from datetime import datetime
 from typing import Any, Final, Literal
 from uuid import UUID
 
-from django.db import connections
-
 from tenantfair import databases
+from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run
 from tenantfair.runs import _arguments
@@ -155,7 +154,4 @@ def _with_bound(now: datetime | None, found: Explanation, capacity: Capacity, al
 
 
 def _rows(alias: str, statement: str, **params: Any) -> list[dict[str, Any]]:
-    with connections[alias].cursor() as cursor:
-        cursor.execute(load(statement), params)
-        columns = [column.name for column in cursor.description or ()]
-        return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
+    return named_rows(alias, load(statement), params)

@@ -22,6 +22,7 @@ from django.db.models.deletion import Collector
 from django.db.models.signals import post_delete
 
 from tenantfair import databases
+from tenantfair.db.queries import utc_now
 from tenantfair.models import Run
 from tenantfair.runs import _arguments
 from tenantfair.sql import load
@@ -77,7 +78,7 @@ def prune_in_batches(status: str, older_than: timedelta, batch_size: int, *, usi
 def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
     """Return the time, in UTC, before which a run must have finished to be pruned now."""
     _arguments.delay(older_than, what="older_than")
-    return _utc_now(_arguments.database(using)) - older_than
+    return utc_now(_arguments.database(using)) - older_than
 
 
 class Deletion:
@@ -170,13 +171,6 @@ class _InUtc(Func):
 
     template = "%(expressions)s AT TIME ZONE 'UTC'"
     output_field = DateTimeField()
-
-
-def _utc_now(alias: str) -> datetime:
-    with connections[alias].cursor() as cursor:
-        cursor.execute("SELECT clock_timestamp() AT TIME ZONE 'UTC'")
-        now: datetime = cursor.fetchone()[0]
-    return now.replace(tzinfo=UTC)
 
 
 class _Trial(Collector):

@@ -26,6 +26,7 @@ from tests.support.admin_pages import (
     person,
 )
 from tests.support.factories import policy_in_force, run_in, worker_status
+from tests.support.threads import in_django_thread
 
 pytestmark = pytest.mark.django_db
 
@@ -397,3 +398,19 @@ def test_staff_who_may_not_view_tenants_cannot_probe_for_one() -> None:
 
     assert response.status_code == 200
     assert b'name="tenant"' not in response.content
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_start_while_the_page_is_read_is_in_none_of_its_figures(staff: Client, monkeypatch) -> None:
+    running("early")
+    longest_runs = tables.longest_runs
+
+    def start_another_afterwards(*arguments):
+        table = longest_runs(*arguments)
+        in_django_thread(lambda: running("late")).result()
+        return table
+
+    monkeypatch.setattr(tables, "longest_runs", start_another_afterwards)
+
+    assert len(dashboard(staff).context["shares"]["rows"]) == 1
+    assert Run.objects.count() == 2

@@ -23,6 +23,7 @@ from tenantfair.admin.run_filters import PERIOD_LABELS
 from tenantfair.admin.shown import is_one_of_many
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.db.plans import index_scans_only
+from tenantfair.db.transactions import one_snapshot
 from tenantfair.models import Dashboard, Partition, Run
 from tenantfair.monitoring import Figures
 from tenantfair.monitoring.activity import Period
@@ -111,7 +112,7 @@ def _find_tenant(access: Access, typed: str) -> str:
 def _parts(access: Access, period: Period) -> dict[str, Any]:
     """Read the parts that this user may see."""
     links = Links(access)
-    with index_scans_only(access.using):
+    with one_snapshot(access.using), index_scans_only(access.using):
         parts: dict[str, Any] = {"alerts": alerts.of_policy(access, links), "is_denied": True}
         if links.admin_of(Run):
             parts["longest_runs"] = tables.longest_runs(access, links)

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from django.contrib.admin import AdminSite, ModelAdmin
-from django.contrib.auth.models import User
+from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
 from django.db import connection
 from django.db.models import Model
@@ -128,6 +128,16 @@ def test_a_page_speaks_the_readers_language() -> None:
         assert [left for left in english if left in text] == [], url
 
 
+@pytest.mark.parametrize("language", ["en", "de"])
+def test_the_dashboard_is_first_in_the_index(language: str) -> None:
+    client = person(*Permission.objects.values_list("codename", flat=True))
+
+    with translation.override(language):
+        (app,) = client.get("/admin/tenantfair/").context["app_list"]
+
+    assert app["models"][0]["object_name"] == "Dashboard"
+
+
 def catalog() -> dict[str, str]:
     """Return the compiled German texts, of plural ones the singular."""
     with (GERMAN / "django.mo").open("rb") as file:
@@ -159,8 +169,6 @@ def test_every_text_of_the_admin_is_in_the_catalog() -> None:
     for template in (PACKAGE / "templates").rglob("*.html"):
         used |= set(re.findall(r'{%\s*translate "([^"]+)"', template.read_text(encoding="utf-8")))
 
-    # Django has these itself.
-    used -= {"Yes, I\u2019m sure", "No, take me back", "All", "Change history: %s"}
     assert used - known.keys() == set()
 
 

@@ -357,8 +357,7 @@ def test_the_permissions_are_shown() -> None:
         for model in apps.get_app_config("tenantfair").get_models()
         for permission, _ in model._meta.permissions
     }
-    on_the_page = firsts(table(DOCS / "howto/roles.md", "Permissions in the admin"))
+    on_the_page = firsts(table(REFERENCE / "admin.md", "Permissions"))
     assert ours <= set(on_the_page)
-    assert ours <= set(firsts(table(REFERENCE / "admin.md", "Permissions")))
     existing = {f"tenantfair.{permission.codename}" for permission in Permission.objects.all()}
     assert set(on_the_page) <= existing

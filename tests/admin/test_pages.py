@@ -138,6 +138,11 @@ def test_the_dashboard_is_first_in_the_index(language: str) -> None:
     assert app["models"][0]["object_name"] == "Dashboard"
 
 
+def test_the_catalog_leaves_djangos_action_button_alone() -> None:
+    # Django 6.1 labels that button "Run", and an app's catalog applies to every page of the project.
+    assert "Run" not in catalog()
+
+
 def catalog() -> dict[str, str]:
     """Return the compiled German texts, of plural ones the singular."""
     with (GERMAN / "django.mo").open("rb") as file:

@@ -19,6 +19,7 @@ from tests.moving.support import (
     partition,
     periodic,
 )
+from tests.support.many_databases import PLACED
 from tests.support.tasks import echo
 
 CAP = 2
@@ -71,6 +72,7 @@ def test_a_move_resumes_after_a_kill_at_each_commit(east, monkeypatch, is_runnin
         workers.start()
         workers.finish()
         assert move(tenant).moved
+        PLACED[tenant] = east
         while workers.start():
             workers.finish()
 

@@ -12,10 +12,10 @@ from django.contrib.admin import AdminSite
 from django.db import ProgrammingError, transaction
 from django.db.models import Exists, Model, OuterRef, Q, QuerySet
 from django.http import HttpRequest
-from psycopg.errors import InsufficientPrivilege
 
 from tenantfair import audit
 from tenantfair.admin.shown import shown_database
+from tenantfair.db import sqlstates
 from tenantfair.models import Partition, Run
 
 M = TypeVar("M", bound=Model)
@@ -49,7 +49,7 @@ def unless_denied(using: str) -> Iterator[None]:
         with transaction.atomic(using=using):
             yield
     except ProgrammingError as error:
-        if not isinstance(error.__cause__, InsufficientPrivilege):
+        if not sqlstates.is_denied(error):
             raise
 
 

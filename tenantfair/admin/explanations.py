@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
-from django.db import ProgrammingError, transaction
-from psycopg.errors import InsufficientPrivilege
-
 from tenantfair import runs
-from tenantfair.admin.access import Access
+from tenantfair.admin.access import Access, unless_denied
 from tenantfair.exceptions import InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run
 from tenantfair.runs import Explanation
@@ -21,19 +19,13 @@ def explanation_of(access: Access, obj: object) -> Explanation | None:
     """
     if not isinstance(obj, Run | Partition):
         return None
-    try:
-        with transaction.atomic(using=access.using):
-            if isinstance(obj, Run):
-                found = runs.explain(obj.run_id, using=access.using)
-            else:
-                found = runs.explain_tenant(obj.scope_key or None, using=access.using)
-    except (InvalidTenant, RunNotFound):
-        return None
-    except ProgrammingError as error:
-        if isinstance(error.__cause__, InsufficientPrivilege):
-            return None
-        raise
-    return _visible_part(access, found)
+    found = None
+    with suppress(InvalidTenant, RunNotFound), unless_denied(access.using):
+        if isinstance(obj, Run):
+            found = runs.explain(obj.run_id, using=access.using)
+        else:
+            found = runs.explain_tenant(obj.scope_key or None, using=access.using)
+    return None if found is None else _visible_part(access, found)
 
 
 def _visible_part(access: Access, found: Explanation) -> Explanation:

@@ -11,7 +11,6 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
-from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
@@ -107,12 +106,8 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         reason = refusal(stored)
         count = leases.count_stale(WINDOW + 1, among=visible, using=using)
         gates = {"enabled": stored.reaper_enabled, "dry_run_only": stored.reaper_dry_run_only}
-        request.current_app = self.admin_site.name
         context = {
-            **self.admin_site.each_context(request),
             "title": gettext("Leases"),
-            "opts": self.opts,
-            "media": self.media,
             "policy": stored,
             "refusal": reason and _REFUSALS[reason],
             "columns": _COLUMNS,
@@ -125,7 +120,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
             "can_set_gates": self.has_gates_permission(request),
             **extra,
         }
-        return TemplateResponse(request, "tenantfair/admin/leases.html", context)
+        return self.render_page(request, "leases.html", context)
 
     def _rows(self, request: HttpRequest, expired: list[leases.StaleLease]) -> list[dict[str, Any]]:
         links = Links(Access(self.admin_site, request))

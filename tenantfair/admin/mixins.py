@@ -155,25 +155,22 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         post.setlist(ACTION_CHECKBOX_NAME, given)
         return super().response_action(request, chosen, *where, **location)
 
+    def render_page(self, request: HttpRequest, template: str, context: dict[str, Any]) -> TemplateResponse:
+        """Return one of the app's own templates, with the context that every admin page needs."""
+        request.current_app = self.admin_site.name
+        shared = {**self.admin_site.each_context(request), "opts": self.opts, "media": self.media}
+        return TemplateResponse(request, f"tenantfair/admin/{template}", {**shared, **context})
+
     def confirmation(
         self, request: HttpRequest, *, action: str, title: str, **context: Any
     ) -> TemplateResponse:
         """Return the page that asks before an action; its button posts the same action with `post=yes`."""
-        request.current_app = self.admin_site.name
-        return TemplateResponse(
-            request,
-            "tenantfair/admin/confirm_action.html",
-            {
-                **self.admin_site.each_context(request),
-                "title": title,
-                "opts": self.opts,
-                "media": self.media,
-                "action": action,
-                "checkbox_name": ACTION_CHECKBOX_NAME,
-                "changelist_url": self.list_url(request),
-                **context,
-            },
-        )
+        form = {
+            "action": action,
+            "checkbox_name": ACTION_CHECKBOX_NAME,
+            "changelist_url": self.list_url(request),
+        }
+        return self.render_page(request, "confirm_action.html", {"title": title, **form, **context})
 
     def list_url(self, request: HttpRequest) -> str:
         """Return the address of this model's list, filtered as the person left it, from the first page on.

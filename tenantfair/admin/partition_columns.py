@@ -121,7 +121,7 @@ class PartitionColumns:
 
     @admin.display(description=gettext_lazy("options in force"))
     def scheduling(self, obj: Partition) -> str:
-        """The parent is not named: staff who see this scope may not be allowed to see that one."""
+        """Return the weight, rate and group. The parent is not named: this user may not see it."""
         found = inspection_of(obj)
         parts = [
             (found.weight > 1 and found.parent is None, _("weight %d") % found.weight),

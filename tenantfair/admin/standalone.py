@@ -32,6 +32,4 @@ def batched_view(page: BoundedAdminMixin[Any], view: View) -> View:
 
 def question_page(page: BoundedAdminMixin[Any], request: HttpRequest, **context: Any) -> TemplateResponse:
     """Return a page with a question, some facts, and a form that posts to the same address."""
-    request.current_app = page.admin_site.name
-    shared = {**page.admin_site.each_context(request), "opts": page.opts, "media": page.media}
-    return TemplateResponse(request, "tenantfair/admin/question.html", {**shared, **context})
+    return page.render_page(request, "question.html", context)

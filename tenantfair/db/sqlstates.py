@@ -56,6 +56,11 @@ def is_unavailable(error: BaseException) -> bool:
     return isinstance(_unwrapped(error), psycopg.OperationalError)
 
 
+def is_denied(error: BaseException) -> bool:
+    """Return whether `error` says that the database role lacks a privilege."""
+    return sqlstate(error) == INSUFFICIENT_PRIVILEGE
+
+
 def driver_errors(error: BaseException) -> Iterator[psycopg.Error]:
     """Yield the driver's errors among `error`, its causes and contexts, and the members of its groups."""
     pending, seen = [error], set()

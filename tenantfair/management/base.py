@@ -15,10 +15,10 @@ from uuid import UUID
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import InterfaceError, InternalError, OperationalError, ProgrammingError, connections
-from psycopg.errors import InsufficientPrivilege
 
 from tenantfair import audit, databases, schema
 from tenantfair.conf import get_settings
+from tenantfair.db import sqlstates
 from tenantfair.display import is_visible, printable, width
 from tenantfair.exceptions import (
     ConfigurationError,
@@ -67,7 +67,7 @@ def exit_codes() -> Iterator[None]:
     except (InterfaceError, InternalError, OperationalError) as error:
         raise CommandError(f"cannot use the database: {_one_line(error)}") from error
     except ProgrammingError as error:
-        if not isinstance(error.__cause__, InsufficientPrivilege):
+        if not sqlstates.is_denied(error):
             raise
         message = f"{_one_line(error)}. Use the role that owns the tables."
         raise CommandError(message, returncode=EXIT_CONFIG) from error

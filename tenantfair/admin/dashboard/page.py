@@ -7,7 +7,6 @@ from typing import Any, Final
 from django import forms
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
 from django.utils.http import urlencode
 from django.utils.translation import gettext as _
@@ -77,11 +76,8 @@ def render_dashboard(
         return HttpResponseRedirect(url)
     period: Period = "day" if request.GET.get("period") == "day" else "hour"
     refreshing = "refresh" in request.GET
-    request.current_app = page.admin_site.name
     context = {
-        **page.admin_site.each_context(request),
         "title": _("Dashboard"),
-        "opts": page.opts,
         "media": page.media + forms.Media(css={"all": ["tenantfair/dashboard.css"]}),
         "period": period,
         "periods": PERIOD_LABELS,
@@ -95,7 +91,7 @@ def render_dashboard(
     if is_one_of_many():
         url = f"{request.path}?{request.GET.urlencode()}"
         context |= databases.of_all(context, lambda: _summary(Access(page.admin_site, request)), url)
-    response = TemplateResponse(request, "tenantfair/admin/dashboard.html", context)
+    response = page.render_page(request, "dashboard.html", context)
     if refreshing:
         response.headers["Refresh"] = str(REFRESH_SECONDS)
     return response

@@ -169,7 +169,7 @@ def _lines(found: Certificate, label: Callable[[str], str], limit: int) -> Itera
 
 
 def _peaks(found: Certificate, limit: int) -> list[tuple[str, Any]]:
-    """The scope nearest to its cap, or above it."""
+    """Return the scope that came nearest to its cap, or went furthest above it."""
     return sorted(found.peaks.items(), key=lambda item: item[1].cap - item[1].admitted)[: min(1, limit)]
 
 

@@ -7,6 +7,7 @@ from datetime import timedelta
 
 import pytest
 from django.contrib.auth.middleware import LoginRequiredMiddleware
+from django.contrib.auth.models import AnonymousUser
 from django.core.handlers.base import BaseHandler
 from django.db import connection, connections
 from django.db.backends.signals import connection_created
@@ -242,5 +243,7 @@ def test_the_view_needs_no_login_or_transaction_and_is_not_cached(rf, silent):
 
     assert samples(answer.content.decode()) == {(UP, "silent"): 0}
     assert "no-store" in answer["Cache-Control"]
-    assert LoginRequiredMiddleware(view).process_view(rf.get("/"), view, (), {}) is None
+    anonymous = rf.get("/")
+    anonymous.user = AnonymousUser()
+    assert LoginRequiredMiddleware(view).process_view(anonymous, view, (), {}) is None
     assert view(rf.post("/")).status_code == 405

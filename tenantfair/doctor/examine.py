@@ -49,7 +49,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
         )
     with _snapshot(alias) as taken_at:
         # A report shows only the first examples, and a missing table says more than its migrations.
-        problems = sorted(schema.problems(alias), key=lambda problem: not problem.startswith(_HOPELESS))
+        problems = sorted(schema.problems(alias), key=lambda problem: not problem.startswith("table "))
         found = [*_in_kind("schema", problems), *_in_kind("function_body", [*changed_functions(alias)])]
         pairs, tenants = [], []
         if not any(problem.startswith(_HOPELESS) for problem in problems):

@@ -172,9 +172,10 @@ def worker(bench):
 
 
 def recording(bench):
-    client, runs = bench.ours("recording"), bench.size(10_000, least=20)
+    client, runs = bench.ours("recording"), bench.size(2_000, least=20)
     sides = (partial(client.time_drain, runs, workers.SLOTS, on) for on in (True, False))
-    on, off = bench.alternate(*sides, rounds=10)
+    # Many short rounds, because a machine's speed drifts by more than the target within a long one.
+    on, off = bench.alternate(*sides, rounds=30)
     yield ratio(f"drain {runs:,} no-op runs and record the activity", on, "no reports", off, at_most=1.05)
 
 

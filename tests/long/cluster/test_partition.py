@@ -54,7 +54,9 @@ def test_a_host_that_is_cut_off_loses_its_runs_has_its_results_refused_and_serve
         stage.until_started(run_id)
     stage.enqueue("quick", count=5)
     others = [stage.start_worker(launcher=other.launcher) for other in other_hosts]
-    clients = stage.query("SELECT host(client_addr) AS address FROM pg_stat_activity")
+    clients = stage.query(
+        "SELECT host(client_addr) AS address FROM pg_stat_activity WHERE datname = current_database()"
+    )
     assert {client["address"] for client in clients} - {None} == {each.address for each in network.hosts}
 
     with stage.watched():

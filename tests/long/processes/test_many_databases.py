@@ -64,7 +64,8 @@ def frozen(stage):
     try:
         with stage.connect() as connection:
             os.kill(pids[0], signal.SIGSTOP)
-            pids += [pid for (pid,) in connection.execute("SELECT pid FROM pg_stat_activity")]
+            others = connection.execute("SELECT pid FROM pg_stat_activity WHERE pid <> pg_backend_pid()")
+            pids += [pid for (pid,) in others]
         signal_all(pids, signal.SIGSTOP)
         yield
     finally:

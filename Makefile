@@ -66,7 +66,7 @@ demo: $(VENV)/.stamp ## Watch tenants share two workers
 admin: $(VENV)/.stamp ## Serve the example site with its admin
 	@$(PY) -m example_project.devserver $(ARGS)
 
-proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (20 minutes; QUICK=1: a sample)
+proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (half an hour; QUICK=1: a sample)
 	@$(PY) -m tests.long.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)
 
 mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices

@@ -30,13 +30,13 @@ class TenantFairConfig(AppConfig):
 
     def ready(self) -> None:
         from tenantfair import checks, compat, metrics, policy, schema
-        from tenantfair.db import query_caches, routing
+        from tenantfair.db import integrations
         from tenantfair.models import PeriodicTask
         from tenantfair.periodic.validation import validate_row
 
         PeriodicTask.validate_row = validate_row
-        routing.restrict_to_postgresql()
-        query_caches.exempt_from_cachalot()
+        integrations.restrict_to_postgresql()
+        integrations.exempt_from_cachalot()
         compat.register_checks()
         checks.register_checks()
         metrics.connect()

@@ -31,7 +31,6 @@ from django.core import checks
 from django.utils.functional import classproperty
 from django.utils.module_loading import import_string
 
-from tenantfair import payloads
 from tenantfair.compat import (
     AnyTask,
     AnyTaskResult,
@@ -47,11 +46,11 @@ from tenantfair.compat import (
     signals,
 )
 from tenantfair.conf import get_settings
+from tenantfair.core import payloads
+from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit
+from tenantfair.core.values import supports_priorities, task_priority
+from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
-from tenantfair.priorities import supports_priorities, task_priority
-from tenantfair.signatures import require_arguments_fit
-from tenantfair.task_options import MAX_RETRY_LIMIT, options_of
-from tenantfair.tenant_schemas import public_schema, tenant_connection
 from tenantfair.tenant_task import TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,

@@ -17,7 +17,7 @@ from django.conf import settings as django_settings
 from django.db import DEFAULT_DB_ALIAS
 
 from tenantfair.exceptions import ConfigurationError, InvalidOption
-from tenantfair.rates import MAX_BURST, RATE_FORM, parse_rate
+from tenantfair.quantities import MAX_BURST, RATE_FORM, parse_rate
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"

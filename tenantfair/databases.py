@@ -17,7 +17,7 @@ from django.db import Error, InterfaceError
 from django.utils.module_loading import import_string
 
 from tenantfair.conf import SETTING, get_settings
-from tenantfair.db import sqlstates
+from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import (
     ConfigurationError,
     DatabasesUnavailable,
@@ -38,6 +38,21 @@ class InTransit(RunBusy):
     def __init__(self, run_id: UUID, found: Any = None) -> None:
         self.found = found
         super().__init__(run_id)
+
+
+def default(using: str | None = None) -> Database:
+    """Return the database `using`, or else `TENANTFAIR["DATABASE"]`. Any alias is accepted."""
+    return Database(using or get_settings().database)
+
+
+def get(using: str | None = None) -> Database:
+    """Return what `default()` does; raise `UnknownDatabase` or `SchemaMismatch` if it cannot hold runs."""
+    return Database(aliases(using)[0]).require_postgresql()
+
+
+def of_tenant(scope_key: str | None, using: str | None = None) -> Database:
+    """Return the database that `for_tenant()` names; raise `SchemaMismatch` unless it is PostgreSQL."""
+    return Database(for_tenant(scope_key, using)).require_postgresql()
 
 
 def aliases(using: str | None = None) -> tuple[str, ...]:

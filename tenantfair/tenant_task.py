@@ -13,9 +13,16 @@ from typing import Any, ParamSpec, TypeVar, cast
 from django.utils.module_loading import import_string
 
 from tenantfair.compat import AnyTask, InvalidTask, Task
+from tenantfair.core.task_options import (
+    OPTION_NAMES,
+    Backoff,
+    ExceptionTypes,
+    Seconds,
+    TaskOptions,
+    UniqueKey,
+    require_arguments_fit,
+)
 from tenantfair.exceptions import InvalidRun, InvalidTenant
-from tenantfair.signatures import require_arguments_fit
-from tenantfair.task_options import OPTION_NAMES, Backoff, ExceptionTypes, Seconds, TaskOptions, UniqueKey
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 P = ParamSpec("P")

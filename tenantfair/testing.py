@@ -21,20 +21,21 @@ from django.db import connections
 from django.db.models import F
 from psycopg.pq import TransactionStatus
 
-from tenantfair import claim, databases, payloads, periodic, policy, runs
+from tenantfair import claim, databases, periodic, policy, runs
 from tenantfair.claim.base import Lease
 from tenantfair.claim.queues import validate_queues
 from tenantfair.compat import AnyTask, InvalidTask, Task
+from tenantfair.core import payloads, values
+from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
-from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, _arguments
+from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
 from tenantfair.runs.views import database_now, views
-from tenantfair.tenant_schemas import schema_restored
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
@@ -121,7 +122,7 @@ def enqueued(
         if value is not None:
             found = found.filter(**{name: json.loads(payloads.encode(value, what=name))})
     return [
-        run for alias in databases.aliases(using) for run in views(found.using(_arguments.database(alias)))
+        run for alias in databases.aliases(using) for run in views(found.using(databases.get(alias).alias))
     ]
 
 
@@ -148,18 +149,18 @@ def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
 
 def _moment(now: datetime | timedelta | None, alias: str) -> datetime | None:
     """Return drain's `now` in UTC; `InvalidRun` if it is no time or delay."""
-    moment, delay = _arguments.due(now, what="now")
+    moment, delay = values.due(now, what="now")
     return moment if delay is None else _clock(alias) + delay
 
 
 def _clock(alias: str) -> datetime:
-    return _arguments.moment(database_now(alias), what="now")
+    return values.moment(database_now(alias), what="now")
 
 
 def _count_delay_from_due_time(outcome: Outcome, alias: str) -> None:
     """Move a run that started ahead of its time on by as much, or it would be due again for ever."""
     if isinstance(outcome, (Retry, Abandoned)) or (isinstance(outcome, Snoozed) and outcome.until is None):
-        ahead = _arguments.moment(outcome.lease.eligible_at, what="now") - _clock(alias)
+        ahead = values.moment(outcome.lease.eligible_at, what="now") - _clock(alias)
         if ahead > timedelta(0):
             due = Run.objects.using(alias).filter(run_id=outcome.lease.run_id, wake_at__isnull=False)
             due.update(wake_at=F("wake_at") + ahead)

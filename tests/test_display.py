@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from tenantfair.display import printable, scope_label, width
+from tenantfair.core.display import printable, scope_label, width
 
 
 @pytest.mark.parametrize(

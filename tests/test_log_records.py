@@ -13,12 +13,13 @@ import pytest
 from psycopg.errors import AdminShutdown
 
 import tenantfair
-from tenantfair import payloads, runs
+from tenantfair import runs
 from tenantfair.compat import signals
+from tenantfair.core import errors
+from tenantfair.core.task_options import TaskOptions
 from tenantfair.execution import execute
 from tenantfair.models import Run
 from tenantfair.runs import finishing
-from tenantfair.task_options import TaskOptions
 from tenantfair.worker import executor
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.executor import Executor
@@ -62,7 +63,7 @@ def run_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_unaccounted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(payloads, "error_record", refuse)
+    monkeypatch.setattr(errors, "error_record", refuse)
     attempt_failed(monkeypatch)
 
 

@@ -9,13 +9,12 @@ from django.contrib.admin.utils import unquote
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from tenantfair import payloads
 from tenantfair.admin import object_ids
 from tenantfair.backend import Options
 from tenantfair.compat import InvalidTaskBackend
+from tenantfair.core import payloads, values
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution import UnknownTask, resolve
-from tenantfair.runs import _arguments
 from tenantfair.tenants import validate_tenant
 
 # With lone surrogates, which a command line can hold, and with the characters that have rules of their own.
@@ -41,15 +40,15 @@ def test_an_admin_object_id_names_no_scope_or_one_that_survives_a_url(text):
 @given(TEXT | st.uuids().map(str) | st.text("0af-_ {}", min_size=32, max_size=36))
 def test_a_run_id_is_read_or_refused(text):
     with suppress(InvalidRun):
-        found = _arguments.run_id(text)
-        assert _arguments.run_id(str(found)) == found
+        found = values.run_id(text)
+        assert values.run_id(str(found)) == found
 
 
 @seed(1)
 @given(TEXT)
 def test_a_label_is_kept_as_it_is_or_refused(text):
     with suppress(InvalidRun):
-        assert _arguments.label(text, what="queue") == text
+        assert values.label(text, what="queue") == text
 
 
 @seed(1)

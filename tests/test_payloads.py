@@ -14,8 +14,8 @@ from django.db import connection
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tenantfair import payloads
 from tenantfair.conf import get_settings
+from tenantfair.core import errors, payloads
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import Policy
 
@@ -198,14 +198,14 @@ any_text = st.text(st.characters(), max_size=300)
 @given(any_text, st.integers(0, 400))
 @example("\N{SNOWMAN}" * 100, 150)
 def test_error_text_is_always_storable_and_bounded(text: str, limit: int) -> None:
-    safe = payloads.safe_error_text(text, limit)
+    safe = errors.safe_error_text(text, limit)
     assert len(safe.encode()) <= limit
     assert "\0" not in safe
     assert payloads.encode(safe, what="error")
 
 
 def test_long_error_text_keeps_both_ends() -> None:
-    safe = payloads.safe_error_text("first" + "\N{SNOWMAN}" * 10_000_000 + "last")
+    safe = errors.safe_error_text("first" + "\N{SNOWMAN}" * 10_000_000 + "last")
     assert len(safe.encode()) <= 8192
     assert safe.startswith("first")
     assert safe.endswith("last")
@@ -248,7 +248,7 @@ def chained(length: int) -> BaseException:
     ids=lambda error: type(error).__name__[:20],
 )
 def test_every_exception_has_a_record(error: BaseException) -> None:
-    record = payloads.error_record(error)
+    record = errors.error_record(error)
     assert set(record) == {"exception_class_path", "traceback"}
     assert len(payloads.encode(record, what="error").encode()) < 50_000
     assert payloads.encode(record["traceback"], what="error")
@@ -260,7 +260,7 @@ def test_a_record_tells_class_and_traceback() -> None:
 
     with pytest.raises(ValueError, match="happened") as raised:
         fail()
-    record = payloads.error_record(raised.value)
+    record = errors.error_record(raised.value)
     assert record["exception_class_path"] == "builtins.ValueError"
     assert record["traceback"] == "".join(traceback.format_exception(raised.value))
 
@@ -270,4 +270,4 @@ def test_formatting_that_fails_leaves_a_fixed_text(monkeypatch: pytest.MonkeyPat
         raise MemoryError
 
     monkeypatch.setattr(traceback.TracebackException, "from_exception", refuse)
-    assert "cannot be formatted" in payloads.error_record(ValueError())["traceback"]
+    assert "cannot be formatted" in errors.error_record(ValueError())["traceback"]

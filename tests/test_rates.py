@@ -5,7 +5,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from tenantfair.exceptions import InvalidOption
-from tenantfair.rates import MAX_COUNT, parse_rate
+from tenantfair.quantities import MAX_COUNT, parse_rate
 
 MICROS = {"s": 10**6, "m": 60 * 10**6, "h": 3600 * 10**6, "d": 86_400 * 10**6}
 

@@ -12,8 +12,8 @@ import pytest
 from tenantfair import runs
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, task
+from tenantfair.core.task_options import TaskOptions, options_of
 from tenantfair.exceptions import DoNotRetry, InvalidRun
-from tenantfair.task_options import TaskOptions, options_of
 from tenantfair.testing import drain
 from tests.support.tasks import add
 

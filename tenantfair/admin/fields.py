@@ -17,7 +17,7 @@ from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import checkbox, text_area, text_input
 from tenantfair.conf import MAX_CAP
 from tenantfair.exceptions import InvalidOption, InvalidTenant, UnknownDatabase
-from tenantfair.rates import parse_rate
+from tenantfair.quantities import parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
 

@@ -21,7 +21,7 @@ from tenantfair.admin.markup import exact_time
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.theme import ThemedModelAdmin
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.models import AuditEntry, Partition, Policy
 
 ON_TENANT_PAGE: Final = 10

@@ -24,7 +24,7 @@ from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.run_columns import short_id
 from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.exceptions import StaleVersion
 from tenantfair.leases.expired import WINDOW
 from tenantfair.leases.reaping import backoff, refusal

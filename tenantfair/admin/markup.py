@@ -13,7 +13,7 @@ from django.utils.timezone import is_aware, localtime, now
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 
 # A payload of the largest permitted size would make a page of a megabyte.
 LONGEST_TEXT: Final = 20_000

@@ -30,7 +30,7 @@ from tenantfair.admin.paginator import BoundedPaginator
 from tenantfair.admin.pause_notes import pause_notes
 from tenantfair.admin.shown import is_one_of_many, shown_database, with_database
 from tenantfair.admin.theme import STYLE_SHEETS
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, StaleVersion
 from tenantfair.models import Partition
 from tenantfair.policy.similar import similar_tenants

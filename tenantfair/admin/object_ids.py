@@ -12,7 +12,7 @@ from typing import Final
 from django.contrib.admin.utils import quote
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair import display
+from tenantfair.core import display
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Partition
 from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant

@@ -21,13 +21,13 @@ from tenantfair.admin.fields import (
 )
 from tenantfair.admin.object_ids import to_tenant
 from tenantfair.admin.shown import shown_database
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.caps import require_scheduler
 from tenantfair.policy.options import options_of
 from tenantfair.policy.records import MAX_WEIGHT
-from tenantfair.rates import MAX_BURST
+from tenantfair.quantities import MAX_BURST
 
 OPTIONS: Final = ("weight", "rate", "burst", "parent", "paused")
 

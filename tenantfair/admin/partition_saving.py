@@ -22,7 +22,7 @@ from tenantfair.admin.object_ids import quoted_id, scope_label, to_object_id, to
 from tenantfair.admin.partition_forms import change_text, override_text
 from tenantfair.admin.partition_list import attach_inspections, inspection_of
 from tenantfair.admin.shown import shown_database
-from tenantfair.display import printable, quoted
+from tenantfair.core.display import printable, quoted
 from tenantfair.models import Partition
 from tenantfair.policy import Inspection
 from tenantfair.policy.similar import is_known

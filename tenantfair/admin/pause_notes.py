@@ -6,7 +6,7 @@ from django.utils.translation import gettext as _
 
 from tenantfair import policy
 from tenantfair.admin.shown import shown_database
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 from tenantfair.models import Partition
 
 

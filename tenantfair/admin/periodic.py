@@ -20,7 +20,7 @@ from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.periodic_forms import PeriodicTaskForm
 from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import ThemedModelAdmin
-from tenantfair.display import printable, quoted
+from tenantfair.core.display import printable, quoted
 from tenantfair.models import PeriodicTask
 from tenantfair.periodic.entries import InvalidEntry, read_schedule
 from tenantfair.policy.similar import is_known

@@ -11,9 +11,9 @@ from django.db import transaction
 from django.db.models import QuerySet
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair import payloads
 from tenantfair.admin.fields import TenantField, WholeNumberField, require_shown_database
 from tenantfair.admin.theme import select, text_area, text_input
+from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask
 

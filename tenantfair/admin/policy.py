@@ -22,9 +22,9 @@ from tenantfair.admin.partition_list import full_scopes
 from tenantfair.admin.shown import shown_database
 from tenantfair.admin.theme import ThemedModelAdmin
 from tenantfair.conf import get_settings
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
+from tenantfair.core.values import queue_problem
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy
-from tenantfair.queue_names import queue_problem
 
 if TYPE_CHECKING:
     _PolicyForm = forms.ModelForm[Policy]

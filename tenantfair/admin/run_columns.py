@@ -17,7 +17,7 @@ from tenantfair.admin import run_errors, run_filters
 from tenantfair.admin.markup import code, duration, error_list, exact_time, json_block, moment, state_badge
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.run_actions import derived
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.models import Run
 
 EMPTY: Final = "-"

@@ -13,7 +13,7 @@ from django.utils.text import Truncator
 
 from tenantfair.admin.markup import block
 from tenantfair.admin.run_filters import ERROR_CLASS, LAST_ERROR
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.models import Run
 
 # The message is looked for in this many characters at the end of the traceback.

@@ -22,7 +22,7 @@ from django.utils.translation import gettext_lazy as _
 from tenantfair.admin.fields import typed_tenant
 from tenantfair.admin.markup import STATE_LABELS, exact_time
 from tenantfair.admin.object_ids import TENANTLESS_ID, scope_label, to_scope_key
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.runs import STATE_EXPRESSION
 
 STATE: Final = "state"

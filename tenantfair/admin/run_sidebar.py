@@ -15,7 +15,7 @@ from django.utils.translation import gettext_lazy as _
 from tenantfair.admin import run_filters
 from tenantfair.admin.object_ids import TENANTLESS_ID, TENANTLESS_LABEL, scope_label, to_object_id
 from tenantfair.admin.run_filters import PERIOD, SINCE, UNTIL
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.models import Run
 
 OLDER: Final = "id__lt"

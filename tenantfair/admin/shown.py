@@ -17,7 +17,7 @@ from django.http import QueryDict
 
 from tenantfair import databases
 from tenantfair.conf import get_settings
-from tenantfair.db.probing import reading_within
+from tenantfair.db.dedicated import reading_within
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from tenantfair.admin.markup import duration, exact_time, task_name
 from tenantfair.admin.mixins import BoundedAdminMixin
 from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.models.workers import SILENCE_LIMIT
 from tenantfair.monitoring.workers import ask_to_drain

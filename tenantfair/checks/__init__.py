@@ -23,13 +23,13 @@ from tenantfair.backend import Options, TenantFairBackend
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
-from tenantfair.db.query_caches import cached_by_cacheops
+from tenantfair.db.integrations import cached_by_cacheops
+from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 from tenantfair.periodic.entries import InvalidEntry, read_named
-from tenantfair.queue_names import queue_problem
-from tenantfair.tenant_schemas import in_public_schema
 
 __all__ = ["CHECKS", "Check", "register_checks"]
 

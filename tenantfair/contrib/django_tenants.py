@@ -17,8 +17,8 @@ from django_tenants.utils import get_tenant_model, get_tenant_types, has_multi_t
 
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import AnyTask, InvalidTaskBackend
+from tenantfair.db.tenant_schemas import public_schema, schema_restored, tenant_connection
 from tenantfair.exceptions import InvalidTenant
-from tenantfair.tenant_schemas import public_schema, schema_restored, tenant_connection
 from tenantfair.tenants import TENANTLESS, Tenantless, chosen_tenant
 
 __all__ = ["DjangoTenantsBackend", "current"]

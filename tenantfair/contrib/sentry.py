@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sentry_sdk.integrations import Integration
 
-from tenantfair.tracing.sentry import INTEGRATION
+from tenantfair.telemetry.sentry import INTEGRATION
 
 __all__ = ["TenantFairIntegration"]
 

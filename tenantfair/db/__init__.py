@@ -1,1 +1,5 @@
-"""Everything that uses internals of the database driver or of Django's connections."""
+"""Access to one database. Only this package uses internals of the driver or of Django's connections."""
+
+from tenantfair.db.database import Database
+
+__all__ = ["Database"]

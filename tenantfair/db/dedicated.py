@@ -6,14 +6,18 @@ apply.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
-from django.db import connections
+from django.db import Error, OperationalError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import load_backend
+
+from tenantfair.db.deadlines import Deadline
+from tenantfair.sql import statement
 
 
 def create(alias: str, options: Mapping[str, Any]) -> BaseDatabaseWrapper:
@@ -46,3 +50,29 @@ def open_session(connection: BaseDatabaseWrapper) -> Any:
     # Some backends set the search path only when they make a cursor.
     with installed(connection), connection.cursor():
         return connection.connection
+
+
+@contextmanager
+def reading_within(seconds: float, alias: str) -> Iterator[None]:
+    """Limit the time for connecting, and the time of the block, whose transaction is rolled back.
+
+    Raises `OperationalError` when the time is over.
+    """
+    with ExitStack() as stack:
+        connection = connections[alias]
+        if connection.connection is None:
+            options = connection.settings_dict["OPTIONS"] | {"connect_timeout": math.ceil(seconds)}
+            connection = stack.enter_context(closing(create(alias, options)))
+            stack.enter_context(installed(connection))
+        deadline = stack.enter_context(Deadline(lambda: connection.connection, seconds))
+        try:
+            with transaction.atomic(using=alias):
+                with connection.cursor() as cursor:
+                    # Without it, the statement of every abandoned probe would keep waiting for its lock.
+                    cursor.execute(statement("bound_statements"), {"milliseconds": math.ceil(seconds * 1000)})
+                yield
+                transaction.set_rollback(True, using=alias)
+        except Error as error:
+            if deadline.expired:
+                raise OperationalError(f"no answer within {seconds:g} s") from error
+            raise

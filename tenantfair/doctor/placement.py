@@ -8,7 +8,7 @@ from typing import Final
 from django.db.models import Q
 
 from tenantfair import databases
-from tenantfair.display import scope_label
+from tenantfair.core.display import scope_label
 from tenantfair.models import Partition
 from tenantfair.policy.options import CONFIGURED
 

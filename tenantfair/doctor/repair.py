@@ -11,8 +11,8 @@ from typing import Any, Final
 from django.db import OperationalError, connections, transaction
 from psycopg.errors import DeadlockDetected, LockNotAvailable
 
-from tenantfair import wakeups
 from tenantfair.conf import get_settings
+from tenantfair.db import wakeups
 from tenantfair.doctor.examine import examine
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from django.core.cache import BaseCache, caches
 
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.execution")
 

@@ -26,7 +26,7 @@ from psycopg.rows import tuple_row
 
 from tenantfair.db.deadlines import shut_down
 from tenantfair.execution.transactions import in_transaction, log_left_open
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 

@@ -20,10 +20,11 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from tenantfair import metrics, payloads, runs
+from tenantfair import metrics, runs
 from tenantfair.claim.base import Lease
 from tenantfair.compat import AnyTaskContext, AnyTaskResult
 from tenantfair.conf import get_settings
+from tenantfair.core import payloads
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome

@@ -21,11 +21,11 @@ from asgiref.sync import iscoroutinefunction
 from django.dispatch import Signal
 from django.utils import timezone
 
-from tenantfair import payloads
-from tenantfair.bounded_errors import bounded
 from tenantfair.claim.base import Lease
 from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, task_backends
 from tenantfair.conf import get_settings
+from tenantfair.core import errors, payloads
+from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.execution import results
 from tenantfair.execution.caches import SharedCaches
@@ -33,12 +33,10 @@ from tenantfair.execution.context import Attempt, AttemptEnded, LeaseMonitor, Ru
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.execution.tracing import traced
 from tenantfair.execution.transactions import OpenTransactions
-from tenantfair.failures import already_reported, report_failure
-from tenantfair.logs import log_safely
 from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
-from tenantfair.signatures import require_arguments_fit
-from tenantfair.task_options import options_of
+from tenantfair.telemetry.failures import already_reported, report_failure
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import set_run_tenant
 
 logger = logging.getLogger("tenantfair.execution")
@@ -107,7 +105,7 @@ def _execute(
             logger,
             "Run %s: the attempt could not be accounted for",
             lease.run_id,
-            error=bounded(error),
+            error=errors.bounded(error),
             extra=about("run_unaccounted", lease, worker_id),
             tenant_id=lease.tenant_id,
             level=logging.CRITICAL,
@@ -217,8 +215,8 @@ class _Execution:
 
     def _fail(self, error: BaseException) -> Outcome:
         """End the run as failed; call it while `error` is being handled."""
-        shown = bounded(error)
-        record = payloads.error_record(shown)
+        shown = errors.bounded(error)
+        record = errors.error_record(shown)
         self._finish_failed(shown, record)
         return Failed(self.attempt.lease, record)
 
@@ -228,8 +226,8 @@ class _Execution:
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):
             return self._fail(error)
-        shown = bounded(error)
-        lease, record, delay = self.attempt.lease, payloads.error_record(shown), None
+        shown = errors.bounded(error)
+        lease, record, delay = self.attempt.lease, errors.error_record(shown), None
         if lease.failures + 1 > lease.retry_limit:
             self._finish_failed(shown, record)
         else:
@@ -257,7 +255,7 @@ class _Execution:
                 logging.ERROR,
                 "Run %s: retry_backoff failed, so the default back-off applies",
                 lease.run_id,
-                exc_info=bounded(error),
+                exc_info=errors.bounded(error),
                 extra=about("backoff_failed", lease, self.worker_id),
             )
             return None

@@ -5,11 +5,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Final
 
-from tenantfair.bounded_errors import bounded
 from tenantfair.compat import AnyTask, Task, copy_task, task_backends
 from tenantfair.conf import get_settings
+from tenantfair.core.errors import bounded, safe_error_text
 from tenantfair.exceptions import TenantFairError
-from tenantfair.payloads import safe_error_text
 
 _REASON_BYTES = 1024
 _MOST_COPIES = 1000

@@ -10,7 +10,7 @@ from tenantfair.claim.base import Lease
 from tenantfair.conf import get_settings
 from tenantfair.runs import Failed, Outcome, Retry
 from tenantfair.runs.outcomes import outcome_name
-from tenantfair.tracing import otel, sentry
+from tenantfair.telemetry import otel, sentry
 
 MakeAttempt = Callable[[], Outcome]
 

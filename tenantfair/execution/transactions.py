@@ -9,7 +9,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 

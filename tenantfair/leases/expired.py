@@ -10,6 +10,7 @@ from uuid import UUID
 from django.db.models import F, QuerySet
 from django.db.models.functions import Now
 
+from tenantfair import databases
 from tenantfair.conf import MAX_CAP
 from tenantfair.databases import on_each
 from tenantfair.db.plans import index_scans_only, pk_in
@@ -17,7 +18,6 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.models.leases import expired_before, lease_has_expired
 from tenantfair.policy import DefaultPolicy, get_default
-from tenantfair.runs._arguments import database
 
 DEFAULT_LIMIT: Final = 100
 # How many expired leases are compared to find the oldest. An index on their age would slow every claim.
@@ -61,13 +61,15 @@ def stale(
 def count_stale(limit: int = WINDOW, *, among: QuerySet[Any] | None = None, using: str | None = None) -> int:
     """Return how many leases have expired. The count stops at `limit`."""
     validate_selection(limit, among)
-    counts = on_each(lambda alias: len(_expired_keys(limit, among, database(alias))), using)
+    counts = on_each(lambda alias: len(_expired_keys(limit, among, databases.get(alias).alias)), using)
     return min(sum(counts.values()), limit)
 
 
 def oldest(limit: int, among: QuerySet[Any] | None, using: str | None) -> list[tuple[str, StaleLease]]:
     """Return the leases that are the most overdue on any database, each with its alias."""
-    found = on_each(lambda alias: find(limit, among, get_default(using=database(alias)), using=alias), using)
+    found = on_each(
+        lambda alias: find(limit, among, get_default(using=databases.get(alias).alias), using=alias), using
+    )
     merged = [(alias, lease) for alias, by_key in found.items() for lease in by_key.values()]
     return sorted(merged, key=lambda pair: -pair[1].overdue)[:limit]
 

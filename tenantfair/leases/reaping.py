@@ -14,14 +14,14 @@ from uuid import UUID
 from django.db import connections, transaction
 from django.db.models import QuerySet
 
-from tenantfair import audit, metrics, wakeups
+from tenantfair import audit, databases, metrics
 from tenantfair.claim import Poisoned
 from tenantfair.databases import on_each
+from tenantfair.db import wakeups
 from tenantfair.db.transactions import read_committed
 from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
-from tenantfair.runs._arguments import database
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.sql import load
 
@@ -88,7 +88,7 @@ def reap(
     with audit.acting_as(actor):
         try:
             # Checked without a lock first, so that a refusal never makes a claim wait.
-            policies = on_each(lambda alias: get_default(using=database(alias)), using)
+            policies = on_each(lambda alias: get_default(using=databases.get(alias).alias), using)
             for policy in policies.values():
                 if reason := refusal(policy):
                     return ReapResult(reason=reason)

@@ -18,8 +18,8 @@ from django.db import InterfaceError, InternalError, OperationalError, Programmi
 
 from tenantfair import audit, databases, schema
 from tenantfair.conf import get_settings
+from tenantfair.core.display import is_visible, printable, width
 from tenantfair.db import sqlstates
-from tenantfair.display import is_visible, printable, width
 from tenantfair.exceptions import (
     ConfigurationError,
     InvalidCap,

@@ -14,6 +14,7 @@ from django.core.management.base import CommandError, CommandParser
 from django.utils import timezone
 from django.utils.dateparse import parse_datetime
 
+from tenantfair.core.values import queue_problem
 from tenantfair.management.base import (
     EXIT_INTERRUPTED,
     EXIT_USAGE,
@@ -26,7 +27,6 @@ from tenantfair.management.base import (
 from tenantfair.management.confirming import ConfirmedCommand, counted
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import DAY, duration
-from tenantfair.queue_names import queue_problem
 from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs._moved import databases_with_runs
 from tenantfair.runs._selection import scope_key_of

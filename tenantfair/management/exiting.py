@@ -19,8 +19,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from tenantfair.failures import flush_reports
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.failures import flush_reports
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 

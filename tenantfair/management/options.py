@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tenantfair.display import quoted, scope_label
+from tenantfair.core.display import quoted, scope_label
 from tenantfair.management.base import as_table
 from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
 

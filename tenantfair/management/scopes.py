@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import unicodedata
 
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 from tenantfair.policy.similar import is_known, similar_tenants
 from tenantfair.tenants import validate_tenant
 

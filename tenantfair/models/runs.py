@@ -72,7 +72,7 @@ class Run(models.Model):
     claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - no claim, no name
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - no poison, no reason
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
-    # The W3C trace context of the enqueue; see `tenantfair.tracing.otel`.
+    # The W3C trace context of the enqueue; see `tenantfair.telemetry.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
     # Set while a move hands the run over. The target may have it already, so this copy must not change.
     moving_to = models.TextField(_("moving to"), null=True)  # noqa: DJ001 - NULL takes no space

@@ -10,11 +10,11 @@ from typing import Final, Literal, NamedTuple
 
 from django.db import connections
 
+from tenantfair import databases
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption, RunPoisoned
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, Run
 from tenantfair.monitoring._reports import send
-from tenantfair.runs._arguments import database
 from tenantfair.sql import statement
 
 Period = Literal["hour", "day"]
@@ -66,7 +66,7 @@ def series(period: Period, *, using: str | None = None) -> list[Point]:
     The last point is still filling. Raises `InvalidOption` for another period.
     """
     window = _window(period)
-    with connections[database(using)].cursor() as cursor:
+    with connections[databases.get(using).alias].cursor() as cursor:
         cursor.execute(statement("activity_series"), window)
         return [Point(*row) for row in cursor.fetchall()]
 
@@ -96,7 +96,7 @@ def failure_groups(period: Period, *, limit: int = 20, using: str | None = None)
     window = _window(period)
     if isinstance(limit, bool) or not isinstance(limit, int) or not 0 < limit < 2**31:
         raise InvalidOption("limit", f"limit is a positive integer, not {limit!r:.80}")
-    with connections[database(using)].cursor() as cursor:
+    with connections[databases.get(using).alias].cursor() as cursor:
         cursor.execute(statement("activity_failures"), window | {"limit": limit})
         return [FailureGroup(*row) for row in cursor.fetchall()]
 
@@ -142,11 +142,11 @@ def record(tally: Tally, *, age: timedelta = timedelta(0), using: str | None = N
         "counts": list(tally.failures.values()),
         "groups": MAX_GROUPS,
     }
-    send("activity_add", params, using=database(using))
+    send("activity_add", params, using=databases.get(using).alias)
 
 
 def prune(*, using: str | None = None) -> None:
     """Delete the buckets that are older than their period."""
     for seconds, buckets in BUCKETS.values():
         kept = timedelta(seconds=seconds * buckets)
-        send("activity_prune", {"seconds": seconds, "kept": kept}, using=database(using))
+        send("activity_prune", {"seconds": seconds, "kept": kept}, using=databases.get(using).alias)

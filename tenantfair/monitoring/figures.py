@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from django.db.models import F, Func, IntegerField, QuerySet, Value
 from django.db.models.functions import Now
 
+from tenantfair import databases
 from tenantfair.db.plans import index_scans_only
 from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidOption
@@ -29,7 +30,6 @@ from tenantfair.monitoring.records import (
 )
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.policy.inspection import count_own_writes
-from tenantfair.runs._arguments import database
 from tenantfair.runs.capacity import read_capacity
 from tenantfair.sql import statement
 
@@ -186,7 +186,7 @@ class Figures:
 
 def read(*, among: QuerySet[Partition] | None = None, using: str | None = None) -> Figures:
     """Return a reading that answers several questions for the cost of one."""
-    return Figures(database(using), among)
+    return Figures(databases.get(using).alias, among)
 
 
 def totals(*, using: str | None = None) -> Totals:

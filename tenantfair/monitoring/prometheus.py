@@ -19,15 +19,15 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from tenantfair import databases
-from tenantfair.db.probing import reading_within
+from tenantfair.db.dedicated import reading_within
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.logs import log_safely
 from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.monitoring import gauges
 from tenantfair.monitoring.figures import read
 from tenantfair.monitoring.gauges import GAUGES, UP, Gauge, Sample
 from tenantfair.monitoring.survey import LEADERS
+from tenantfair.telemetry.logs import log_safely
 
 __all__ = ["DomainCollector", "metrics_view"]
 

@@ -10,13 +10,12 @@ from django.db import transaction
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
-from tenantfair import audit
+from tenantfair import audit, databases
 from tenantfair.databases import on_each
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
 from tenantfair.models.workers import DEAD_KEPT
 from tenantfair.monitoring._reports import send
-from tenantfair.runs._arguments import database
 
 
 def request_drain(worker_id: str, *, using: str | None = None) -> int:
@@ -29,7 +28,9 @@ def request_drain(worker_id: str, *, using: str | None = None) -> int:
         raise InvalidOption("worker_id", f"a worker id is printable text, not {worker_id!r:.80}")
     chosen = WorkerStatus.objects.filter(worker_id=worker_id)
     # A worker that serves several databases has a row on each.
-    if asked := max(on_each(lambda alias: ask_to_drain(chosen.using(database(alias))), using).values()):
+    if asked := max(
+        on_each(lambda alias: ask_to_drain(chosen.using(databases.get(alias).alias)), using).values()
+    ):
         return asked
     raise WorkerNotFound(worker_id)
 

@@ -9,7 +9,8 @@ from typing import Any, Final
 from django.db.models import DateTimeField, F, TextField, Value
 from django.db.models.functions import Cast, Greatest, Now
 
-from tenantfair import audit, databases, wakeups
+from tenantfair import audit, databases
+from tenantfair.db import wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import Partition
 from tenantfair.moving.route import Route, listed, state_of, transaction_on

@@ -13,11 +13,12 @@ from django.db import OperationalError, connections, transaction
 
 from tenantfair import audit, databases, policy, schema
 from tenantfair.conf import get_settings, require_default_cap
+from tenantfair.core import values
 from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import holds, rows, transfer
 from tenantfair.moving.route import Route, listed
-from tenantfair.runs import _arguments, _statements
+from tenantfair.runs import _statements
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, validate_tenant
 
@@ -61,9 +62,9 @@ def move_tenant(
     settings. Raises `MoveRefused`, `UnknownDatabase`, `SchemaMismatch`, `ConfigurationError` or
     `InactiveEngine`; if the cause is there from the start, nothing is written.
     """
-    deadline = time.monotonic() + _arguments.seconds(timeout, what="timeout")
+    deadline = time.monotonic() + values.seconds(timeout, what="timeout")
     route = Route(validate_tenant(tenant_id), listed(source), listed(target))
-    move = _Move(route, _arguments.callback(progress, what="progress"))
+    move = _Move(route, values.callback(progress, what="progress"))
     with audit.acting_as_given(actor):
         _check_databases(route)
         move.check()

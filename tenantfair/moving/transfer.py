@@ -12,8 +12,7 @@ from uuid import uuid4
 
 from django.db.models import F, Q, QuerySet
 
-from tenantfair import wakeups
-from tenantfair.db import plans
+from tenantfair.db import plans, wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import rows

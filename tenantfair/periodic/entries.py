@@ -15,11 +15,11 @@ from django.utils.module_loading import import_string
 from tenantfair import databases
 from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
+from tenantfair.core.task_options import require_arguments_fit
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.periodic.schedules import Cron, Every, Schedule
 from tenantfair.runs.new import NewRun, Preparation, run_defaults
-from tenantfair.signatures import require_arguments_fit
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
 # A tick that is older than this when a worker finds it was missed.

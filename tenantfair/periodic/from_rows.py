@@ -14,9 +14,9 @@ from typing import Any, Final
 from django.db import transaction
 
 from tenantfair import databases
+from tenantfair.core.errors import safe_error_text
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import RunExists
-from tenantfair.payloads import safe_error_text
 from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, InvalidEntry, read
 from tenantfair.periodic.reports import Reports, summary

@@ -17,12 +17,12 @@ from django.db import transaction
 from tenantfair import runs
 from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
+from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
 from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, read_named
 from tenantfair.periodic.reports import Reports
 from tenantfair.periodic.schedules import INSTANT
-from tenantfair.tenant_schemas import in_public_schema
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
 Tenants = list[str | Tenantless]

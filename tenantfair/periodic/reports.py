@@ -6,9 +6,9 @@ import logging
 from datetime import datetime
 
 from tenantfair import metrics
-from tenantfair.bounded_errors import bounded
-from tenantfair.logs import log_safely
+from tenantfair.core.errors import bounded
 from tenantfair.periodic.entries import InvalidEntry
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 

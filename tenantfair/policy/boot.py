@@ -14,7 +14,7 @@ from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy
 from tenantfair.policy.caps import announce, describe, get_default, restore_row
 from tenantfair.policy.records import SyncResult
-from tenantfair.rates import rate_columns
+from tenantfair.quantities import rate_columns
 from tenantfair.sql import load
 
 

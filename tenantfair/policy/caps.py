@@ -10,8 +10,9 @@ from django.db import connections, models, transaction
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import audit, databases, wakeups
+from tenantfair import audit, databases
 from tenantfair.conf import LeaseRecovery, Share, get_settings
+from tenantfair.db import wakeups
 from tenantfair.exceptions import InactiveEngine, NotInitialized, StaleVersion, TenantMoved
 from tenantfair.models import Partition, Policy
 from tenantfair.policy.records import (

@@ -9,12 +9,13 @@ from typing import Any, Final
 from django.db.models import BigIntegerField, F, Func, Q, QuerySet, Value
 from django.db.models.functions import Now
 
-from tenantfair import audit, databases, wakeups
+from tenantfair import audit, databases
+from tenantfair.db import wakeups
 from tenantfair.exceptions import InvalidOption, StaleVersion, TenantMoved
 from tenantfair.models import Partition
 from tenantfair.policy.caps import require_scheduler
 from tenantfair.policy.records import TenantOptions, validate_burst, validate_version, validate_weight
-from tenantfair.rates import rate_columns
+from tenantfair.quantities import rate_columns
 from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
 
 # Partitions with a cap override or any other option.

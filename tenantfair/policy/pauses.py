@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tenantfair import wakeups
+from tenantfair.db import wakeups
 from tenantfair.models import Policy
 from tenantfair.policy.caps import require_scheduler, write_each, write_policy
 from tenantfair.policy.records import DefaultPolicy, validate_queue

@@ -9,7 +9,7 @@ from typing import Final, Literal
 from tenantfair.conf import MAX_CAP, LeaseRecovery, Share, is_queue_name
 from tenantfair.exceptions import InvalidCap, InvalidOption, InvalidScanBudget, InvalidVersion
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET
-from tenantfair.rates import MAX_BURST
+from tenantfair.quantities import MAX_BURST
 
 MAX_VERSION: Final = 2**63 - 1
 MAX_WEIGHT: Final = 256

@@ -10,7 +10,7 @@ from django.db.models import F, OuterRef, Q, QuerySet, Subquery
 from django.db.models.lookups import GreaterThan, IsNull
 
 from tenantfair import databases
-from tenantfair.display import is_visible
+from tenantfair.core.display import is_visible
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.tenants import validate_scope, validate_tenant
 

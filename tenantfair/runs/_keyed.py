@@ -9,8 +9,7 @@ from uuid import UUID
 
 from django.db import IntegrityError, OperationalError, connections, transaction
 
-from tenantfair import wakeups
-from tenantfair.db import sqlstates
+from tenantfair.db import sqlstates, wakeups
 from tenantfair.db.queries import utc_now
 from tenantfair.exceptions import RunBusy
 from tenantfair.runs import _copying, _statements

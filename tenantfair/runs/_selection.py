@@ -13,10 +13,11 @@ from django.db.models import Q, QuerySet
 from django.db.models.lookups import In
 
 from tenantfair.compat import Task
+from tenantfair.core import values
 from tenantfair.db import plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
-from tenantfair.runs import _arguments, pruning
+from tenantfair.runs import pruning
 from tenantfair.runs._transitions import Transition
 from tenantfair.runs.views import STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
@@ -98,12 +99,12 @@ def select(
         filters["state"] = _states(transition, state)
         condition &= in_states(filters["state"])
     if queue is not None:
-        filters["queue"] = _arguments.label(queue, what="queue")
+        filters["queue"] = values.label(queue, what="queue")
         condition &= Q(queue_name=filters["queue"])
     if isinstance(before, timedelta):
-        before = _arguments.delay(before, what="before")
+        before = values.delay(before, what="before")
     elif before is not None:
-        before = _arguments.moment(before, what="before")
+        before = values.moment(before, what="before")
     if scope_key is None and before is None and not filters:
         raise InvalidRun(f"to {transition.name} runs, give a filter: tenant, task, state, queue or before")
     return Selection(condition, scope_key, filters, before)

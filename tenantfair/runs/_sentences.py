@@ -11,7 +11,7 @@ from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 
 if TYPE_CHECKING:
     from tenantfair.runs.explanation import Explanation

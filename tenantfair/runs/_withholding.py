@@ -6,10 +6,10 @@ import logging
 from collections.abc import Iterable
 from uuid import UUID
 
-from tenantfair.logs import log_safely
 from tenantfair.models import Policy, Run
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import Outcome, Released
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.runs")
 

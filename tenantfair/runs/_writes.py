@@ -8,9 +8,8 @@ from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from tenantfair import payloads
 from tenantfair.claim.base import Lease
-from tenantfair.runs import _arguments
+from tenantfair.core import errors, payloads, values
 from tenantfair.runs.outcomes import (
     UNSET,
     Abandoned,
@@ -60,7 +59,7 @@ def write(outcome: Outcome) -> Write:
     try:
         return _exact(outcome)
     except Exception as error:  # InvalidPayload; or whatever a value of the host's raises while it is read
-        return _row(lease, "failed", error=_error(payloads.error_record(error)))
+        return _row(lease, "failed", error=_error(errors.error_record(error)))
 
 
 def _exact(outcome: Outcome) -> Write:
@@ -76,7 +75,7 @@ def _exact(outcome: Outcome) -> Write:
         case Yielded(consumed=consumed):
             return _row(lease, "yielded", state=outcome.state, consumed=consumed)
         case Snoozed(until=until, delay=delay, consumed=consumed):
-            due_at = None if until is None else _arguments.moment(until, what="until")
+            due_at = None if until is None else values.moment(until, what="until")
             return _row(lease, "snoozed", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
         case Waiting(consumed=consumed):
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)
@@ -115,7 +114,7 @@ def _row(
 
 def _error(record: Mapping[str, str]) -> str:
     safe = {
-        "exception_class_path": payloads.safe_error_text(str(record["exception_class_path"]), _PATH_BYTES),
-        "traceback": payloads.safe_error_text(str(record["traceback"])),
+        "exception_class_path": errors.safe_error_text(str(record["exception_class_path"]), _PATH_BYTES),
+        "traceback": errors.safe_error_text(str(record["traceback"])),
     }
     return json.dumps(safe)

@@ -16,10 +16,10 @@ from django.db import IntegrityError, OperationalError
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
-from tenantfair import wakeups
-from tenantfair.db import plans
+from tenantfair import databases
+from tenantfair.db import plans, wakeups
 from tenantfair.models import Run
-from tenantfair.runs import _arguments, _keyed, _selection, _statements
+from tenantfair.runs import _keyed, _selection, _statements
 from tenantfair.runs._bulk_history import History
 from tenantfair.runs._transitions import CANCEL, RETRY, Transition
 
@@ -74,7 +74,7 @@ def change_all(
     `after`, and returns a `PartialResult` if more are left. `record` replaces the audit entry.
     """
     # As for any write, routers must not send this to a replica.
-    alias = _arguments.database(runs.select_for_update().db)
+    alias = databases.get(runs.select_for_update().db).alias
     runs = runs.using(alias)
     ids = [pk for pk in _selection.ids_in_states(runs, transition.states) if pk > after]
     chosen = ids[:limit]

@@ -8,7 +8,8 @@ from datetime import datetime, timedelta
 
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
-from tenantfair.runs import _arguments, _moved, _selection
+from tenantfair.core import values
+from tenantfair.runs import _moved, _selection
 from tenantfair.runs._transitions import CANCEL, RETRY, Transition
 from tenantfair.runs.batches import BulkResult, Progress, change_all
 from tenantfair.runs.new import run_defaults
@@ -68,7 +69,7 @@ def _change_matching(
     using: str | None,
 ) -> BulkResult:
     chosen = _selection.select(transition, **filters)
-    _arguments.callback(progress, what="progress")
+    values.callback(progress, what="progress")
     if using is None and isinstance(task := filters["task"], Task):
         using = run_defaults(task).database
     if chosen.scope_key is None or using:
@@ -83,7 +84,7 @@ def _change_matching(
             if progress is not None:
                 progress(_total(so_far.values()))
 
-        runs, described = chosen.on(_arguments.database(alias))
+        runs, described = chosen.on(databases.get(alias).alias)
         so_far[alias] = change_all(
             transition, runs, scope_key=chosen.scope_key, filters=described, dry_run=dry_run, progress=note
         )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from tenantfair import databases
 from tenantfair.models import WorkerStatus
-from tenantfair.runs import _arguments
 from tenantfair.runs.reasons import WorkerCause
 
 
@@ -38,7 +38,7 @@ class Capacity:
 
 def read_capacity(using: str | None = None) -> Capacity:
     """Return the workers that claim runs now, from one statement."""
-    workers = WorkerStatus.objects.using(_arguments.database(using)).claiming()
+    workers = WorkerStatus.objects.using(databases.get(using).alias).claiming()
     return Capacity(
         tuple(
             WorkerLoad(None if queues is None else frozenset(queues), threads, busy)

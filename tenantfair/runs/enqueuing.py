@@ -11,12 +11,12 @@ from uuid import UUID
 
 from django.db import connections, transaction
 
-from tenantfair import wakeups
+from tenantfair.core.task_options import UniqueKey
+from tenantfair.db import wakeups
 from tenantfair.exceptions import RunExists
 from tenantfair.runs import _copying, _keyed
 from tenantfair.runs.new import Columns, NewRun, Preparation
 from tenantfair.sql import statement
-from tenantfair.task_options import UniqueKey
 from tenantfair.tenants import TenantKey, Tenantless
 
 

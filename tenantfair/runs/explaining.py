@@ -10,10 +10,10 @@ from typing import Any, Final, Literal
 from uuid import UUID
 
 from tenantfair import databases
+from tenantfair.core import values
 from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run
-from tenantfair.runs import _arguments
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
 from tenantfair.sql import load
@@ -32,8 +32,8 @@ def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
 
     Raises `RunNotFound`, or `InvalidRun` for what is not a UUID.
     """
-    wanted = _arguments.run_id(run_id)
-    return databases.search(lambda alias: explain_run_at(None, wanted, _arguments.database(alias)), using)
+    wanted = values.run_id(run_id)
+    return databases.search(lambda alias: explain_run_at(None, wanted, databases.get(alias).alias), using)
 
 
 def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> Explanation:
@@ -43,7 +43,7 @@ def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> 
     else `finished`. None is the tenantless scope. Raises `InvalidTenant`.
     """
     scope_key = _scope_key(tenant_id)
-    return explain_tenant_at(None, scope_key, _arguments.database(databases.for_tenant(scope_key, using)))
+    return explain_tenant_at(None, scope_key, databases.of_tenant(scope_key, using).alias)
 
 
 def explain_tenants(

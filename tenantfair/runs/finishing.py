@@ -11,18 +11,18 @@ from uuid import UUID
 
 from django.db import DatabaseError, DataError, Error
 
-from tenantfair import wakeups
 from tenantfair.claim.base import Lease
-from tenantfair.db import prepared, sqlstates
+from tenantfair.db import prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload
-from tenantfair.failures import report_failure
-from tenantfair.logs import log_safely
-from tenantfair.runs import _arguments, _statements
+from tenantfair.runs import _statements
 from tenantfair.runs._withholding import withheld
 from tenantfair.runs._writes import Write, write
+from tenantfair.runs.holder import by_database
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import Outcome
 from tenantfair.sql import load
+from tenantfair.telemetry.failures import report_failure
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.runs")
 
@@ -74,7 +74,7 @@ def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settleme
     counts. An error of the database as a whole raises `django.db.Error` if nothing is stored there yet;
     otherwise the outcomes that it hit are reported as busy.
     """
-    groups = _arguments.by_database(outcomes, lambda outcome: outcome.lease, using)
+    groups = by_database(outcomes, lambda outcome: outcome.lease, using)
     return _together(_settle_outcomes(own, alias) for alias, own in groups.items())
 
 

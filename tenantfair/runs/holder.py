@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 from uuid import UUID
 
-from tenantfair import payloads
+from tenantfair import databases
 from tenantfair.claim.base import Lease
+from tenantfair.core import payloads
 from tenantfair.exceptions import StaleClaim
-from tenantfair.runs import _arguments, _statements
+from tenantfair.runs import _statements
 from tenantfair.sql import load
+
+T = TypeVar("T")
 
 
 def heartbeat(leases: Sequence[Lease], *, using: str | None = None) -> set[UUID]:
@@ -38,7 +41,7 @@ def held_tokens(leases: Sequence[Lease], *, using: str | None = None) -> set[UUI
 def _rows_of(statement: str, leases: Sequence[Lease], using: str | None) -> list[Any]:
     """Run `statement` on the database of each lease, and return all rows."""
     found = []
-    for alias, own in _arguments.by_database(leases, lambda lease: lease, using).items():
+    for alias, own in by_database(leases, lambda lease: lease, using).items():
         params = {"run_id": [each.run_id for each in own], "claim_token": [each.claim_token for each in own]}
         found += _statements.retried(alias, partial(_statements.rows, alias, load(statement), params))
     return found
@@ -46,7 +49,7 @@ def _rows_of(statement: str, leases: Sequence[Lease], using: str | None) -> list
 
 def saved_checkpoint(lease: Lease, *, using: str | None = None) -> int:
     """Return the number of the last checkpoint stored under the claim of `lease`, -1 when that is lost."""
-    alias = _arguments.database_of(lease, using)
+    alias = database_of(lease, using)
     params = {"run_id": lease.run_id, "claim_token": lease.claim_token}
     found = _statements.rows(alias, load("saved_checkpoint"), params)
     return int(found[0][0]) if found else -1
@@ -58,7 +61,7 @@ def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
     The lease's own `checkpoint_seq` must be the stored one: afterwards go on with
     `lease._replace(checkpoint_seq=...)`. Raises `StaleClaim` or `InvalidPayload`.
     """
-    alias = _arguments.database_of(lease, using)
+    alias = database_of(lease, using)
     params = {
         "run_id": lease.run_id,
         "claim_token": lease.claim_token,
@@ -69,3 +72,20 @@ def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
     if not found:
         raise StaleClaim(lease.run_id)
     return int(found[0][0])
+
+
+def database_of(lease: Lease, using: str | None) -> str:
+    """Return `using`, or else the alias on which the lease was claimed, or else that of its tenant."""
+    return databases.of_tenant(lease.tenant_id, using or lease.database).alias
+
+
+def by_database(
+    items: Sequence[T], lease_of: Callable[[T], Lease], using: str | None
+) -> dict[str, Sequence[T]]:
+    """Group `items` by the `database_of()` their leases."""
+    if using:
+        return {databases.get(using).alias: items} if items else {}
+    groups: dict[str, list[T]] = {}
+    for item in items:
+        groups.setdefault(database_of(lease_of(item), None), []).append(item)
+    return dict(groups)

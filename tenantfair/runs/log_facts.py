@@ -8,7 +8,7 @@ from typing import Any
 from tenantfair.claim.base import Lease, Poisoned
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import RunPoisoned
-from tenantfair.failures import report_failure
+from tenantfair.telemetry.failures import report_failure
 
 
 def about(event: str, run: Lease | Poisoned, worker_id: str | None = None) -> dict[str, Any]:

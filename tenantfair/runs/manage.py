@@ -16,12 +16,13 @@ from django.db import IntegrityError, OperationalError, transaction
 from django.db.models import JSONField, Value
 from django.db.models.functions import Cast, Now
 
-from tenantfair import databases, payloads, wakeups
+from tenantfair import databases
 from tenantfair.conf import get_settings
-from tenantfair.db import sqlstates
+from tenantfair.core import payloads, values
+from tenantfair.db import sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
-from tenantfair.runs import _arguments, _keyed, _statements
+from tenantfair.runs import _keyed, _statements
 from tenantfair.runs._transitions import CANCEL, QUEUED, RETRY
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, view
@@ -113,10 +114,10 @@ def _pending(signals: Sequence[Any]) -> Cast:
 
 
 def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
-    wanted = _arguments.run_id(run_id)
+    wanted = values.run_id(run_id)
 
     def change(alias: str) -> RunView:
-        return _change_on(_arguments.database(alias), wanted, decide)
+        return _change_on(databases.get(alias).alias, wanted, decide)
 
     for pause in _TRANSIT_PAUSES:
         with suppress(databases.InTransit):

@@ -11,17 +11,23 @@ from types import NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from tenantfair import databases, payloads
+from tenantfair import databases
 from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import Settings, get_settings
+from tenantfair.core import payloads, values
+from tenantfair.core.task_options import (
+    MAX_RETRY_LIMIT,
+    NO_OPTIONS,
+    TaskOptions,
+    UniqueKey,
+    options_of,
+    require_arguments_fit,
+)
+from tenantfair.core.values import task_priority, validate_priority
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
-from tenantfair.priorities import task_priority, validate_priority
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import _arguments
-from tenantfair.signatures import require_arguments_fit
-from tenantfair.task_options import MAX_RETRY_LIMIT, NO_OPTIONS, TaskOptions, UniqueKey, options_of
+from tenantfair.telemetry import otel
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
-from tenantfair.tracing import otel
 
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
@@ -118,7 +124,7 @@ class Preparation:
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name, task.get_backend().queues)
         if new.retry_limit is not None:
-            limit = _arguments.count(new.retry_limit, what="retry_limit", low=0, high=MAX_RETRY_LIMIT)
+            limit = values.count(new.retry_limit, what="retry_limit", low=0, high=MAX_RETRY_LIMIT)
         if new.priority is not None:
             priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
@@ -130,7 +136,7 @@ class Preparation:
                 # Decoded again, so that every way to enqueue gives the function what the task will get.
                 key = options.unique_key(*json.loads(args), **json.loads(kwargs))
         return Columns(
-            new_run_id() if new.run_id is None else _arguments.run_id(new.run_id),
+            new_run_id() if new.run_id is None else values.run_id(new.run_id),
             self._tenant(new.tenant_id, task),
             path,
             args,
@@ -139,7 +145,7 @@ class Preparation:
             backend,
             limit,
             priority,
-            *_arguments.due(after, what="run_after"),
+            *values.due(after, what="run_after"),
             None if key is None else _unique_key(key),
             otel.current_context(),
         )
@@ -149,7 +155,7 @@ class Preparation:
         chosen = self._tasks[id(new.task)].database if using is None else using
         key = chosen, columns.tenant_id
         if key not in self._aliases:
-            self._aliases[key] = _arguments.database(databases.for_tenant(columns.tenant_id, chosen))
+            self._aliases[key] = databases.of_tenant(columns.tenant_id, chosen).alias
         return self._aliases[key]
 
     def require_one_domain(self) -> None:
@@ -165,7 +171,7 @@ class Preparation:
         if not isinstance(task, Task):
             raise InvalidRun(f"only a Task object can be enqueued, not {type(task).__name__}")
         _require_findable(task)
-        alias = _arguments.label(task.backend, what="backend")
+        alias = values.label(task.backend, what="backend")
         queue = _queue(task, task.queue_name, task.get_backend().queues)
         database, limit = run_defaults(task)
         options = options_of(task)
@@ -248,11 +254,11 @@ def _unique_key(value: object) -> str:
         return str(int(value))
     if not isinstance(value, str):
         raise InvalidRun(f"unique_key is a string, an integer or a UUID, not this {type(value).__name__}")
-    return _arguments.label(value, what="unique_key")
+    return values.label(value, what="unique_key")
 
 
 def _queue(task: AnyTask, name: object, queues: Container[str]) -> str:
-    checked = _arguments.label(name, what="queue_name")
+    checked = values.label(name, what="queue_name")
     if queues and checked not in queues:
         raise InvalidRun(f"queue {checked!r} is not one of the QUEUES of backend {task.backend!r}")
     return checked

@@ -14,8 +14,8 @@ from enum import Enum
 from typing import Any, Final
 
 from tenantfair.claim.base import Lease
+from tenantfair.core import values
 from tenantfair.exceptions import InvalidRun
-from tenantfair.runs import _arguments
 
 # Signals pending at one run; `runs.signal` refuses more.
 MAX_SIGNALS: Final = 1_000
@@ -45,7 +45,7 @@ class Completed:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """The run ends failed, whatever retries it has left. `error` is a `payloads.error_record`."""
+    """The run ends failed, whatever retries it has left. `error` is a `error_record`."""
 
     lease: Lease
     error: Mapping[str, str] = field(repr=False)
@@ -64,7 +64,7 @@ class Retry:
 
     def __post_init__(self) -> None:
         if self.delay is not None:
-            _arguments.delay(self.delay, what="delay")
+            values.delay(self.delay, what="delay")
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,9 +94,9 @@ class Snoozed:
         if (self.until is None) == (self.delay is None):
             raise InvalidRun("a snooze has either a time or a delay")
         if self.until is not None:
-            _arguments.moment(self.until, what="until")
+            values.moment(self.until, what="until")
         else:
-            _arguments.delay(self.delay, what="delay")
+            values.delay(self.delay, what="delay")
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,4 +163,4 @@ def _doubled(base: timedelta, times: int) -> timedelta:
 
 
 def _consumed(value: object) -> None:
-    _arguments.count(value, what="consumed", low=0, high=MAX_SIGNALS)
+    values.count(value, what="consumed", low=0, high=MAX_SIGNALS)

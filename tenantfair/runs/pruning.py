@@ -22,9 +22,9 @@ from django.db.models.deletion import Collector
 from django.db.models.signals import post_delete
 
 from tenantfair import databases
+from tenantfair.core import values
 from tenantfair.db.queries import utc_now
 from tenantfair.models import Run
-from tenantfair.runs import _arguments
 from tenantfair.sql import load
 
 _LARGEST_BATCH: Final = 10_000
@@ -55,7 +55,7 @@ def prune(
     A dry run tries the same statements in transactions that it rolls back, since only the database knows
     every foreign key; signals of deletion are not sent then. Partitions stay.
     """
-    _arguments.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
+    values.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
 
     def prune_on(alias: str) -> _Pruning:
         pruning = _Pruning(alias, cutoff(older_than, using=alias), batch_size, dry_run)
@@ -77,8 +77,8 @@ def prune_in_batches(status: str, older_than: timedelta, batch_size: int, *, usi
 
 def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
     """Return the time, in UTC, before which a run must have finished to be pruned now."""
-    _arguments.delay(older_than, what="older_than")
-    return utc_now(_arguments.database(using)) - older_than
+    values.delay(older_than, what="older_than")
+    return utc_now(databases.get(using).alias) - older_than
 
 
 class Deletion:

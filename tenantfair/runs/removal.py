@@ -17,11 +17,12 @@ from django.db import IntegrityError, OperationalError, connections
 from django.db.models import F, Q
 
 from tenantfair import audit, databases, policy
+from tenantfair.core import values
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.leases import expired_before
 from tenantfair.policy.options import leave_group
-from tenantfair.runs import _arguments, _moved, _selection, _statements, batches
+from tenantfair.runs import _moved, _selection, _statements, batches
 from tenantfair.runs._transitions import CANCEL
 from tenantfair.runs.pruning import Deletion
 from tenantfair.tenants import TenantKey, Tenantless
@@ -61,9 +62,9 @@ def remove_tenant(
     transaction. Call it again if the result is not `removed`. Raises `InvalidOption` for a parent with
     members, before it changes anything. A moved tenant is also removed from the databases it has left.
     """
-    deadline = time.monotonic() + _arguments.seconds(timeout, what="timeout")
+    deadline = time.monotonic() + values.seconds(timeout, what="timeout")
     with audit.acting_as_given(actor):
-        removal = _Everywhere(tenant_id, using, _arguments.callback(progress, what="progress"))
+        removal = _Everywhere(tenant_id, using, values.callback(progress, what="progress"))
         if dry_run:
             return removal.rehearse()
         while True:
@@ -88,7 +89,7 @@ class _Everywhere:
         self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
     ) -> None:
         scope_key = _selection.scope_key_of(tenant_id)
-        first = _arguments.database(databases.for_tenant(scope_key, using))
+        first = databases.of_tenant(scope_key, using).alias
         aliases = _moved.databases_of(scope_key, first, follow=using is None)
         if using is None:
             # A periodic task on another database would create the tenant again at its next tick.

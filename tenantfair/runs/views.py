@@ -11,9 +11,9 @@ from django.db import connections
 from django.db.models import Case, CharField, DateTimeField, F, Func, Q, QuerySet, Value, When
 
 from tenantfair import databases
+from tenantfair.core import values
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
-from tenantfair.runs import _arguments
 
 State = Literal[
     "queued", "ready", "claimed", "scheduled", "waiting", "poisoned", "completed", "failed", "cancelled"
@@ -53,7 +53,7 @@ def state_of(row: Run, *, now: datetime | None = None) -> State:
     if row.claim_token is not None:
         return "claimed"
     if now is None:
-        now = database_now(_arguments.database(row._state.db))
+        now = database_now(databases.get(row._state.db).alias)
     if row.wake_at is not None and row.wake_at > now:
         return "scheduled"
     return "queued" if row.tenant_admitted_at is None else "ready"
@@ -101,10 +101,10 @@ _STORED: Final = [column.name for column in fields(RunView) if column.name not i
 
 def get(run_id: UUID | str, *, using: str | None = None) -> RunView:
     """Return the run as it stands now. Raises `RunNotFound`, or `InvalidRun` for what is not a UUID."""
-    wanted = _arguments.run_id(run_id)
+    wanted = values.run_id(run_id)
 
     def read(alias: str) -> RunView:
-        rows = _columns(Run.objects.using(_arguments.database(alias)).filter(run_id=wanted), "moving_to")
+        rows = _columns(Run.objects.using(databases.get(alias).alias).filter(run_id=wanted), "moving_to")
         if (row := rows.order_by("pk").first()) is None:
             raise RunNotFound(wanted)
         moving_to = row.pop("moving_to")

@@ -33,7 +33,7 @@ from tenantfair import databases, schema
 from tenantfair.claim.queues import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.memory import resident_bytes

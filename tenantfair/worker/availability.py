@@ -23,9 +23,9 @@ from tenantfair import metrics
 from tenantfair.claim.base import Lease
 from tenantfair.db import internals, sqlstates
 from tenantfair.db.deadlines import Deadline
-from tenantfair.logs import log_safely
 from tenantfair.runs.log_facts import about
 from tenantfair.sql import load
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")

@@ -11,7 +11,7 @@ from django.db import Error, InterfaceError, OperationalError
 
 from tenantfair import policy, schema
 from tenantfair.db import sqlstates
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import preflight, timekeeper
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.config import WorkerConfig

@@ -23,12 +23,12 @@ from django.db import Error, connections
 
 from tenantfair import metrics, runs
 from tenantfair.db import sqlstates
-from tenantfair.logs import log_safely
 from tenantfair.metrics.families import DURATION
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import outcome_name
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.leases import HeldLease, HeldLeases

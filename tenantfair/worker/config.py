@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tenantfair.conf import Settings
-from tenantfair.logs import naming_database
+from tenantfair.telemetry.logs import naming_database
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

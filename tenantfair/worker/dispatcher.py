@@ -31,8 +31,8 @@ from tenantfair.exceptions import (
     SchemaMismatch,
     TenantFairError,
 )
-from tenantfair.logs import log_safely
 from tenantfair.runs.log_facts import report_poisoned
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.availability import DISPATCHER, Availability, read_only_error
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.calls import Calls

@@ -21,15 +21,15 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Final
 
-from tenantfair.bounded_errors import bounded
+from tenantfair.core.errors import bounded
 from tenantfair.execution import execute
 from tenantfair.execution.caches import SharedCaches
 from tenantfair.execution.connections import TaskConnections
 from tenantfair.execution.thread_locals import ThreadLocalWatch
-from tenantfair.failures import report_failure
-from tenantfair.logs import log_safely
 from tenantfair.runs import Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
+from tenantfair.telemetry.failures import report_failure
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.leases import HeldLease
 
 logger = logging.getLogger("tenantfair.worker")

@@ -13,8 +13,8 @@ from tenantfair import runs
 from tenantfair.claim.base import Lease
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
-from tenantfair.failures import flush_reports
 from tenantfair.models import Run
+from tenantfair.telemetry.failures import flush_reports
 
 _FLUSH_SECONDS: Final = 2.0
 

@@ -23,11 +23,11 @@ from tenantfair import metrics
 from tenantfair.execution.connections import busy_sessions, cancel_queries, disconnect
 from tenantfair.execution.control import CallControl, timeout_error
 from tenantfair.execution.execute import fail_attempt
-from tenantfair.failures import flush_reports
-from tenantfair.logs import log_safely
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import retry_backoff
+from tenantfair.telemetry.failures import flush_reports
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.leases import HeldLease, HeldLeases
 

@@ -29,8 +29,8 @@ from psycopg import sql
 
 from tenantfair import metrics
 from tenantfair.db import dedicated
-from tenantfair.db.notify import CHANNEL_SQL
-from tenantfair.logs import log_safely
+from tenantfair.db.wakeups import CHANNEL_SQL
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.sessions import WorkerConnections
 

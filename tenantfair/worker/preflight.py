@@ -8,10 +8,10 @@ from typing import Any, Final
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from tenantfair.core.values import queue_problem
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.logs import log_safely
-from tenantfair.queue_names import queue_problem
 from tenantfair.sql import load
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.config import WorkerConfig
 
 logger = logging.getLogger("tenantfair.worker")

@@ -19,13 +19,13 @@ from uuid import uuid4
 from django.db import Error, connections
 
 from tenantfair import __version__
-from tenantfair.bounded_errors import bounded
+from tenantfair.core.errors import bounded
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
-from tenantfair.logs import log_safely
 from tenantfair.models.workers import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
 from tenantfair.sql import statement
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.activity import ActivityLog
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.leases import HeldLeases

@@ -12,11 +12,11 @@ from typing import Final
 from tenantfair import metrics
 from tenantfair.claim.base import Lease
 from tenantfair.execution.connections import disconnect_waiting
-from tenantfair.logs import log_safely
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
 from tenantfair.runs.log_facts import about
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.activity import ActivityLog
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.completer import Completer

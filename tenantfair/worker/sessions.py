@@ -24,8 +24,8 @@ from tenantfair import metrics
 from tenantfair.conf import get_settings
 from tenantfair.db import dedicated, prepared, sqlstates
 from tenantfair.db.deadlines import STALL_SECONDS, Deadline
-from tenantfair.logs import log_safely, naming_database
 from tenantfair.sql import load
+from tenantfair.telemetry.logs import log_safely, naming_database
 
 logger = logging.getLogger("tenantfair.worker")
 

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from tenantfair import metrics
-from tenantfair.logs import log_safely
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.metrics.store import Key, export
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.backoff import backoff
 from tenantfair.worker.child import VARIABLE, Report

@@ -13,13 +13,13 @@ from typing import Final, TypeVar
 
 from django.db import connections
 
-from tenantfair.bounded_errors import bounded
+from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.logs import log_safely
 from tenantfair.monitoring import survey
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.sql import load
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.backoff import is_logged
 from tenantfair.worker.config import WorkerConfig

@@ -25,8 +25,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tenantfair.claim.base import Lease
-from tenantfair.logs import log_safely
 from tenantfair.sql import load
+from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import watchdog_process
 
 logger = logging.getLogger("tenantfair.worker")

@@ -13,7 +13,7 @@ from django.test import Client
 
 from tenantfair import policy
 from tenantfair.admin.object_ids import to_object_id
-from tenantfair.display import scope_label
+from tenantfair.core.display import scope_label
 from tenantfair.models import Partition
 from tests.support.admin_pages import (
     OVERVIEW_URL,

@@ -9,10 +9,10 @@ import pytest
 from django.contrib import admin
 from django.utils.timezone import now
 
-from tenantfair import payloads
 from tenantfair.admin import paginator, run_links, run_list
 from tenantfair.admin.run_errors import message_of
 from tenantfair.admin.run_filters import RunFilters
+from tenantfair.core import errors
 from tenantfair.models import Run
 from tests.support.admin_pages import page_of, person, run_url, runs_url
 from tests.support.factories import STATES, policy_in_force, run_in
@@ -191,6 +191,6 @@ def test_the_class_of_the_last_error_is_for_all_and_its_message_needs_the_permis
     ],
 )
 def test_the_message_is_found_in_the_traceback(error, message):
-    record = payloads.error_record(error)
+    record = errors.error_record(error)
 
     assert message_of(record["exception_class_path"], record["traceback"]) == message

@@ -39,7 +39,9 @@ MODULES = [
 ]
 # Apart from these, only records and exceptions have public instance attributes.
 _INSTANCE_ATTRIBUTES = {"Worker": {"finished"}}
-_LOG_EVENT = re.compile(r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+)"(\w+)"')
+_LOG_EVENT = re.compile(
+    r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+|log\.[a-z]+\(\s*)"(\w+)"'
+)
 
 
 class Fact(NamedTuple):

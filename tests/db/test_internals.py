@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from tenantfair.db import internals, notify, pipeline
+from tenantfair.db import internals, pipeline, wakeups
 from tenantfair.models import Run
 from tests.support.factories import policy_in_force, run_in
 from tests.support.rows import connect
@@ -34,12 +34,12 @@ def test_a_worker_runs_without_pipeline_mode_when_the_driver_lacks_a_part(module
 
 
 def test_a_wake_up_is_sent_without_the_calls_of_libpq(monkeypatch):
-    monkeypatch.setattr(notify, "_LIBPQ_CALLS", ("no_such_call",))
-    monkeypatch.setattr(notify._Line, "_finish", None)
+    monkeypatch.setattr(wakeups, "_LIBPQ_CALLS", ("no_such_call",))
+    monkeypatch.setattr(wakeups._Line, "_finish", None)
     with connect() as ear:
-        (channel,) = ear.execute(notify.CHANNEL_SQL).fetchone()
+        (channel,) = ear.execute(wakeups.CHANNEL_SQL).fetchone()
         ear.execute(sql.SQL("LISTEN {}").format(sql.Identifier(channel)))
-        line = notify._Line("default")
+        line = wakeups._Line("default")
         line.begin()
         line.send()
         line.close()

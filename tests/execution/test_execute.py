@@ -180,7 +180,7 @@ class TestRaising:
         def broken(error: BaseException) -> None:
             raise MemoryError
 
-        monkeypatch.setattr("tenantfair.payloads.error_record", broken)
+        monkeypatch.setattr("tenantfair.core.errors.error_record", broken)
         lease = lease_on(tasks.fail)
 
         outcome = execute(lease)

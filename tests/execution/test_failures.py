@@ -9,7 +9,7 @@ import django
 import pytest
 from django.db import connection
 
-from tenantfair import bounded_errors, runs
+from tenantfair import runs
 from tenantfair.execution import execute
 from tenantfair.testing import drain
 from tests.support.factories import claimed_lease, policy_in_force, run_in
@@ -105,7 +105,7 @@ def released_at_the_end():
 @pytest.mark.parametrize("name", [*HANGING, *OTHERS])
 def test_what_is_logged_and_stored_of_an_exception_is_bounded(name, retry_limit, caplog, monkeypatch):
     if name in HANGING:
-        monkeypatch.setattr(bounded_errors, "_DEADLINE_SECONDS", 0.1)
+        monkeypatch.setattr("tenantfair.core.errors._DEADLINE_SECONDS", 0.1)
     error = (HANGING | OTHERS)[name]()
 
     outcome = execute(lease_for(raising(error), retry_limit=retry_limit))

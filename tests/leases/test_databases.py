@@ -5,7 +5,8 @@ from datetime import timedelta
 
 import pytest
 
-from tenantfair import leases, policy, wakeups
+from tenantfair import leases, policy
+from tenantfair.db import wakeups
 from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.models import AuditEntry
 from tests.support.factories import LONG_AGO, RunFactory

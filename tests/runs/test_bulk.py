@@ -8,8 +8,9 @@ import pytest
 from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
-from tenantfair import runs, wakeups
+from tenantfair import runs
 from tenantfair.backend import for_tenant
+from tenantfair.db import wakeups
 from tenantfair.exceptions import InvalidOption, InvalidRun, InvalidTenant, RunNotActive
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import BulkResult, batches

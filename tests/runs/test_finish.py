@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from django.db import connection, transaction
 
-from tenantfair import payloads, runs
+from tenantfair import runs
+from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload, InvalidRun, StaleClaim
 from tenantfair.models import Run
 from tenantfair.runs import _writes, finishing, outcomes

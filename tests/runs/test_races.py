@@ -12,8 +12,9 @@ from uuid import UUID
 import pytest
 from django.db import OperationalError, connection, connections, transaction
 
-from tenantfair import payloads, runs
+from tenantfair import runs
 from tenantfair.claim.base import ClaimBatch, Lease
+from tenantfair.core import payloads
 from tenantfair.exceptions import RunBusy, RunExists, RunNotActive, StaleClaim
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import NewRun, _statements, finishing

@@ -14,11 +14,11 @@ from tenantfair import policy, runs
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import execute
 from tenantfair.execution.execute import fail_attempt
-from tenantfair.failures import flush_reports
 from tenantfair.models import Run
 from tenantfair.runs import Completed
+from tenantfair.telemetry import otel
+from tenantfair.telemetry.failures import flush_reports
 from tenantfair.testing import drain
-from tenantfair.tracing import otel
 from tenantfair.worker import Worker
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force

@@ -20,10 +20,10 @@ from django.utils import timezone
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
-from tenantfair import runs, wakeups
+from tenantfair import runs
 from tenantfair.backend import for_tenant
 from tenantfair.claim.base import Lease
-from tenantfair.db import notify
+from tenantfair.db import wakeups
 from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tenantfair.worker import Worker
@@ -51,7 +51,7 @@ class Ear:
 
     def heard(self) -> list[str]:
         """Return what the sender has sent once it has done what was asked of it."""
-        assert notify.sender.flush(LONGEST_WAIT_SECONDS)
+        assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
         return self.heard_by_now()
 
     def heard_by_now(self) -> list[str]:
@@ -76,7 +76,7 @@ def ear() -> Iterator[Ear]:
 def quiet_sender() -> Iterator[None]:
     policy_in_force()
     yield
-    notify.sender.flush(LONGEST_WAIT_SECONDS)
+    wakeups.sender.flush(LONGEST_WAIT_SECONDS)
 
 
 def enqueue(**options: Any) -> None:
@@ -118,8 +118,8 @@ class Pauses:
 def test_after_each_wake_up_the_sender_pauses_50_ms_and_sends_what_came_meanwhile_as_one(
     ear: Ear, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    until(lambda: notify.sender._thread is None, "the sender has been idle for a while")
-    monkeypatch.setattr(notify, "time", pauses := Pauses())
+    until(lambda: wakeups.sender._thread is None, "the sender has been idle for a while")
+    monkeypatch.setattr(wakeups, "time", pauses := Pauses())
 
     enqueue()
     pauses.await_one()
@@ -287,11 +287,11 @@ def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(psycopg, "connect", refuse)
     # A connection that the sender still has open from before must not be used.
-    until(lambda: notify.sender._thread is None, "the sender has been idle for a while")
+    until(lambda: wakeups.sender._thread is None, "the sender has been idle for a while")
 
     enqueue()
 
-    assert notify.sender.flush(LONGEST_WAIT_SECONDS)
+    assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
     assert Run.objects.get().wake_at is not None
 
 
@@ -299,17 +299,17 @@ def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(monkeypatch: pytest.Monk
 def idle_line(monkeypatch: pytest.MonkeyPatch) -> Iterator[Session]:
     """The sender's connection, while its thread waits for something to do."""
     with monkeypatch.context() as patch:
-        patch.setattr(notify, "_LINGER_SECONDS", NEVER)
+        patch.setattr(wakeups, "_LINGER_SECONDS", NEVER)
         wakeups.request()
-        assert notify.sender.flush(LONGEST_WAIT_SECONDS)
-        until(lambda: "default" in notify.sender._lent, "the sender is idle")
-        yield notify.sender._lent["default"].session
+        assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
+        until(lambda: "default" in wakeups.sender._lent, "the sender is idle")
+        yield wakeups.sender._lent["default"].session
     # Ends the long wait.
     wakeups.request()
 
 
 def test_a_wake_up_arrives_while_the_senders_thread_cannot_run(idle_line: Session, ear: Ear) -> None:
-    with notify.sender._changed:
+    with wakeups.sender._changed:
         enqueue()
         assert list(ear.session.notifies(timeout=LONGEST_WAIT_SECONDS, stop_after=1))
 
@@ -317,7 +317,7 @@ def test_a_wake_up_arrives_while_the_senders_thread_cannot_run(idle_line: Sessio
 
 
 def test_what_commits_behind_a_wake_up_that_is_under_way_gets_one_more(idle_line: Session, ear: Ear) -> None:
-    with notify.sender._changed:
+    with wakeups.sender._changed:
         for _ in range(4):
             enqueue()
 
@@ -326,7 +326,7 @@ def test_what_commits_behind_a_wake_up_that_is_under_way_gets_one_more(idle_line
 
 def test_a_wake_up_of_another_database_begins_the_pause_for_both(idle_line: Session, ear: Ear) -> None:
     with scratch_domain("neighbour") as neighbour, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(notify, "time", pauses := Pauses())
+        patch.setattr(wakeups, "time", pauses := Pauses())
         wakeups.request(neighbour)
         pauses.await_one()
         enqueue()
@@ -340,7 +340,7 @@ def test_a_wake_up_of_another_database_begins_the_pause_for_both(idle_line: Sess
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_a_forked_child_leaves_the_senders_connection_to_its_parent(idle_line: Session, ear: Ear) -> None:
     if (child := os.fork()) == 0:
-        os._exit(len(notify.sender._lent))
+        os._exit(len(wakeups.sender._lent))
 
     assert os.waitpid(child, 0) == (child, 0)
     enqueue()
@@ -385,7 +385,7 @@ def test_only_the_domains_own_wake_ups_are_heard() -> None:
         with listening() as (_, woken):
             runs.enqueue(tasks.add, tenant_id="acme", using=neighbour)
             wakeups.request(neighbour)
-            assert notify.sender.flush(LONGEST_WAIT_SECONDS)
+            assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
             session.execute("SELECT pg_notify(%s::text, 'another schema')", [ear.channel])
             session.execute("SELECT pg_notify(%s::text, '')", [ear.channel])
             assert woken.acquire(timeout=LONGEST_WAIT_SECONDS)

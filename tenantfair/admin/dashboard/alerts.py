@@ -15,7 +15,7 @@ from tenantfair.admin.figures import Links, number
 from tenantfair.admin.markup import duration
 from tenantfair.admin.object_ids import quoted_id, scope_label
 from tenantfair.conf import get_settings
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 from tenantfair.models import Lease, Partition, Policy, WorkerStatus
 from tenantfair.monitoring import Count, Figures, Problem
 from tenantfair.monitoring.findings import RECENT_MINUTES

@@ -18,7 +18,7 @@ from tenantfair.admin.access import Access
 from tenantfair.admin.figures import Links, cause_badge, link, number
 from tenantfair.admin.markup import duration, moment
 from tenantfair.admin.run_filters import ERROR_CLASS, PERIODS, SHORT_ID_DIGITS, RunFilters
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.models import Run
 from tenantfair.models.leases import lease_has_expired
 from tenantfair.models.runs import FAILED_AT

@@ -13,7 +13,8 @@ from django.db import transaction
 
 from tenantfair import policy
 from tenantfair.conf import get_settings
-from tenantfair.display import quoted, scope_label
+from tenantfair.core.display import quoted, scope_label
+from tenantfair.core.values import queue_problem
 from tenantfair.exceptions import StaleVersion
 from tenantfair.management.base import (
     EXIT_USAGE,
@@ -32,7 +33,6 @@ from tenantfair.management.values import integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override, TenantOptions
 from tenantfair.policy.options import CONFIGURED, options_of
-from tenantfair.queue_names import queue_problem
 
 OVERRIDE_HEADER: Final = ("SCOPE", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")

@@ -11,7 +11,7 @@ from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import certify
 from tenantfair.certify import Certificate, Limits, RecordingFailed, RecordingLeft, Violation, Window
-from tenantfair.display import TENANTLESS_LABEL, scope_label
+from tenantfair.core.display import TENANTLESS_LABEL, scope_label
 from tenantfair.management.base import (
     EXIT_USAGE,
     DomainCommand,

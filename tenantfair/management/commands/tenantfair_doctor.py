@@ -10,7 +10,7 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import doctor
-from tenantfair.display import printable
+from tenantfair.core.display import printable
 from tenantfair.doctor import Change, Limits, Report, Severity
 from tenantfair.management.base import EXIT_CONFIG, Answer, DomainCommand, add_common_arguments
 from tenantfair.management.values import DAY, duration

@@ -8,7 +8,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser, no_translations
 
 from tenantfair import databases, runs
-from tenantfair.display import printable, scope_label
+from tenantfair.core.display import printable, scope_label
 from tenantfair.exceptions import InvalidRun, RunNotFound
 from tenantfair.management.base import (
     EXIT_USAGE,

@@ -11,8 +11,8 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import monitoring, schema
-from tenantfair.db.probing import reading_within
-from tenantfair.display import printable, scope_label
+from tenantfair.core.display import printable, scope_label
+from tenantfair.db.dedicated import reading_within
 from tenantfair.management.base import (
     Answer,
     DomainCommand,

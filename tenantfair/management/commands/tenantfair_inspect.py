@@ -11,7 +11,7 @@ from django.core.management.base import CommandParser
 
 from tenantfair import policy
 from tenantfair.conf import get_settings
-from tenantfair.display import scope_label
+from tenantfair.core.display import scope_label
 from tenantfair.management.base import (
     Answer,
     DomainCommand,

@@ -12,7 +12,8 @@ from django.db.models import QuerySet
 
 from tenantfair import leases, policy
 from tenantfair.conf import MAX_CAP
-from tenantfair.display import scope_label
+from tenantfair.core.display import scope_label
+from tenantfair.core.values import run_id
 from tenantfair.leases.expired import DEFAULT_LIMIT
 from tenantfair.leases.reaping import refusal
 from tenantfair.management.base import (
@@ -29,7 +30,6 @@ from tenantfair.management.base import (
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import integer
 from tenantfair.models import Run
-from tenantfair.runs._arguments import run_id
 
 _REMEDIES: Final = {
     "actor_required": "name the person who decides with --actor",

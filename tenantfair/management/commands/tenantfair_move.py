@@ -10,7 +10,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import databases
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 from tenantfair.management.base import (
     EXIT_INTERRUPTED,
     acting,

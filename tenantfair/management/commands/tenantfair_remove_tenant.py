@@ -10,7 +10,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import runs
-from tenantfair.display import quoted
+from tenantfair.core.display import quoted
 from tenantfair.management.base import EXIT_INTERRUPTED, Answer, acting, checked_alias, exit_codes
 from tenantfair.management.confirming import ConfirmedCommand, add_timeout_argument, counted
 from tenantfair.management.scopes import suggestion, typed_tenant

@@ -15,10 +15,10 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
-from tenantfair.failures import FRAMEWORK_LOGGERS
 from tenantfair.management import exiting, replacing, worker_options
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
 from tenantfair.management.reloading import Reloader, is_first_start
+from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.child import SupervisorLink
 from tenantfair.worker.supervisor import Supervisor

@@ -8,13 +8,14 @@ import pkgutil
 import re
 import sys
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
+from itertools import product
 from types import CodeType, FunctionType
 from unittest.mock import patch
 
-from tenantfair.sql import load, manifest
+from tenantfair.sql import load, manifest, statement
 
 
 class NotApplicable(Exception):
@@ -77,16 +78,14 @@ class SqlStatement(Change):
     def applied(self) -> Iterator[None]:
         changed = self.changed_source()
 
-        def load_changed(name: str) -> str:
-            return changed if name == self.target else load(name)
+        def changing(loader: Callable[[str], str]) -> Callable[[str], str]:
+            return lambda name: changed if name == self.target else loader(name)
 
         with ExitStack() as stack:
-            for name, module in list(sys.modules.items()):
-                if (
-                    name not in (__name__, load.__module__)
-                    and getattr(module, "__dict__", {}).get("load") is load
-                ):
-                    stack.enter_context(patch.object(module, "load", load_changed))
+            for loader, (name, module) in product((load, statement), list(sys.modules.items())):
+                is_user = getattr(module, "__dict__", {}).get(loader.__name__) is loader
+                if is_user and name not in (__name__, load.__module__):
+                    stack.enter_context(patch.object(module, loader.__name__, changing(loader)))
             yield
 
 

@@ -4,8 +4,7 @@ import pytest
 from django.db import connection, connections
 from django.db.backends.signals import connection_created
 
-from tenantfair import wakeups
-from tenantfair.db import notify
+from tenantfair.db import wakeups
 from tenantfair.models import Run
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.watchdog import Watchdog
@@ -26,7 +25,7 @@ def hidden_tables(request, monkeypatch):
 
     policy_in_force()
     lease = claimed_lease()
-    until(lambda: notify.sender._thread is None, "the sender has closed its connection")
+    until(lambda: wakeups.sender._thread is None, "the sender has closed its connection")
     with connection.cursor() as cursor:
         cursor.execute("CREATE ROLE hidden SUPERUSER; ALTER SCHEMA public RENAME TO hidden")
         cursor.execute("SET search_path = hidden")
@@ -38,7 +37,7 @@ def hidden_tables(request, monkeypatch):
             yield lease
         finally:
             connection_created.disconnect(set_search_path)
-            until(lambda: notify.sender._thread is None, "the sender has closed its connection")
+            until(lambda: wakeups.sender._thread is None, "the sender has closed its connection")
             cursor.execute("ALTER SCHEMA hidden RENAME TO public; DROP ROLE hidden; RESET search_path")
 
 

@@ -1,8 +1,9 @@
-"""Sends wake-ups to workers: `NOTIFY` with an empty payload, at most one every 50 ms for each database.
+"""Notifies workers after a commit that there may be work. It is only a hint, because workers also poll.
 
-A thread, started when first needed, sends them on a connection of its own, never in the host's transaction.
-A wake-up that cannot be sent is forgotten. While the thread is idle, the caller writes to the connection
-itself and leaves the answer to the thread (decision 0022).
+An enqueue calls `request()`. A thread, started when first needed, sends `NOTIFY` with an empty payload on a
+connection of its own, at most once every 50 ms for each database. A wake-up that cannot be sent is dropped.
+While the thread is idle, the caller writes to the connection itself and leaves the answer to the thread
+(decision 0022). `TENANTFAIR["LISTEN"] = False` turns all of it off.
 
 The channel belongs to the domain: `tenantfair_` and the object id of its run table.
 """
@@ -15,16 +16,20 @@ import os
 import selectors
 import threading
 import time
+from collections.abc import Iterable
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 import psycopg
-from django.db import connections
+from django.db import connections, transaction
+from django.utils import timezone
 from psycopg.pq import ExecStatus, TransactionStatus
 
+from tenantfair.conf import get_settings
 from tenantfair.db import dedicated, internals
 from tenantfair.db.deadlines import Deadline
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.wakeups")
 
@@ -190,3 +195,53 @@ atexit.register(sender.flush)
 if hasattr(os, "register_at_fork"):
     # A child has none of its parent's threads.
     os.register_at_fork(after_in_child=sender._start_afresh)
+
+
+Due = datetime | timedelta | None
+
+
+def request(using: str | None = None, *, due: Iterable[Due] = (None,)) -> None:
+    """Wake the workers of `using` once the current transaction commits, or now when there is none.
+
+    `due` gives each run's due time, delay, or None for now. No wake-up is sent for runs that the next poll
+    will find before they are due, or that a savepoint rolls back. A failure to send raises nothing.
+    """
+    settings = get_settings()
+    if not settings.listen:
+        return
+    alias = using or settings.database
+    connection = connections[alias]
+    soonest = min(map(_seconds_until, due), default=None)
+    if soonest is None:
+        return
+    moment = time.monotonic() + soonest - settings.poll_interval
+    if connection.in_atomic_block:
+        # One hint serves the enqueues of a savepoint and of those inside it, so a loop of them stays cheap.
+        hint, is_current = internals.last_commit_hook(connection)
+        if isinstance(hint, _Hint) and (is_current or hint.due <= moment):
+            hint.due = min(hint.due, moment)
+            return
+    elif not connection.get_autocommit():
+        return  # Django has no commit hook without autocommit
+    transaction.on_commit(_Hint(alias, moment), using=alias, robust=True)
+
+
+def _seconds_until(due: Due) -> float:
+    if due is None:
+        return 0.0
+    if isinstance(due, timedelta):
+        return due.total_seconds()
+    now = datetime.now(UTC) if timezone.is_aware(due) else datetime.now()
+    return (due - now).total_seconds()
+
+
+class _Hint:
+    """The wake-up that one transaction or savepoint requests. It is called at the commit."""
+
+    def __init__(self, alias: str, due: float) -> None:
+        self.alias = alias
+        self.due = due
+
+    def __call__(self) -> None:
+        if time.monotonic() >= self.due:
+            sender.wake(self.alias)

@@ -1,4 +1,4 @@
-"""Exceptions that are safe to format.
+"""Makes exceptions safe to format and to store.
 
 Formatting an exception runs its own code (`__str__`, `__repr__`, `__notes__`), which may hang, raise, or
 return 100 MB. `bounded()` tries that code under a deadline. If it misbehaves, callers get a stand-in with the
@@ -25,6 +25,9 @@ _MESSAGE_CHARACTERS: Final = 8192
 _TRACEBACK_CHARACTERS: Final = 262_144
 _DEADLINE_SECONDS: Final = 2.0
 _UNREADABLE: Final = "<the message of this exception could not be read>"
+ERROR_BYTES: Final = 8192
+_PATH_BYTES: Final = 512
+_REPLACEMENT: Final = "\N{REPLACEMENT CHARACTER}"
 _CUT: Final = "\n[... cut ...]\n"
 
 
@@ -149,3 +152,35 @@ def _shortened(text: str) -> str:
 def _encodable(text: str) -> str:
     """Escape lone surrogates: a log handler that writes UTF-8 would drop the whole record."""
     return text.encode(errors="backslashreplace").decode()
+
+
+def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
+    """Return `text` without U+0000 and lone surrogates, at most `limit_bytes` of UTF-8 long.
+
+    Longer text keeps its beginning and its end, where the message of a traceback stands.
+    """
+    cut = len(text) > limit_bytes
+    if cut:
+        # A character has at least one byte, so this bounds the work on text of any length.
+        text = text[:limit_bytes] + text[-limit_bytes:]
+    clean = text.replace("\0", _REPLACEMENT).encode("utf-8", "replace")
+    if not cut and len(clean) <= limit_bytes:
+        return clean.decode()
+    room = max(limit_bytes - len(_CUT), 0)
+    head, tail = clean[: room // 2], clean[len(clean) - (room - room // 2) :]
+    return (head.decode("utf-8", "ignore") + _CUT + tail.decode("utf-8", "ignore"))[:limit_bytes]
+
+
+def error_record(exc: BaseException) -> dict[str, str]:
+    """Return what is kept of an exception: its class path and its traceback, storable whatever it holds."""
+    exc = bounded(exc)
+    kind = type(exc)
+    try:
+        found = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)
+        text = "".join(found.format())
+    except Exception:  # the exception's own code runs here; its record must exist all the same
+        text = f"{kind.__name__} (its traceback cannot be formatted)"
+    return {
+        "exception_class_path": safe_error_text(f"{kind.__module__}.{kind.__qualname__}", _PATH_BYTES),
+        "traceback": safe_error_text(text),
+    }

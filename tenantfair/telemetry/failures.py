@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
-from tenantfair.logs import log_safely
-from tenantfair.tracing import otel, sentry
+from tenantfair.telemetry import otel, sentry
+from tenantfair.telemetry.logs import log_safely
 
 # The logger of the task framework in Django, and in the backport.
 FRAMEWORK_LOGGERS: Final = ("django.tasks", "django_tasks")
@@ -31,7 +31,7 @@ def report_failure(
 ) -> None:
     """Log `error` with its traceback and send it to Sentry if the project uses that; never raises.
 
-    `error` must be safe to format: see `bounded_errors`. Only Sentry's integration gets `tenant_id`.
+    `error` must be safe to format: see `core.errors`. Only Sentry's integration gets `tenant_id`.
     """
     with sentry.capturing(error, {**extra, "tenant": tenant_id} if sentry.is_enabled() else extra):
         log_safely(logger, level, message, *arguments, exc_info=error, extra=extra)

@@ -1,11 +1,33 @@
-"""Keeps this app's tables out of query caches, which cannot see what SQL functions and triggers write."""
+"""Keeps this app's tables off databases other than PostgreSQL, and out of query caches.
+
+A query cache cannot see what SQL functions and triggers write.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from importlib import import_module
+from typing import Any
 
 from django.apps import apps
+from django.db import connections, router
+
+
+def restrict_to_postgresql() -> None:
+    """Make Django's router refuse this app's tables on other databases, whatever the project's routers say.
+
+    Migration operations, `flush`, `dumpdata`, `loaddata` and the model checks all ask `allow_migrate()`, so
+    they skip the app there. This wraps the method because a router added to the list would be lost whenever a
+    test overrides DATABASE_ROUTERS.
+    """
+    ask_the_project = router.allow_migrate
+
+    def allow_migrate(db: str, app_label: str, **hints: Any) -> bool:
+        if app_label == "tenantfair" and db in connections and connections[db].vendor != "postgresql":
+            return False
+        return bool(ask_the_project(db, app_label, **hints))
+
+    router.allow_migrate = allow_migrate  # type: ignore[method-assign]
 
 
 def exempt_from_cachalot() -> None:

@@ -1,49 +1,29 @@
-"""The checks that several operations share: ids, points in time, counts, the database alias."""
+"""Checks the arguments that several operations share: ids, times, counts, priorities and queues."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeVar
 from uuid import UUID
 
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
-from tenantfair import databases
-from tenantfair.claim.base import Lease
-from tenantfair.exceptions import InvalidRun
-from tenantfair.schema import require_postgresql
+from tenantfair.compat import AnyTask, task_backends
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import ConfigurationError, InvalidRun
+from tenantfair.quantities import as_seconds, is_integer
 
 T = TypeVar("T")
 
 # The latest `now() + delay` must stay before year 10000 whatever the database clock says.
 MAX_DELAY: Final = timedelta(days=36_525)
 _LABEL_BYTES: Final = 255
-
-
-def database(using: str | None) -> str:
-    """Return `using`, or the alias that the settings name; `SchemaMismatch` unless it is PostgreSQL."""
-    alias = databases.aliases(using)[0]
-    require_postgresql(alias)
-    return alias
-
-
-def database_of(lease: Lease, using: str | None) -> str:
-    """Return `using`, or else the alias on which the lease was claimed, or else that of its tenant."""
-    return database(databases.for_tenant(lease.tenant_id, using or lease.database))
-
-
-def by_database(
-    items: Sequence[T], lease_of: Callable[[T], Lease], using: str | None
-) -> dict[str, Sequence[T]]:
-    """Group `items` by the `database_of()` their leases."""
-    if using:
-        return {database(using): items} if items else {}
-    groups: dict[str, list[T]] = {}
-    for item in items:
-        groups.setdefault(database_of(lease_of(item), None), []).append(item)
-    return dict(groups)
+# The range of django.tasks.
+_LOWEST_PRIORITY: Final = -100
+_HIGHEST_PRIORITY: Final = 100
 
 
 def run_id(value: object) -> UUID:
@@ -69,12 +49,9 @@ def delay(value: object, *, what: str) -> timedelta:
 
 def seconds(value: object, *, what: str) -> float:
     """Return a timedelta or a number of zero to 36,525 days as seconds; else `InvalidRun`."""
-    if isinstance(value, timedelta):
-        value = value.total_seconds()
-    longest = MAX_DELAY.total_seconds()
-    if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= longest:
+    if (checked := as_seconds(value, 0, MAX_DELAY.total_seconds())) is None:
         raise InvalidRun(f"{what} is a timedelta or seconds, zero or more, not {value!r:.80}")
-    return value
+    return checked
 
 
 def moment(value: object, *, what: str) -> datetime:
@@ -108,7 +85,7 @@ def due(value: object, *, what: str) -> tuple[datetime | None, timedelta | None]
 
 def count(value: object, *, what: str, low: int, high: int) -> int:
     """Return `value` as a plain integer when it is one in `low`..`high`; booleans are not integers here."""
-    if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
+    if not is_integer(value, low, high):
         raise InvalidRun(f"{what} is an integer in {low}..{high}, not {value!r:.80}")
     return int(value)
 
@@ -126,3 +103,46 @@ def callback(value: T, *, what: str) -> T:
     if value is not None and not callable(value):
         raise InvalidRun(f"{what} is a callable, not {type(value).__name__}")
     return value
+
+
+def supports_priorities() -> bool:
+    """Return whether the configured engine orders runs by priority."""
+    try:
+        return get_settings().engine == "tenant_fair"
+    except ConfigurationError:
+        # Defining a task must not fail here: the system checks report invalid settings.
+        return True
+
+
+def validate_priority(value: object) -> int:
+    """Return `value` as a plain integer; raise `InvalidRun` unless the engine can order by it."""
+    if not is_integer(value, _LOWEST_PRIORITY, _HIGHEST_PRIORITY):
+        raise InvalidRun(
+            f"priority must be a whole number between {_LOWEST_PRIORITY} and {_HIGHEST_PRIORITY}."
+            f" Got {value!r:.80}."
+        )
+    if value and not supports_priorities():
+        raise InvalidRun(
+            'the legacy engine cannot order runs by priority: set TENANTFAIR["ENGINE"] = "tenant_fair",'
+            " or leave the priority at 0"
+        )
+    return int(value)
+
+
+def task_priority(task: AnyTask) -> int:
+    """Return the validated priority of `task`, which Django also lets be a whole float such as 5.0."""
+    value: object = task.priority
+    return validate_priority(int(value) if isinstance(value, float) and value.is_integer() else value)
+
+
+def queue_problem(name: str) -> str | None:
+    """Return a sentence that lists the known queues, or None if a backend accepts runs for this one."""
+    allowed = []
+    for alias in task_backends:
+        with suppress(ImproperlyConfigured):  # the system checks report a backend that cannot be loaded
+            allowed.append(task_backends[alias].queues)
+    # An empty QUEUES allows every name.
+    if any(name in queues or not queues for queues in allowed):
+        return None
+    known = ", ".join(sorted(map(str, set().union(*allowed))))
+    return f"queue {name!r} is not in the QUEUES of any backend in TASKS, which have: {known}"

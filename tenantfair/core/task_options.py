@@ -1,15 +1,17 @@
-"""The options that a task's definition sets for all of its runs, and what they decide."""
+"""What a task's definition says about its runs: its options, and the arguments that it takes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, fields
 from datetime import timedelta
-from inspect import iscoroutinefunction
+from functools import lru_cache
+from inspect import iscoroutinefunction, signature
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair.exceptions import DoNotRetry, InvalidRun
+from tenantfair.quantities import as_seconds, is_integer
 
 Seconds: TypeAlias = float | timedelta
 Backoff: TypeAlias = Seconds | Callable[[int], Seconds]
@@ -65,19 +67,18 @@ NO_OPTIONS: Final = TaskOptions()
 
 def options_of(task: object) -> TaskOptions:
     """Return the options of any task; one that was defined without them has the defaults."""
-    found = getattr(task, "options", None)
-    return found if isinstance(found, TaskOptions) else NO_OPTIONS
+    options = getattr(task, "options", None)
+    return options if isinstance(options, TaskOptions) else NO_OPTIONS
 
 
 def _seconds(value: object, what: str) -> float:
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not 0 <= seconds <= _MAX_SECONDS:
+    if (seconds := as_seconds(value, 0, _MAX_SECONDS)) is None:
         raise InvalidRun(f"{what} is seconds or a timedelta, from 0 to 365 days, not {value!r:.80}")
-    return float(seconds)
+    return seconds
 
 
 def _retry_limit(value: object) -> int:
-    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value <= MAX_RETRY_LIMIT:
+    if not is_integer(value, 0, MAX_RETRY_LIMIT):
         raise InvalidRun(f"retry_limit is an integer in 0..{MAX_RETRY_LIMIT}, not {value!r:.80}")
     return int(value)
 
@@ -114,3 +115,26 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "timeout": _timeout,
     "unique_key": lambda value: _function(value, "unique_key"),
 }
+
+
+def require_arguments_fit(function: Callable[..., Any], positional: int, names: tuple[str, ...]) -> None:
+    """Raise `TypeError` unless `function` takes that many positional arguments and these keywords.
+
+    A decorated function counts with its own signature, since the decorator may add arguments. A built-in
+    without a signature, such as `str`, passes.
+    """
+    (_cached_bind if isinstance(function, Hashable) else _bind)(function, positional, names)
+
+
+def _bind(function: Callable[..., Any], positional: int, names: tuple[str, ...]) -> None:
+    try:
+        parameters = signature(function, follow_wrapped=False)
+    except ValueError:
+        return
+    try:
+        parameters.bind(*[None] * positional, **dict.fromkeys(names))
+    except TypeError as error:
+        raise TypeError(f"{getattr(function, '__qualname__', 'function')}(): {error}") from None
+
+
+_cached_bind = lru_cache(maxsize=1000)(_bind)

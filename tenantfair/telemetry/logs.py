@@ -10,6 +10,7 @@ import logging
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partialmethod
 from typing import Any, Final
 
 # The alias and the message prefix of each thread. Not a context variable, because a task runs in an empty
@@ -40,8 +41,30 @@ def log_safely(
         alias, prefix = named
         message = (prefix.replace("%", "%%") if arguments else prefix) + message
         options["extra"] = {"database": alias, **(options.get("extra") or {})}
+    options.setdefault("stacklevel", 2)
     try:
-        logger.log(level, message, *arguments, exc_info=exc_info, stacklevel=2, **options)
+        logger.log(level, message, *arguments, exc_info=exc_info, **options)
     except BaseException:  # code of the host or of a task's exception, which may raise anything
         with suppress(BaseException):
-            logger.log(level, message, *arguments, stacklevel=2, **options)
+            logger.log(level, message, *arguments, **options)
+
+
+class EventLog:
+    """Logs named events with `log_safely()`. Each record has the attribute `event` and the bound `facts`."""
+
+    def __init__(self, logger: logging.Logger, **facts: object) -> None:
+        self._logger = logger
+        self._facts = facts
+
+    def log(
+        self, level: int, event: str, message: str, *arguments: object, exc_info: Any = None, **facts: object
+    ) -> None:
+        """Log one event. `facts` become attributes of the record."""
+        extra = {"event": event, **self._facts, **facts}
+        log_safely(self._logger, level, message, *arguments, exc_info=exc_info, extra=extra, stacklevel=3)
+
+    debug = partialmethod(log, logging.DEBUG)
+    info = partialmethod(log, logging.INFO)
+    warning = partialmethod(log, logging.WARNING)
+    error = partialmethod(log, logging.ERROR)
+    critical = partialmethod(log, logging.CRITICAL)

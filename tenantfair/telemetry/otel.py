@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from tenantfair.logs import log_safely
+from tenantfair.telemetry.logs import log_safely
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context

@@ -1,4 +1,4 @@
-"""JSON that PostgreSQL can hold, and error text that always fits.
+"""Encodes payloads as JSON that PostgreSQL can hold.
 
 Everything a host hands over (arguments, saved state, results, signals) passes through here before it meets
 SQL. The limits are `max_payload_bytes` (UTF-8 bytes of the JSON text) and `max_payload_depth` (nested
@@ -9,22 +9,16 @@ from __future__ import annotations
 
 import json
 import math
-import traceback
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final, NoReturn
 
-from tenantfair.bounded_errors import MAX_FRAMES, bounded
 from tenantfair.conf import Settings, get_settings
 from tenantfair.exceptions import InvalidPayload
 
-ERROR_BYTES: Final = 8192
-_PATH_BYTES: Final = 512
-_CUT: Final = "\n[... cut ...]\n"
 # Longer containers are written piece by piece, which ends early when they are too large.
 _FLAT_ITEMS: Final = 64
-_REPLACEMENT: Final = "\N{REPLACEMENT CHARACTER}"
 
 
 def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
@@ -82,38 +76,6 @@ def require_bounded(value: object, *, what: str) -> None:
 def size_of(text: str) -> int:
     """Return the bytes that the limits count for text returned by `encode`."""
     return len(text) if text.isascii() else len(text.encode())
-
-
-def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
-    """Return `text` without U+0000 and lone surrogates, at most `limit_bytes` of UTF-8 long.
-
-    Longer text keeps its beginning and its end, where the message of a traceback stands.
-    """
-    cut = len(text) > limit_bytes
-    if cut:
-        # A character has at least one byte, so this bounds the work on text of any length.
-        text = text[:limit_bytes] + text[-limit_bytes:]
-    clean = text.replace("\0", _REPLACEMENT).encode("utf-8", "replace")
-    if not cut and len(clean) <= limit_bytes:
-        return clean.decode()
-    room = max(limit_bytes - len(_CUT), 0)
-    head, tail = clean[: room // 2], clean[len(clean) - (room - room // 2) :]
-    return (head.decode("utf-8", "ignore") + _CUT + tail.decode("utf-8", "ignore"))[:limit_bytes]
-
-
-def error_record(exc: BaseException) -> dict[str, str]:
-    """Return what is kept of an exception: its class path and its traceback, storable whatever it holds."""
-    exc = bounded(exc)
-    kind = type(exc)
-    try:
-        found = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)
-        text = "".join(found.format())
-    except Exception:  # the exception's own code runs here; its record must exist all the same
-        text = f"{kind.__name__} (its traceback cannot be formatted)"
-    return {
-        "exception_class_path": safe_error_text(f"{kind.__module__}.{kind.__qualname__}", _PATH_BYTES),
-        "traceback": safe_error_text(text),
-    }
 
 
 def _flat(value: object, max_bytes: int) -> str | None:

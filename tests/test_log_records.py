@@ -23,8 +23,8 @@ from tenantfair.runs import finishing
 from tenantfair.worker import executor
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.executor import Executor
-from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import run_until_idle, store

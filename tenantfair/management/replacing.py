@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from tenantfair.management import exiting
-from tenantfair.worker.watchdog_process import REPLACE_SIGNAL
+from tenantfair.worker.process.watchdog_process import REPLACE_SIGNAL
 
 # What is left of --max-tasks, or "" without it.
 _TASKS_LEFT: Final = "TENANTFAIR_TASKS_LEFT"

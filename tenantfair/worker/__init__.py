@@ -36,9 +36,9 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig
-from tenantfair.worker.memory import resident_bytes
+from tenantfair.worker.process.memory import resident_bytes
+from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.runtimes import Runtimes
-from tenantfair.worker.stopping import StopRequests
 
 __all__ = ["EXIT_DRAINED", "EXIT_FORCED", "EXIT_UNDRAINED", "EXIT_UNFIT", "Worker", "default_worker_id"]
 

@@ -12,9 +12,10 @@ from django.db import Error, InterfaceError, OperationalError
 from tenantfair import policy, schema
 from tenantfair.db import sqlstates
 from tenantfair.telemetry.logs import log_safely
-from tenantfair.worker import preflight, timekeeper
+from tenantfair.worker import preflight
 from tenantfair.worker.backoff import backoff, is_logged
 from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.services import maintenance
 from tenantfair.worker.sessions import WorkerConnections
 
 logger = logging.getLogger("tenantfair.worker")
@@ -52,7 +53,7 @@ class Boot:
             policy.synchronize(self.config.using)
             if is_start:
                 preflight.check_rights(self.config)
-                timekeeper.check_rights(self.config)
+                maintenance.check_rights(self.config)
                 preflight.check_server(self.config)
 
     def start(self) -> None:

@@ -19,19 +19,19 @@ from tenantfair.runs.log_facts import about
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.activity import ActivityLog
 from tenantfair.worker.availability import Availability
-from tenantfair.worker.completer import Completer
 from tenantfair.worker.config import WorkerConfig
-from tenantfair.worker.dispatcher import Dispatcher
-from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLease, HeldLeases
-from tenantfair.worker.limiter import Limiter
-from tenantfair.worker.listener import Listener
+from tenantfair.worker.process.watchdog import Ending, Watchdog
 from tenantfair.worker.recovery import recover
-from tenantfair.worker.reporter import Reporter
+from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.dispatcher import Dispatcher
+from tenantfair.worker.services.heartbeat import Heartbeat
+from tenantfair.worker.services.listener import Listener
+from tenantfair.worker.services.maintenance import Timekeeper
+from tenantfair.worker.services.reporter import Reporter
+from tenantfair.worker.services.timeouts import Limiter
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.shared import Shared
-from tenantfair.worker.timekeeper import Timekeeper
-from tenantfair.worker.watchdog import Ending, Watchdog
 
 logger = logging.getLogger("tenantfair.worker")
 

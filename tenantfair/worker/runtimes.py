@@ -18,7 +18,7 @@ from tenantfair.worker.boot import Boot
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.metrics_server import MetricsServer, open_server
+from tenantfair.worker.process.metrics_server import MetricsServer, open_server
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.shared import Shared
 from tenantfair.worker.threads import ThreadPool

@@ -12,7 +12,7 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.models import AuditEntry, Policy, Run
-from tenantfair.worker import frozen
+from tenantfair.worker.process import frozen
 from tests.certify import scene
 from tests.support.claim_support import LEASE, at
 from tests.support.factories import claimed_lease, lease_of, policy_in_force, run_in, snapshot

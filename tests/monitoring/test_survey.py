@@ -9,7 +9,8 @@ from django.db.models.functions import Now
 from tenantfair import monitoring, policy, runs
 from tenantfair.models import Partition, Run, Survey
 from tenantfair.monitoring import Count, figures, survey
-from tenantfair.worker import Worker, timekeeper
+from tenantfair.worker import Worker
+from tenantfair.worker.services import maintenance
 from tests.support.factories import claim, policy_in_force
 from tests.support.monitoring import add_runs, ago, waits_by_cause
 from tests.support.rows import connect
@@ -162,7 +163,7 @@ def test_a_step_does_not_wait_for_another_workers():
 
 @pytest.mark.django_db(transaction=True)
 def test_a_worker_surveys_and_outlives_a_failed_step(monkeypatch, caplog):
-    monkeypatch.setattr(timekeeper, "_SURVEY_DELAY", 0.01)
+    monkeypatch.setattr(maintenance, "_SURVEY_DELAY", 0.01)
     add_runs("acme", 2, "scheduled")
     Survey.objects.create(current={"unknown": 1})
 
@@ -173,10 +174,10 @@ def test_a_worker_surveys_and_outlives_a_failed_step(monkeypatch, caplog):
 
 
 def test_a_role_without_the_rights_skips_the_survey_and_says_so(monkeypatch, caplog):
-    monkeypatch.setattr(timekeeper, "_SURVEY_DELAY", 0)
+    monkeypatch.setattr(maintenance, "_SURVEY_DELAY", 0)
     caplog.set_level("INFO")
     config = type("Config", (), {"using": "default", "worker_id": "w", "until_idle": False})
-    keeper = timekeeper.Timekeeper(config, None, on_done=None)
+    keeper = maintenance.Timekeeper(config, None, on_done=None)
     with connection.cursor() as cursor:
         cursor.execute("CREATE ROLE tests_no_survey; SET LOCAL ROLE tests_no_survey")
 

@@ -15,9 +15,9 @@ from tenantfair.claim.base import Lease
 from tenantfair.runs import Outcome
 from tenantfair.signals import claim_observed
 from tenantfair.worker import Worker
-from tenantfair.worker.completer import Completer
-from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.threads import ThreadPool
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread

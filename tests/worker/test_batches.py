@@ -14,10 +14,11 @@ from tenantfair import claim, metrics, runs
 from tenantfair.execution import LeaseMonitor
 from tenantfair.models import Run
 from tenantfair.runs import Completed, Outcome, Settlement
-from tenantfair.worker import calls, completer, dispatcher, executor
-from tenantfair.worker.completer import Completer
+from tenantfair.worker import calls, executor
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.leases import HeldLease, HeldLeases
+from tenantfair.worker.services import completer, dispatcher
+from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread

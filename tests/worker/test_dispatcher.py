@@ -63,7 +63,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    monkeypatch.setattr("tenantfair.worker.dispatcher.time", clock)
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher.time", clock)
     return clock
 
 

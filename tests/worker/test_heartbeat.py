@@ -17,12 +17,12 @@ from psycopg import IsolationLevel
 from tenantfair import metrics, runs
 from tenantfair.models import Run
 from tenantfair.runs.holder import extend
-from tenantfair.worker.completer import Completer
-from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLease, HeldLeases
+from tenantfair.worker.process.watchdog import Watchdog
+from tenantfair.worker.process.watchdog_process import cpu_time
+from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.sessions import WorkerConnections
-from tenantfair.worker.watchdog import Watchdog
-from tenantfair.worker.watchdog_process import cpu_time
 from tests.support.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
 from tests.support.rows import sessions
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
@@ -230,7 +230,7 @@ def test_a_heartbeat_goes_on_after_any_error_and_whatever_logging_does(
             raise error
         return extend(leases, **options)
 
-    monkeypatch.setattr("tenantfair.worker.heartbeat.extend", fail_first)
+    monkeypatch.setattr("tenantfair.worker.services.heartbeat.extend", fail_first)
     heartbeat = beating(holdings, interval=0.01)
     with logging_that_raises("tenantfair.worker"):
         ended = in_django_thread(heartbeat.run)

@@ -27,7 +27,7 @@ from tenantfair.db import wakeups
 from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tenantfair.worker import Worker
-from tenantfair.worker.listener import Listener
+from tenantfair.worker.services.listener import Listener
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support import tasks
 from tests.support.domains import scratch_domain
@@ -457,7 +457,7 @@ class Deafness:
             return self._hears(listener, session)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(session.connection, "notifies", lambda **_: iter(()))
-            patch.setattr("tenantfair.worker.listener._TRIAL_SECONDS", 0.1)
+            patch.setattr("tenantfair.worker.services.listener._TRIAL_SECONDS", 0.1)
             return self._hears(listener, session)
 
 
@@ -469,7 +469,7 @@ def deaf(monkeypatch: pytest.MonkeyPatch) -> Deafness:
         return deafness.hears(listener, session)
 
     monkeypatch.setattr(Listener, "_hears", hears)
-    monkeypatch.setattr("tenantfair.worker.listener._DEAF_SECONDS", (0.02, 0.02))
+    monkeypatch.setattr("tenantfair.worker.services.listener._DEAF_SECONDS", (0.02, 0.02))
     return deafness
 
 

@@ -11,7 +11,7 @@ from django.utils import timezone
 from tenantfair import metrics
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import LocalCollector
-from tenantfair.worker.metrics_server import MetricsServer
+from tenantfair.worker.process.metrics_server import MetricsServer
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force, run_in
 from tests.support.scrapes import samples, scrape

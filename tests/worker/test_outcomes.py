@@ -13,7 +13,8 @@ from django.db import OperationalError, connection
 from tenantfair import runs
 from tenantfair.models import Run
 from tenantfair.runs import Completed, Settlement
-from tenantfair.worker import EXIT_DRAINED, Worker, completer
+from tenantfair.worker import EXIT_DRAINED, Worker
+from tenantfair.worker.services import completer
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.rows import sessions
 from tests.support.worker_parts import GATES, NEVER, logging_that_raises, running, store, until

@@ -12,7 +12,8 @@ from tenantfair import __version__, audit, monitoring
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import AuditEntry, Run, WorkerStatus
 from tenantfair.monitoring import activity
-from tenantfair.worker import Worker, reporter
+from tenantfair.worker import Worker
+from tenantfair.worker.services import reporter
 from tests.support.factories import policy_in_force, run_in, worker_status
 from tests.support.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES, run_until_idle, running, until

@@ -21,13 +21,13 @@ from tenantfair import metrics, runs
 from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id, executor
-from tenantfair.worker.completer import Completer
-from tenantfair.worker.dispatcher import Dispatcher
 from tenantfair.worker.executor import Executor
-from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLeases
-from tenantfair.worker.listener import Listener
 from tenantfair.worker.runtime import Runtime
+from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.dispatcher import Dispatcher
+from tenantfair.worker.services.heartbeat import Heartbeat
+from tenantfair.worker.services.listener import Listener
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
 from tests.support.rows import Session, sessions

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tenantfair.models import Run
-from tenantfair.worker.heartbeat import Heartbeat
 from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force
 from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread

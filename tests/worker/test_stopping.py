@@ -13,7 +13,7 @@ from multiprocessing.connection import Connection
 
 import pytest
 
-from tenantfair.worker.stopping import StopRequests
+from tenantfair.worker.process.signals import StopRequests
 from tests.support.threads import LONGEST_WAIT_SECONDS
 
 forking = multiprocessing.get_context("fork")

@@ -12,7 +12,7 @@ from tenantfair import metrics, policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.models import Run
 from tenantfair.worker import Worker
-from tenantfair.worker.dispatcher import Dispatcher
+from tenantfair.worker.services.dispatcher import Dispatcher
 from tests.support.tasks import echo
 from tests.support.worker_parts import NEVER, Bench, run_until_idle, running, until
 

@@ -24,7 +24,7 @@ from tenantfair.management.base import (
     row_limit,
 )
 from tenantfair.management.values import HOUR, duration, integer
-from tenantfair.worker.stopping import StopRequests
+from tenantfair.worker.process.signals import StopRequests
 
 # Nothing was proven, which must not look like a passed certificate.
 EXIT_NOTHING: Final = EXIT_USAGE

@@ -20,8 +20,8 @@ from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
 from tenantfair.management.reloading import Reloader, is_first_start
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
-from tenantfair.worker.child import SupervisorLink
-from tenantfair.worker.supervisor import Supervisor
+from tenantfair.worker.process.child import SupervisorLink
+from tenantfair.worker.process.supervisor import Supervisor
 
 _SWITCH_SECONDS: Final = 0.001
 

@@ -86,7 +86,7 @@ def _after_start() -> None:
 
 
 def _in_heartbeat() -> None:
-    from tenantfair.worker import heartbeat
+    from tenantfair.worker.services import heartbeat
 
     _before(heartbeat, "extend", "in heartbeat", bool)
 

@@ -26,7 +26,7 @@ class Crowd:
     def __init__(self, size: int) -> None:
         from tenantfair.claim.base import Lease
         from tenantfair.signals import claim_observed
-        from tenantfair.worker.dispatcher import Dispatcher
+        from tenantfair.worker.services.dispatcher import Dispatcher
         from tenantfair.worker.sessions import WorkerConnections
         from tests.support.worker_parts import NEVER
 

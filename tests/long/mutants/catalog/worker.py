@@ -12,7 +12,9 @@ MUTANTS = (
     Mutant(
         "heartbeat-loss",
         "A heartbeat that finds a lease lost tells the task.",
-        PythonFunction("tenantfair.worker.heartbeat.Heartbeat._extend", "self._leases.lose(held)", "False"),
+        PythonFunction(
+            "tenantfair.worker.services.heartbeat.Heartbeat._extend", "self._leases.lose(held)", "False"
+        ),
         "worker/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
     ),
     Mutant(

@@ -27,7 +27,7 @@ from typing import Any, Final, NamedTuple
 from tenantfair.claim.base import Lease
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import log_safely
-from tenantfair.worker import watchdog_process
+from tenantfair.worker.process import watchdog_process
 
 logger = logging.getLogger("tenantfair.worker")
 

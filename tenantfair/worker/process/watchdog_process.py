@@ -196,7 +196,7 @@ class _Watch:
             import django  # noqa: PLC0415 - most watchdogs never need it
 
             django.setup()
-            from tenantfair.worker.frozen import settle  # noqa: PLC0415
+            from tenantfair.worker.process.frozen import settle  # noqa: PLC0415
         except Exception as error:  # the host's settings and apps may raise anything
             self._say(f"Django cannot be set up, so runs go on when their leases end: {error!r}")
             return None

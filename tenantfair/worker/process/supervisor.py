@@ -27,9 +27,9 @@ from tenantfair.metrics.store import Key, export
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.child import VARIABLE, Report
-from tenantfair.worker.metrics_server import open_server
-from tenantfair.worker.stopping import StopRequests
+from tenantfair.worker.process.child import VARIABLE, Report
+from tenantfair.worker.process.metrics_server import open_server
+from tenantfair.worker.process.signals import StopRequests
 
 logger = logging.getLogger("tenantfair.worker")
 

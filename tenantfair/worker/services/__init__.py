@@ -1,0 +1,1 @@
+"""The threads that serve one database. Each is a `Service`."""

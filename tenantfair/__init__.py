@@ -1,9 +1,16 @@
 """Durable background runs in PostgreSQL with exact per-tenant caps and bounded fair rotation.
 
-Public modules: `backend`, `tenants`, `middleware`, `runs`, `policy`, `execution`, `claim`, `worker`,
-`doctor`, `certify`, `metrics`, `signals`, `exceptions`, `testing`, `models`, `admin`. Import them by name
-(`from tenantfair import runs`). They are not imported here, because Django imports this package before its
-app registry is ready.
+The public modules:
+
+- Tasks: `backend`, `compat`, `tenants`, `middleware`, `execution`, `signals`, `exceptions`, `testing`.
+- Runs and limits: `runs`, `policy`, `models`.
+- Workers: `worker`, `claim`.
+- Operations: `admin`, `audit`, `leases`, `moving`, `doctor`, `certify`.
+- Monitoring: `metrics`, `monitoring`, `monitoring.prometheus`.
+- Integrations: `contrib.django_tenants`, `contrib.sentry`.
+
+Import them by name (`from tenantfair import runs`). They are not imported here, because Django imports this
+package before its app registry is ready.
 """
 
-__version__ = "0.1.0"
+__version__ = "0.3.0"

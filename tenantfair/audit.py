@@ -11,17 +11,16 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Final
 
-from django.db import connections
 from django.db.models import Func, TextField
 
-from tenantfair.db.transactions import read_committed
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import AuditEntry
-from tenantfair.sql import load
 
 __all__ = ["acting_as"]
 
 _LONGEST_ACTOR: Final = 255
+_ACTOR: Final = Func(function="tenantfair_actor", output_field=TextField())
 _actor: Final[ContextVar[str]] = ContextVar("tenantfair_actor", default="")
 
 
@@ -61,19 +60,13 @@ def as_actor(name: str) -> str:
 def attributed(using: str) -> Iterator[None]:
     """Open an atomic block whose changes the database records as those of the current actor."""
     actor = _actor.get()
-    with read_committed(using):
-        previous = _set_actor(using, actor) if actor else None
+    database = Database(using)
+    with database.read_committed():
+        previous = database.value("set_actor", [actor]) if actor else None
         yield
         if previous is not None:
             # The caller's transaction may go on.
-            _set_actor(using, previous)
-
-
-def _set_actor(using: str, actor: str) -> str:
-    """Name the transaction's actor, and return the name that it had."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(load("set_actor"), [actor])
-        return str(cursor.fetchone()[0])
+            database.execute("set_actor", [previous])
 
 
 def record(
@@ -87,7 +80,7 @@ def record(
     """Write one entry for the current actor. `before` and `after` must hold no payload."""
     with attributed(using):
         entry = AuditEntry.objects.using(using).create(
-            actor=Func(function="tenantfair_actor", output_field=TextField()),
+            actor=_ACTOR,
             action=action,
             scope_key=scope_key,
             before=dict(before or {}),
@@ -101,9 +94,8 @@ def record_each(
     action: str, changes: Iterable[tuple[str, Mapping[str, Any], Mapping[str, Any]]], *, using: str
 ) -> None:
     """Write one entry for each (scope key, before, after), in one statement."""
-    actor = Func(function="tenantfair_actor", output_field=TextField())
     with attributed(using):
         AuditEntry.objects.using(using).bulk_create(
-            AuditEntry(actor=actor, action=action, scope_key=scope_key, before=before, after=after)
+            AuditEntry(actor=_ACTOR, action=action, scope_key=scope_key, before=before, after=after)
             for scope_key, before, after in changes
         )

@@ -51,6 +51,7 @@ from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_ar
 from tenantfair.core.values import supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
+from tenantfair.quantities import is_integer
 from tenantfair.tenant_task import TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
@@ -82,7 +83,7 @@ _schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Options:
-    """OPTIONS of one alias, checked."""
+    """The validated OPTIONS of one entry of TASKS."""
 
     tenant: Callable[[], TenantKey | Tenantless | None] | None = None
     retry_limit: int | None = None
@@ -107,7 +108,7 @@ class Options:
             raise InvalidTaskBackend(
                 f"{where}['tenant'] must be a callable or its dotted path, not {tenant!r}"
             )
-        if limit is not None and (type(limit) is not int or not 0 <= limit <= MAX_RETRY_LIMIT):
+        if limit is not None and not is_integer(limit, 0, MAX_RETRY_LIMIT):
             raise InvalidTaskBackend(
                 f"{where}['retry_limit'] must be an integer in 0..{MAX_RETRY_LIMIT}, not {limit!r}"
             )
@@ -130,7 +131,7 @@ class TenantFairBackend(BaseTaskBackend):
         return supports_priorities()
 
     def validate_task(self, task: AnyTask) -> None:
-        """As Django's, and `run_after` may also be a timedelta, counted from the enqueue."""
+        """Validate a task as Django does. `run_after` may also be a timedelta, counted from the enqueue."""
         try:
             task_priority(task)
         except InvalidRun as error:
@@ -173,8 +174,7 @@ class TenantFairBackend(BaseTaskBackend):
         if not is_new:
             with suppress(RunNotFound):  # finished and pruned in this moment
                 view = runs.get(run_id, using=self._checked.database)
-                found = _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
-                return cast("TaskResult[P, R]", found)
+                return cast("TaskResult[P, R]", _result(task, view))
             return result
         signals.task_enqueued.send_robust(sender=type(self), task_result=result)
         return result
@@ -195,7 +195,7 @@ class TenantFairBackend(BaseTaskBackend):
             task = resolve(view.task_path, view.backend)
         except UnknownTask as error:
             raise TaskResultMismatch(error.reason) from error
-        return _result(copy_task(task, queue_name=view.queue_name, priority=view.priority), view)
+        return _result(task, view)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return what is wrong with this backend's settings, without asking the database."""
@@ -210,10 +210,10 @@ class TenantFairBackend(BaseTaskBackend):
 
     def default_tenant(self) -> TenantKey | Tenantless | None:
         """Return the tenant of a run whose task is not bound to one, or None."""
-        found = chosen_tenant() or self._entered_schema() or current_tenant()
-        if found is None and self._checked.tenant is not None:
+        tenant = chosen_tenant() or self._entered_schema() or current_tenant()
+        if tenant is None and self._checked.tenant is not None:
             return self._checked.tenant()
-        return found
+        return tenant
 
     def attempt_context(self, tenant_id: str | None) -> AbstractContextManager[None]:
         """Return the context manager that a worker enters around an attempt and its signals."""
@@ -227,7 +227,7 @@ class TenantFairBackend(BaseTaskBackend):
 
     @cached_property
     def run_defaults(self) -> RunDefaults:
-        """What OPTIONS say of every run of this alias, however it is enqueued."""
+        """The OPTIONS that apply to every run of this backend, also when `runs.enqueue()` creates it."""
         from tenantfair.runs.new import RunDefaults
 
         return RunDefaults(database=self._checked.database, retry_limit=self._checked.retry_limit)
@@ -237,12 +237,12 @@ class TenantFairBackend(BaseTaskBackend):
         return Options.of(self.options, self.alias)
 
     def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless | None:
-        """Return whose run this will be; `InvalidTask` where there is no tenant and tenants are required."""
-        found = getattr(task, "tenant", None)
-        if found is None:
-            found = self.default_tenant()
-        if found is not None and found != "":
-            return found
+        """Return the tenant of a new run. Raises `InvalidTask` if one is required and there is none."""
+        tenant = getattr(task, "tenant", None)
+        if tenant is None:
+            tenant = self.default_tenant()
+        if tenant is not None and tenant != "":
+            return tenant
         if get_settings().tenant_mode == "required":
             raise InvalidTask(
                 f"no tenant for {task.module_path}: bind one by for_tenant(task, key) or `with tenant(key):`,"
@@ -268,7 +268,7 @@ class TenantFairBackend(BaseTaskBackend):
         return None
 
     def _queued(self, task: Task[P, R], args: list[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
-        """Return the result that describes a run before it exists; `TypeError` as the framework raises it."""
+        """Return the result of a run that is not stored yet. The framework's `TypeError` passes through."""
         try:
             # The framework copies the arguments whole, however large they are.
             payloads.require_bounded(args, what="args")
@@ -292,7 +292,7 @@ class TenantFairBackend(BaseTaskBackend):
         except RecursionError:
             raise InvalidPayload("the arguments are nested too deep") from None
         except ValueError as error:
-            # As for bytes that are no text.
+            # For example, bytes that are not UTF-8.
             raise InvalidPayload(f"the arguments are no JSON: {error}") from error
 
 
@@ -300,7 +300,7 @@ def _result(task: AnyTask, view: RunView) -> AnyTaskResult:
     from tenantfair.execution import change, task_errors
 
     result = TaskResult(
-        task=task,
+        task=copy_task(task, queue_name=view.queue_name, priority=view.priority),
         id=str(view.run_id),
         status=_STATUS.get(view.state, TaskResultStatus.READY),
         enqueued_at=view.enqueued_at,

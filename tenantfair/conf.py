@@ -1,23 +1,24 @@
-"""`settings.TENANTFAIR`, read late and validated in one place.
+"""Reads and validates `settings.TENANTFAIR`.
 
-`get_settings()` raises `ConfigurationError` naming the key and the remedy; `tenantfair.checks` turns the
-same messages into system checks. Values that hold for the whole domain (caps, share, rate, lease, attempts)
-are only *asked for* here: a worker start writes them to the policy row, and the row is what claims obey.
+`get_settings()` raises `ConfigurationError`, which names the key and the remedy. The system checks report the
+same messages. Claims do not read the values that hold for a whole domain (caps, share, rate, lease, attempts)
+from here: a starting worker writes them to the policy row, and claims read that row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from copy import deepcopy
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Literal
+from functools import partial
+from typing import Any, Final, Literal, get_args
 
 from django.conf import settings as django_settings
 from django.db import DEFAULT_DB_ALIAS
 
 from tenantfair.exceptions import ConfigurationError, InvalidOption
-from tenantfair.quantities import MAX_BURST, RATE_FORM, parse_rate
+from tenantfair.quantities import MAX_BURST, RATE_FORM, as_seconds, is_integer, parse_rate
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
@@ -77,136 +78,6 @@ class Settings:
         return self.heartbeat_interval if self.heartbeat_interval is not None else self.lease_seconds / 4
 
 
-def _refused(name: str, wanted: str, value: object, if_text: str) -> ConfigurationError:
-    """Return the error for a wrong value. Text often comes from the environment, so it gets a remedy."""
-    remedy = f". This is text; {if_text}" if isinstance(value, str) else ""
-    return ConfigurationError(f"{SETTING}[{name!r}] must be {wanted}, not {value!r}{remedy}")
-
-
-def _integer(name: str, value: object, low: int, high: int) -> int:
-    if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-        wanted = f"an integer{' (an int, not a float)' if isinstance(value, float) else ''} in {low}..{high}"
-        raise _refused(name, wanted, value, "convert it with int(), or leave the key out if it is empty")
-    return value
-
-
-def _seconds(name: str, value: object, low: float, high: float) -> float:
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not low <= seconds <= high:
-        wanted = f"a number of seconds in {low}..{high}"
-        raise _refused(name, wanted, value, "convert it with float(), or give a timedelta")
-    return float(seconds)
-
-
-def _choice(name: str, value: object, choices: tuple[str, ...]) -> Any:
-    if value not in choices:
-        raise ConfigurationError(f"{SETTING}[{name!r}] must be one of {', '.join(choices)}, not {value!r}")
-    return value
-
-
-def _alias(name: str, value: object) -> str:
-    if not isinstance(value, str) or value not in django_settings.DATABASES:
-        raise ConfigurationError(f"{SETTING}[{name!r}] must name a key of DATABASES, not {value!r}")
-    return value
-
-
-def _databases(values: dict[str, Any]) -> None:
-    """Validate DATABASES and DATABASE_FOR_TENANT in `values`, and choose DATABASE among them."""
-    listed, path = values.pop("databases", None), values.get("database_for_tenant")
-    if path is not None and not isinstance(path, str):
-        raise ConfigurationError(f"{SETTING}['DATABASE_FOR_TENANT'] must be a dotted path, not {path!r}")
-    if listed is None:
-        if path is not None:
-            raise ConfigurationError(
-                f"{SETTING}['DATABASE_FOR_TENANT'] needs {SETTING}['DATABASES'], a list of aliases"
-            )
-        return
-    if not isinstance(listed, (list, tuple)) or not listed:
-        raise _refused("DATABASES", "a list of aliases", listed, 'make a list of it with text.split(",")')
-    aliases = values["databases"] = tuple(_alias("DATABASES", alias) for alias in listed)
-    if len(set(aliases)) < len(aliases):
-        raise ConfigurationError(f"{SETTING}['DATABASES'] names an alias twice: {listed!r}")
-    first = values.setdefault("database", DEFAULT_DB_ALIAS if DEFAULT_DB_ALIAS in aliases else aliases[0])
-    if first not in aliases:
-        raise ConfigurationError(f"{SETTING}['DATABASE'] = {first!r} must be in {SETTING}['DATABASES']")
-
-
-def _boolean(name: str, value: object) -> bool:
-    if not isinstance(value, bool):
-        raise _refused(name, "True or False", value, 'compare it, as in text.lower() == "true"')
-    return value
-
-
-def _modules(name: str, value: object) -> tuple[str, ...]:
-    if (
-        isinstance(value, str)
-        or not isinstance(value, (list, tuple))
-        or not all(isinstance(v, str) for v in value)
-    ):
-        raise _refused(name, "a list of module names", value, 'make a list of it with text.split(",")')
-    return tuple(value)
-
-
-def is_queue_name(value: object) -> bool:
-    """Return whether `value` is text that PostgreSQL can store as the name of a queue."""
-    if not isinstance(value, str) or not value:
-        return False
-    return not any(char == "\0" or "\ud800" <= char <= "\udfff" for char in value)
-
-
-def _queue_caps(value: object) -> dict[str, int]:
-    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
-        wanted = 'a dictionary of queue names and caps, such as {"imports": 3}'
-        raise _refused("QUEUE_CAPS", wanted, value, "convert it with json.loads()")
-    for queue, cap in value.items():
-        if isinstance(cap, bool) or not isinstance(cap, int) or not 1 <= cap <= MAX_CAP:
-            wanted = f"an integer in 1..{MAX_CAP} for the queue {queue!r}"
-            raise _refused("QUEUE_CAPS", wanted, cap, "convert it with int()")
-    return dict(value)
-
-
-def _periodic(value: object) -> dict[str, Any]:
-    if not isinstance(value, Mapping):
-        # Without the value, which holds the arguments of tasks.
-        raise ConfigurationError(
-            f"{SETTING}['PERIODIC'] must be a dictionary of names and entries, not a {type(value).__name__}"
-        )
-    return dict(value)
-
-
-def _retention(value: object) -> dict[str, float]:
-    if not isinstance(value, Mapping) or not value.keys() <= {"completed", "failed", "cancelled"}:
-        wanted = "a dictionary with an age for any of 'completed', 'failed' and 'cancelled'"
-        raise _refused("RETENTION", wanted, value, "convert it with json.loads()")
-    return {
-        state: _seconds("RETENTION", age, 0, _LONGEST_RETENTION)
-        for state, age in value.items()
-        if age is not None
-    }
-
-
-def _scheduling(values: dict[str, Any]) -> dict[str, Any]:
-    """Take the scheduling settings out of `values`, and return those that differ from their defaults."""
-    found: dict[str, Any] = {}
-    if _choice("SHARE", values.pop("share", "starts"), ("starts", "slots")) == "slots":
-        found["share"] = "slots"
-    if (rate := values.pop("default_rate", None)) is not None:
-        try:
-            found["default_rate"] = parse_rate(rate).text
-        except InvalidOption:
-            raise ConfigurationError(f"{SETTING}['DEFAULT_RATE'] must be {RATE_FORM}, not {rate!r}") from None
-    if (burst := values.pop("default_burst", None)) is not None:
-        found["default_burst"] = _integer("DEFAULT_BURST", burst, 1, MAX_BURST)
-    if (caps := values.pop("queue_caps", None)) is not None and (caps := _queue_caps(caps)):
-        found["queue_caps"] = caps
-    if found and values["engine"] == "legacy":
-        raise ConfigurationError(
-            f"{SETTING}[{next(iter(found)).upper()!r}] has no effect with the legacy engine."
-            " Remove it, or set 'ENGINE': 'tenant_fair'"
-        )
-    return found
-
-
 @dataclass(frozen=True, slots=True)
 class _Reading:
     """The raw settings, a private copy of them, and their validated form."""
@@ -222,9 +93,9 @@ _last: _Reading | None = None
 
 
 def get_settings() -> Settings:
-    """Return the settings in force now; every call reads them again, so `override_settings` works.
+    """Return the current settings. Every call reads them again, so `override_settings` works.
 
-    They are validated again only when they have changed: an enqueue asks several times.
+    They are validated again only when they have changed, because each enqueue calls this several times.
     """
     global _last  # noqa: PLW0603 - replaced whole, so threads see an old or a new one
     raw, last = getattr(django_settings, SETTING, {}), _last
@@ -239,87 +110,206 @@ def get_settings() -> Settings:
     return settings
 
 
-def _validated(raw: object) -> Settings:
-    if not isinstance(raw, dict):
-        raise ConfigurationError(f"{SETTING} must be a dictionary, not {raw!r}")
-    known = {each.name.upper() for each in fields(Settings)}
-    unknown = sorted(str(key) for key in raw if key not in known)
-    if unknown:
-        raise ConfigurationError(
-            f"{SETTING} has unknown keys: {', '.join(unknown)}. Known: {', '.join(sorted(known))}"
-        )
-    values: dict[str, Any] = {key.lower(): value for key, value in raw.items()}
-    mode = values["tenant_mode"] = _choice(
-        "TENANT_MODE", values.get("tenant_mode", "required"), ("required", "none")
-    )
-    default_engine = "tenant_fair" if mode == "required" else "legacy"
-    engine = values["engine"] = _choice(
-        "ENGINE", values.get("engine", default_engine), ("tenant_fair", "legacy")
-    )
-    _choice("CLAIM_COMMITS", values.get("claim_commits", "synchronous"), ("synchronous", "asynchronous"))
-    _choice("LEASE_RECOVERY", values.get("lease_recovery", "automatic"), ("automatic", "manual"))
-    if mode == "required" and engine != "tenant_fair":
-        raise ConfigurationError(
-            f"{SETTING}['ENGINE'] = {engine!r} knows no tenants; TENANT_MODE 'required' needs 'tenant_fair'"
-        )
-    if values.get("default_max_active_runs") is not None:
-        _integer("DEFAULT_MAX_ACTIVE_RUNS", values["default_max_active_runs"], 1, MAX_CAP)
-    lease = values.get("lease_seconds")
-    if isinstance(lease, timedelta) and not lease.microseconds:
-        values["lease_seconds"] = int(lease.total_seconds())
-    for name, low, high in (
-        ("CONCURRENCY", 1, 1000),
-        ("LEASE_SECONDS", 1, 86_400),
-        ("MAX_ATTEMPTS", 1, 32_767),
-        ("RETRY_LIMIT", 0, 32_767),
-        ("MAX_PAYLOAD_BYTES", 2, 64 * 1024 * 1024),
-        ("MAX_PAYLOAD_DEPTH", 1, 256),
-    ):
-        if name.lower() in values:
-            _integer(name, values[name.lower()], low, high)
-    if values.get("default_timeout") is not None:
-        values["default_timeout"] = _seconds("DEFAULT_TIMEOUT", values["default_timeout"], 0.001, 31_536_000)
-    for name, lowest, highest in (
-        ("POLL_INTERVAL", 0.01, 3600.0),
-        ("DRAIN_TIMEOUT", 0.0, 86_400.0),
-        ("STOP_GRACE", 0.1, 86_400.0),
-    ):
-        if name.lower() in values:
-            values[name.lower()] = _seconds(name, values[name.lower()], lowest, highest)
-    if values.get("heartbeat_interval") is not None:
-        values["heartbeat_interval"] = _seconds(
-            "HEARTBEAT_INTERVAL", values["heartbeat_interval"], 0.01, 28_800.0
-        )
-    for name in ("DATABASE", "LISTEN_DATABASE"):
-        # None is valid only for the second.
-        if values.get(name.lower()) is not None or (name == "DATABASE" and name.lower() in values):
-            _alias(name, values[name.lower()])
-    _databases(values)
-    for name in ("LISTEN", "LOG_TENANTS"):
-        if name.lower() in values:
-            _boolean(name, values[name.lower()])
-    if values.get("task_modules") is not None:
-        values["task_modules"] = _modules("TASK_MODULES", values["task_modules"])
-    if values.get("tenant_from_request") is not None and not isinstance(values["tenant_from_request"], str):
-        raise ConfigurationError(
-            f"{SETTING}['TENANT_FROM_REQUEST'] must be a dotted path, not {values['tenant_from_request']!r}"
-        )
-    for name, validate in (("periodic", _periodic), ("retention", _retention)):
-        values[name] = {} if values.get(name) is None else validate(values[name])
-    scheduling = _scheduling(values)
-    found = Settings(**values, **scheduling)
-    if found.heartbeat_seconds * 3 >= found.lease_seconds:
-        raise ConfigurationError(
-            f"{SETTING}['LEASE_SECONDS'] = {found.lease_seconds} must be more than three heartbeats"
-            f" ({found.heartbeat_seconds:g} s each)"
-        )
-    return found
-
-
-def require_default_cap(found: Settings) -> int:
-    """Return the configured default cap; `ConfigurationError` with the line to paste when there is none."""
-    if found.default_max_active_runs is None:
+def require_default_cap(settings: Settings) -> int:
+    """Return the configured default cap, or raise `ConfigurationError` with the line to add."""
+    if settings.default_max_active_runs is None:
         raise ConfigurationError(
             f'no default cap is configured. Add to settings: {SETTING} = {{"DEFAULT_MAX_ACTIVE_RUNS": 4}}'
         )
-    return found.default_max_active_runs
+    return settings.default_max_active_runs
+
+
+def is_queue_name(value: object) -> bool:
+    """Return whether `value` is text that PostgreSQL can store as the name of a queue."""
+    if not isinstance(value, str) or not value:
+        return False
+    return not any(char == "\0" or "\ud800" <= char <= "\udfff" for char in value)
+
+
+def _validated(raw: object) -> Settings:
+    if not isinstance(raw, dict):
+        raise ConfigurationError(f"{SETTING} must be a dictionary, not {raw!r}")
+    if unknown := sorted(str(key) for key in raw if key not in _RULES):
+        raise ConfigurationError(
+            f"{SETTING} has unknown keys: {', '.join(unknown)}. Known: {', '.join(sorted(_RULES))}"
+        )
+    values = {
+        key.lower(): rule(key, raw[key])
+        for key, rule in _RULES.items()
+        if key in raw and not (raw[key] is None and key in _OPTIONAL)
+    }
+    if values.get("tenant_mode") == "none":
+        values.setdefault("engine", "legacy")
+    if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
+        values.setdefault("database", aliases[0])
+    settings = Settings(**values)
+    _check_combination(settings)
+    return settings
+
+
+def _check_combination(settings: Settings) -> None:
+    """Raise `ConfigurationError` if values that are valid by themselves contradict each other."""
+    if settings.engine == "legacy":
+        if settings.tenant_mode == "required":
+            raise ConfigurationError(
+                f"{SETTING}['ENGINE'] = 'legacy' knows no tenants; TENANT_MODE 'required' needs 'tenant_fair'"
+            )
+        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS"):
+            if getattr(settings, key.lower()) != getattr(Settings(), key.lower()):
+                raise ConfigurationError(
+                    f"{SETTING}[{key!r}] has no effect with the legacy engine."
+                    " Remove it, or set 'ENGINE': 'tenant_fair'"
+                )
+    if settings.databases is None and settings.database_for_tenant is not None:
+        raise ConfigurationError(
+            f"{SETTING}['DATABASE_FOR_TENANT'] needs {SETTING}['DATABASES'], a list of aliases"
+        )
+    if settings.databases is not None and settings.database not in settings.databases:
+        raise ConfigurationError(
+            f"{SETTING}['DATABASE'] = {settings.database!r} must be in {SETTING}['DATABASES']"
+        )
+    if settings.heartbeat_seconds * 3 >= settings.lease_seconds:
+        raise ConfigurationError(
+            f"{SETTING}['LEASE_SECONDS'] = {settings.lease_seconds} must be more than three heartbeats"
+            f" ({settings.heartbeat_seconds:g} s each)"
+        )
+
+
+# A rule takes a key and its value. It returns the value as `Settings` holds it, or raises.
+
+
+def _refused(key: str, wanted: str, value: object, if_text: str = "") -> ConfigurationError:
+    """Return the error for a wrong value. Text often comes from the environment, so it gets a remedy."""
+    remedy = f". This is text; {if_text}" if if_text and isinstance(value, str) else ""
+    return ConfigurationError(f"{SETTING}[{key!r}] must be {wanted}, not {value!r}{remedy}")
+
+
+def _integer(low: int, high: int, key: str, value: object) -> int:
+    if not is_integer(value, low, high):
+        wanted = f"an integer{' (an int, not a float)' if isinstance(value, float) else ''} in {low}..{high}"
+        raise _refused(key, wanted, value, "convert it with int(), or leave the key out if it is empty")
+    return value
+
+
+def _seconds(low: float, high: float, key: str, value: object) -> float:
+    if (seconds := as_seconds(value, low, high)) is None:
+        wanted = f"a number of seconds in {low}..{high}"
+        raise _refused(key, wanted, value, "convert it with float(), or give a timedelta")
+    return seconds
+
+
+def _lease(key: str, value: object) -> int:
+    if isinstance(value, timedelta) and not value.microseconds:
+        value = int(value.total_seconds())
+    return _integer(1, 86_400, key, value)
+
+
+def _choice(literal: object, key: str, value: object) -> object:
+    if value not in get_args(literal):
+        raise _refused(key, f"one of {', '.join(get_args(literal))}", value)
+    return value
+
+
+def _boolean(key: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise _refused(key, "True or False", value, 'compare it, as in text.lower() == "true"')
+    return value
+
+
+def _path(key: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise _refused(key, "a dotted path", value)
+    return value
+
+
+def _modules(key: str, value: object) -> tuple[str, ...]:
+    if not isinstance(value, list | tuple) or not all(isinstance(name, str) for name in value):
+        raise _refused(key, "a list of module names", value, 'make a list of it with text.split(",")')
+    return tuple(value)
+
+
+def _alias(key: str, value: object) -> str:
+    if not isinstance(value, str) or value not in django_settings.DATABASES:
+        raise ConfigurationError(f"{SETTING}[{key!r}] must name a key of DATABASES, not {value!r}")
+    return value
+
+
+def _aliases(key: str, value: object) -> tuple[str, ...]:
+    if not isinstance(value, list | tuple) or not value:
+        raise _refused(key, "a list of aliases", value, 'make a list of it with text.split(",")')
+    aliases = tuple(_alias(key, alias) for alias in value)
+    if len(set(aliases)) < len(aliases):
+        raise ConfigurationError(f"{SETTING}[{key!r}] names an alias twice: {value!r}")
+    return aliases
+
+
+def _rate(key: str, value: object) -> str:
+    try:
+        return parse_rate(value).text
+    except InvalidOption:
+        raise _refused(key, RATE_FORM, value) from None
+
+
+def _queue_caps(key: str, value: object) -> dict[str, int]:
+    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
+        wanted = 'a dictionary of queue names and caps, such as {"imports": 3}'
+        raise _refused(key, wanted, value, "convert it with json.loads()")
+    for queue, cap in value.items():
+        if not is_integer(cap, 1, MAX_CAP):
+            wanted = f"an integer in 1..{MAX_CAP} for the queue {queue!r}"
+            raise _refused(key, wanted, cap, "convert it with int()")
+    return dict(value)
+
+
+def _periodic(key: str, value: object) -> dict[str, Any]:
+    if not isinstance(value, Mapping):
+        # The message leaves the value out, because it holds the arguments of tasks.
+        raise ConfigurationError(
+            f"{SETTING}[{key!r}] must be a dictionary of names and entries, not a {type(value).__name__}"
+        )
+    return dict(value)
+
+
+def _retention(key: str, value: object) -> dict[str, float]:
+    if not isinstance(value, Mapping) or not value.keys() <= {"completed", "failed", "cancelled"}:
+        wanted = "a dictionary with an age for any of 'completed', 'failed' and 'cancelled'"
+        raise _refused(key, wanted, value, "convert it with json.loads()")
+    return {
+        state: _seconds(0, _LONGEST_RETENTION, key, age) for state, age in value.items() if age is not None
+    }
+
+
+_RULES: Final[dict[str, Callable[[str, object], Any]]] = {
+    "TENANT_MODE": partial(_choice, TenantMode),
+    "ENGINE": partial(_choice, EngineName),
+    "CLAIM_COMMITS": partial(_choice, ClaimCommits),
+    "LEASE_RECOVERY": partial(_choice, LeaseRecovery),
+    "SHARE": partial(_choice, Share),
+    "DEFAULT_MAX_ACTIVE_RUNS": partial(_integer, 1, MAX_CAP),
+    "DEFAULT_RATE": _rate,
+    "DEFAULT_BURST": partial(_integer, 1, MAX_BURST),
+    "QUEUE_CAPS": _queue_caps,
+    "CONCURRENCY": partial(_integer, 1, 1000),
+    "LEASE_SECONDS": _lease,
+    "MAX_ATTEMPTS": partial(_integer, 1, 32_767),
+    "RETRY_LIMIT": partial(_integer, 0, 32_767),
+    "MAX_PAYLOAD_BYTES": partial(_integer, 2, 64 * 1024 * 1024),
+    "MAX_PAYLOAD_DEPTH": partial(_integer, 1, 256),
+    "DEFAULT_TIMEOUT": partial(_seconds, 0.001, 31_536_000),
+    "POLL_INTERVAL": partial(_seconds, 0.01, 3600.0),
+    "DRAIN_TIMEOUT": partial(_seconds, 0.0, 86_400.0),
+    "STOP_GRACE": partial(_seconds, 0.1, 86_400.0),
+    "HEARTBEAT_INTERVAL": partial(_seconds, 0.01, 28_800.0),
+    "DATABASE": _alias,
+    "DATABASES": _aliases,
+    "DATABASE_FOR_TENANT": _path,
+    "LISTEN": _boolean,
+    "LISTEN_DATABASE": _alias,
+    "LOG_TENANTS": _boolean,
+    "TASK_MODULES": _modules,
+    "TENANT_FROM_REQUEST": _path,
+    "PERIODIC": _periodic,
+    "RETENTION": _retention,
+}
+# The keys for which None means "not set": those whose default is None or empty.
+_OPTIONAL: Final = {key for key in _RULES if getattr(Settings(), key.lower()) in (None, {})}

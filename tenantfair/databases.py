@@ -33,10 +33,10 @@ _failed_at: Final[dict[str, float]] = {}
 
 
 class InTransit(RunBusy):
-    """An action of `search()` met a run that a move has frozen. A reader passes what it `found` there."""
+    """An action of `search()` met a run that a move has frozen. A reader passes what it read as `copy`."""
 
-    def __init__(self, run_id: UUID, found: Any = None) -> None:
-        self.found = found
+    def __init__(self, run_id: UUID, copy: Any = None) -> None:
+        self.copy = copy
         super().__init__(run_id)
 
 
@@ -98,18 +98,18 @@ def for_tenant(scope_key: str | None, using: str | None = None) -> str:
 def load_map(path: str) -> Callable[[str], object]:
     """Import the callable that `DATABASE_FOR_TENANT` names, or raise `ConfigurationError`."""
     try:
-        found: Callable[[str], object] = import_string(path)
+        function: Callable[[str], object] = import_string(path)
     except ImportError as error:
         raise ConfigurationError(f"{SETTING}['DATABASE_FOR_TENANT'] cannot be imported: {error}") from error
-    if not callable(found) or iscoroutinefunction(found):
+    if not callable(function) or iscoroutinefunction(function):
         raise ConfigurationError(f"{SETTING}['DATABASE_FOR_TENANT'] must name a synchronous callable")
-    return found
+    return function
 
 
 def search(action: Callable[[str], T], using: str | None = None) -> T:
     """Return what `action` returns on the first database where it does not raise `RunNotFound`.
 
-    A database that does not answer is passed over, and asked last in later searches. If no other has the run,
+    A database that does not answer is skipped, and asked last in later searches. If no other has the run,
     its error is raised, because the run may be there. A frozen copy counts only if no database has another:
     it can be read, and a write to it raises `RunBusy`.
     """
@@ -121,7 +121,7 @@ def search(action: Callable[[str], T], using: str | None = None) -> T:
         if isinstance(errors.get(alias), Error):
             continue
         try:
-            found = action(alias)
+            answer = action(alias)
         except InTransit as error:
             frozen = error
         except RunNotFound as error:
@@ -132,19 +132,19 @@ def search(action: Callable[[str], T], using: str | None = None) -> T:
             errors[alias], _failed_at[alias] = error, time.monotonic()
         else:
             _failed_at.pop(alias, None)
-            return found
+            return answer
     if frozen is None or any(isinstance(error, Error) for error in errors.values()):
         raise max(errors.values(), key=lambda error: isinstance(error, Error))
-    if frozen.found is None:
+    if frozen.copy is None:
         raise frozen
-    return cast(T, frozen.found)
+    return cast(T, frozen.copy)
 
 
 def on_each(action: Callable[[str], T], using: str | None = None) -> dict[str, T]:
     """Call `action` with each alias in turn, and return the results by alias.
 
-    With several databases, one that does not answer keeps no other from its turn: `DatabasesUnavailable` is
-    raised at the end. Any other error ends the loop.
+    With several databases, one that does not answer is skipped, and `DatabasesUnavailable` is raised at
+    the end. Any other error ends the loop.
     """
     return on_these(action, aliases(using))
 

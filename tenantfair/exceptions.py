@@ -205,8 +205,8 @@ class StaleVersion(TenantFairError):
     def __init__(self, expected: int, actual: int | None) -> None:
         self.expected = expected
         self.actual = actual
-        found = "there is no such row" if actual is None else f"found {actual}"
-        super().__init__(f"expected version {expected}, {found}")
+        stored = "there is no such row" if actual is None else f"found {actual}"
+        super().__init__(f"expected version {expected}, {stored}")
 
 
 class DoNotRetry(TenantFairError):

@@ -1,4 +1,4 @@
-"""The tenant of a request, current while its view runs."""
+"""Makes the tenant of a request current while its view runs."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ class TenantMiddleware:
             return self.get_response(request)
 
     async def _answer(self, request: HttpRequest) -> HttpResponseBase:
-        found = await sync_to_async(self.tenant_of, thread_sensitive=True)(request)
-        with _current(found):
+        tenant_id = await sync_to_async(self.tenant_of, thread_sensitive=True)(request)
+        with _current(tenant_id):
             return await cast("Awaitable[HttpResponseBase]", self.get_response(request))
 
 
 def _current(tenant_id: object) -> AbstractContextManager[None]:
-    """Return the block in which `tenant_id` is current; `BadRequest` when it cannot name a tenant."""
+    """Return a context manager that makes `tenant_id` current. Raises `BadRequest` if it is invalid."""
     if tenant_id is None:
         return nullcontext()
     try:

@@ -2,7 +2,7 @@
 
 | signal           | sent when                                         | sender                        |
 |------------------|---------------------------------------------------|-------------------------------|
-| `claim_observed` | a claim call has ended, whatever came of it       | the class of the engine       |
+| `claim_observed` | a claim call has ended, with any result           | the class of the engine       |
 | `cap_changed`    | a changed cap has been committed                  | `Policy` or `Partition`       |
 
 `claim_observed` carries aggregates only, never a tenant, scope, run, task path, cursor or token:

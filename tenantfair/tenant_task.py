@@ -73,8 +73,8 @@ class TenantTask(AnyTask):
 def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:
     """Return `task` bound to a tenant: `for_tenant(task, "acme").enqueue(...)`.
 
-    `runs.TENANTLESS` asks for the tenantless scope by name. `InvalidTask` for what cannot name a tenant, None
-    and the empty string included: a key that is missing must not mean whichever tenant is current.
+    `runs.TENANTLESS` selects the tenantless scope. An invalid tenant id raises `InvalidTask`. That includes
+    None and the empty string, so that a missing id never falls back to the current tenant.
     """
     if not issubclass(type(task), Task):
         raise InvalidTask(f"for_tenant() takes a Task, not a {type(task).__name__}: decorate it with @task")
@@ -152,6 +152,6 @@ def _unpickle(cls: type[TenantTask], path: str, changes: dict[str, Any]) -> Tena
 
 def _defined_at(path: str) -> AnyTask:
     with suppress(ImportError):
-        if isinstance(found := import_string(path), Task):
-            return found
+        if isinstance(task := import_string(path), Task):
+            return task
     raise ValueError(f"a task is pickled as its path, and there is no Task at {path!r}")

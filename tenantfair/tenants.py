@@ -38,14 +38,14 @@ class Tenantless(Enum):
     TENANTLESS = "tenantless"
 
 
-# Asks for the tenantless scope by name, which "no tenant given" never does by accident.
+# Selects the tenantless scope explicitly, so that a forgotten tenant can be refused.
 TENANTLESS: Final = Tenantless.TENANTLESS
 
 MAX_BYTES: Final = 255
 TENANTLESS_SCOPE: Final = ""
 
-# One definition for both sides. Python's `str.isspace` and PostgreSQL's `\s` disagree with each other and
-# between versions, so the white space that may not stand at either end is written out.
+# Python and SQL share this definition. Python's `str.isspace` and PostgreSQL's `\s` disagree with
+# each other and between versions, so the white space that may not stand at either end is written out.
 _CONTROL: Final = r"\u0001-\u001f\u007f-\u009f"
 _SPACE: Final = r"\u0020\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000"
 SCOPE_PATTERN: Final = rf"^(?!.*[{_CONTROL}])[^{_SPACE}](.*[^{_SPACE}])?$"
@@ -139,5 +139,5 @@ def chosen_tenant() -> str | None:
 
 
 def set_run_tenant(tenant_id: str | None) -> None:
-    """Record whose run the current context belongs to, for the life of that context."""
+    """Set the tenant of the running task for the rest of the current `contextvars` context."""
     _of_run.set(tenant_id)

@@ -1,4 +1,4 @@
-"""For a host's own tests: see what has been enqueued, and run it in the test's thread and transaction.
+"""Helpers for a project's tests: list the enqueued runs, and run them in the test's thread and transaction.
 
 def test_import(self):
     for_tenant(import_statement, "acme").enqueue(statement.pk)
@@ -35,7 +35,7 @@ from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
-from tenantfair.runs.views import database_now, views
+from tenantfair.runs.views import views
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
@@ -43,7 +43,7 @@ logger = logging.getLogger("tenantfair.execution")
 __all__ = ["assert_enqueued", "assert_not_enqueued", "drain", "enqueued"]
 
 _BATCH = 32
-_MOST_SHOWN = 20
+_MOST_LISTED = 20
 
 
 def drain(
@@ -55,10 +55,10 @@ def drain(
 ) -> list[Outcome]:
     """Claim and run all that is due, by the same claim and policy as a worker; return the outcomes in order.
 
-    Runs enqueued by tasks are run too; what is not due yet, a retry after its back-off included, stays: here
-    the back-off is always the longest, where a worker's may be as good as none. More than `limit` attempts
-    raise `RuntimeError`, for some run comes back for ever. Works inside `TestCase`: a task's statement that
-    fails there takes back what that attempt wrote, so that the test can go on.
+    Runs that tasks enqueue are run too. Runs that are not due yet stay, and so do retries: they always get
+    the longest back-off here, so that no test depends on chance. More than `limit` attempts raise
+    `RuntimeError`, because a run probably repeats for ever. Inside `TestCase`, a statement that fails rolls
+    back the writes of its attempt, so that the test can go on.
 
     `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
     started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
@@ -113,33 +113,33 @@ def enqueued(
         raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
     if using is None and task is not None:
         using = run_defaults(task).database
-    found = Run.objects.order_by("pk")
+    matching = Run.objects.order_by("pk")
     if task is not None:
-        found = found.filter(task_path=task.module_path)
+        matching = matching.filter(task_path=task.module_path)
     if (tenant := getattr(task, "tenant", None) if tenant_id is None else tenant_id) is not None:
-        found = found.filter(scope_key="" if tenant is TENANTLESS else validate_tenant(tenant))
+        matching = matching.filter(scope_key="" if tenant is TENANTLESS else validate_tenant(tenant))
     for name, value in (("args", args), ("kwargs", kwargs)):
         if value is not None:
-            found = found.filter(**{name: json.loads(payloads.encode(value, what=name))})
+            matching = matching.filter(**{name: json.loads(payloads.encode(value, what=name))})
     return [
-        run for alias in databases.aliases(using) for run in views(found.using(databases.get(alias).alias))
+        run for alias in databases.aliases(using) for run in views(matching.using(databases.get(alias).alias))
     ]
 
 
 def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: Any) -> list[RunView]:
     """Assert that exactly `count` runs match, and return them. The filters are those of `enqueued()`."""
-    found = enqueued(task, **filters)
-    if len(found) != count:
+    matching = enqueued(task, **filters)
+    if len(matching) != count:
         wanted = {"task": task and task.module_path, "tenant_id": getattr(task, "tenant", None), **filters}
-        shown = ", ".join(f"{name}={value!r}" for name, value in wanted.items() if value is not None)
-        others = found or enqueued(using=filters.get("using"))
+        described = ", ".join(f"{name}={value!r}" for name, value in wanted.items() if value is not None)
+        others = matching or enqueued(using=filters.get("using"))
         lines = [
             f"  {run.task_path} tenant_id={run.tenant_id!r} args={run.args!r:.200} kwargs={run.kwargs!r:.200}"
-            for run in others[:_MOST_SHOWN]
+            for run in others[:_MOST_LISTED]
         ]
-        heading = f"expected {count} run(s) with {shown or 'any task'}, found {len(found)}"
+        heading = f"expected {count} run(s) with {described or 'any task'}, found {len(matching)}"
         raise AssertionError("\n".join([f"{heading}; enqueued:" if lines else heading, *lines]))
-    return found
+    return matching
 
 
 def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
@@ -154,11 +154,11 @@ def _moment(now: datetime | timedelta | None, alias: str) -> datetime | None:
 
 
 def _clock(alias: str) -> datetime:
-    return values.moment(database_now(alias), what="now")
+    return databases.default(alias).now()
 
 
 def _count_delay_from_due_time(outcome: Outcome, alias: str) -> None:
-    """Move a run that started ahead of its time on by as much, or it would be due again for ever."""
+    """Delay a run by as much as it started early. Otherwise it would be due again at once, for ever."""
     if isinstance(outcome, (Retry, Abandoned)) or (isinstance(outcome, Snoozed) and outcome.until is None):
         ahead = values.moment(outcome.lease.eligible_at, what="now") - _clock(alias)
         if ahead > timedelta(0):
@@ -167,7 +167,7 @@ def _count_delay_from_due_time(outcome: Outcome, alias: str) -> None:
 
 
 def _backed_off(outcome: Outcome) -> Outcome:
-    """Return the outcome, a retry with the longest back-off: a test must not depend on chance."""
+    """Return the outcome. A retry gets the longest back-off instead of a random one."""
     if isinstance(outcome, Retry) and outcome.delay is None:
         return replace(outcome, delay=longest_retry_backoff(outcome.lease.failures))
     return outcome
@@ -211,7 +211,7 @@ def _batches_at(
 
 
 def _run(lease: Lease, alias: str) -> Outcome:
-    """Run one attempt; behind a savepoint in a transaction, where an error would break all that follows."""
+    """Run one attempt. In a transaction it gets a savepoint, so that its errors leave the test usable."""
     connection = connections[alias]
     # Not an atomic block: a task may open a durable one, which must not be nested.
     savepoint = connection.savepoint()

@@ -23,4 +23,4 @@ def test_the_backends_check_names_the_setting():
 
 def test_importing_the_models_names_the_setting():
     with pytest.raises(ImproperlyConfigured, match='Add "tenantfair" to INSTALLED_APPS'):
-        runpy.run_path(models._base.__file__)
+        runpy.run_path(models.base.__file__)

@@ -24,7 +24,7 @@ from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import Run, WorkerStatus
-from tenantfair.models.workers import SILENCE_LIMIT
+from tenantfair.models.monitoring import SILENCE_LIMIT
 from tenantfair.monitoring.workers import ask_to_drain
 
 # The runs shown below the list, and the most recently seen workers among which they are looked for.

@@ -25,6 +25,7 @@ from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
+from tenantfair.db import Database
 from tenantfair.db.integrations import cached_by_cacheops
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import ConfigurationError
@@ -91,10 +92,10 @@ def _middleware_problem(path: str | None) -> str | None:
         if "tenantfair.middleware.TenantMiddleware" in django_settings.MIDDLEWARE:
             return "MIDDLEWARE has TenantMiddleware, but TENANT_FROM_REQUEST is not set"
         return None
-    found = _imported(path)
-    if not callable(found):
+    function = _imported(path)
+    if not callable(function):
         return f"there is no callable at {path!r}"
-    return f"the callable at {path!r} is asynchronous" if iscoroutinefunction(found) else None
+    return f"the callable at {path!r} is asynchronous" if iscoroutinefunction(function) else None
 
 
 def _imported(path: str) -> object:
@@ -117,15 +118,15 @@ def _our_entries() -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 def _aliases(settings: Settings) -> list[str]:
     """Return the aliases that hold runs: the one of the settings, then those that entries of TASKS name."""
-    found = dict.fromkeys(settings.aliases)
+    aliases = dict.fromkeys(settings.aliases)
     for alias, params in _our_entries():
         try:
             database = Options.of(params.get("OPTIONS", {}), alias).database
         except InvalidTaskBackend:
             continue  # E101 names it.
         if database is not None:
-            found[database] = None
-    return list(found)
+            aliases[database] = None
+    return list(aliases)
 
 
 def check_connection(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
@@ -222,7 +223,7 @@ def check_database(
     messages = [message for alias in asked for message in _database_messages(alias)]
     pair = {settings.database, settings.listen_database or settings.database}
     can_compare = len(pair) == 2 and pair <= set(databases or ()) and not any(map(_is_foreign, pair))
-    if can_compare and len({_identity(alias) for alias in pair}) > 1:
+    if can_compare and len({Database(alias).one("database_identity") for alias in pair}) > 1:
         detail = f"the aliases {settings.listen_database!r} and {settings.database!r} are different databases"
         messages.append(_warning("tenantfair.W005", detail))
     return messages
@@ -230,13 +231,6 @@ def check_database(
 
 def _is_foreign(alias: str) -> bool:
     return connections[alias].vendor != "postgresql"
-
-
-def _identity(alias: str) -> tuple[Any, ...]:
-    """Return a value that identifies a database on a running server, also through a pooler."""
-    with connections[alias].cursor() as cursor:
-        cursor.execute("SELECT current_database(), extract(epoch FROM pg_postmaster_start_time())")
-        return tuple(cursor.fetchone())
 
 
 def _database_messages(alias: str) -> list[CheckMessage]:

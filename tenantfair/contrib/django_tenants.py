@@ -65,8 +65,8 @@ class DjangoTenantsBackend(TenantFairBackend):
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Add E102: django-tenants is set up, and tenantfair is one of its shared apps only."""
-        found = [checks.Error(problem, obj=self.alias, id="tenantfair.E102") for problem in self._problems()]
-        return [*super().check(**kwargs), *found]
+        errors = [checks.Error(problem, obj=self.alias, id="tenantfair.E102") for problem in self._problems()]
+        return [*super().check(**kwargs), *errors]
 
     def _problems(self) -> Iterator[str]:
         if tenant_connection() is None:

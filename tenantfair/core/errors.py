@@ -93,12 +93,16 @@ class _Inspection:
 
 def _members(error: BaseException) -> list[BaseException]:
     """Return `error` and the exceptions that its traceback shows, nearest first, up to the limit."""
-    found = [error]
-    for member in found:
+    members = [error]
+    for member in members:
         for other in (_slot(member, "__cause__"), _context(member), *_grouped(member)):
-            if other is not None and len(found) < _MAX_EXCEPTIONS and all(other is not one for one in found):
-                found.append(other)
-    return found
+            if (
+                other is not None
+                and len(members) < _MAX_EXCEPTIONS
+                and all(other is not one for one in members)
+            ):
+                members.append(other)
+    return members
 
 
 def _stand_in(error: BaseException, messages: dict[int, str], unused: set[int]) -> Exception:
@@ -172,12 +176,12 @@ def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
 
 
 def error_record(exc: BaseException) -> dict[str, str]:
-    """Return what is kept of an exception: its class path and its traceback, storable whatever it holds."""
+    """Return the class path and the traceback of an exception, as text that can always be stored."""
     exc = bounded(exc)
     kind = type(exc)
     try:
-        found = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)
-        text = "".join(found.format())
+        summary = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)
+        text = "".join(summary.format())
     except Exception:  # the exception's own code runs here; its record must exist all the same
         text = f"{kind.__name__} (its traceback cannot be formatted)"
     return {

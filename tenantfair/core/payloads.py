@@ -1,7 +1,7 @@
 """Encodes payloads as JSON that PostgreSQL can hold.
 
-Everything a host hands over (arguments, saved state, results, signals) passes through here before it meets
-SQL. The limits are `max_payload_bytes` (UTF-8 bytes of the JSON text) and `max_payload_depth` (nested
+Arguments, saved state, results and signals all pass through here before they are stored.
+The limits are `max_payload_bytes` (UTF-8 bytes of the JSON text) and `max_payload_depth` (nested
 containers) of the settings.
 """
 
@@ -28,11 +28,11 @@ def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
     depth limit and text beyond the size limit. Tuples become lists, as in `django.tasks`. `limits` saves
     reading the settings again for each of many values.
     """
-    found = limits if limits is not None else get_settings()
-    flat = _flat(value, found.max_payload_bytes)
+    limits = limits or get_settings()
+    flat = _flat(value, limits.max_payload_bytes)
     if flat is not None:
         return flat
-    writer = _Writer(what, found.max_payload_bytes, found.max_payload_depth)
+    writer = _Writer(what, limits.max_payload_bytes, limits.max_payload_depth)
     try:
         writer.write(value, 0)
         text = "".join(writer.parts)
@@ -43,8 +43,8 @@ def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
         raise InvalidPayload(f"{what} holds a lone surrogate") from error
     except Exception as error:  # a custom container runs its own code, which may raise anything
         raise InvalidPayload(f"{what} cannot be read: {type(error).__name__}") from error
-    if size > found.max_payload_bytes:
-        raise InvalidPayload(f"{what} has {size} bytes of JSON, the limit is {found.max_payload_bytes}")
+    if size > limits.max_payload_bytes:
+        raise InvalidPayload(f"{what} has {size} bytes of JSON, the limit is {limits.max_payload_bytes}")
     return text
 
 

@@ -16,8 +16,8 @@ from django.db import Error, OperationalError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import load_backend
 
+from tenantfair.db.database import Database
 from tenantfair.db.deadlines import Deadline
-from tenantfair.sql import statement
 
 
 def create(alias: str, options: Mapping[str, Any]) -> BaseDatabaseWrapper:
@@ -54,9 +54,9 @@ def open_session(connection: BaseDatabaseWrapper) -> Any:
 
 @contextmanager
 def reading_within(seconds: float, alias: str) -> Iterator[None]:
-    """Limit the time for connecting, and the time of the block, whose transaction is rolled back.
+    """Read from a database that may be down or silent, in a transaction that is rolled back.
 
-    Raises `OperationalError` when the time is over.
+    Connecting and the block may each take `seconds`. After that, `OperationalError` is raised.
     """
     with ExitStack() as stack:
         connection = connections[alias]
@@ -67,9 +67,8 @@ def reading_within(seconds: float, alias: str) -> Iterator[None]:
         deadline = stack.enter_context(Deadline(lambda: connection.connection, seconds))
         try:
             with transaction.atomic(using=alias):
-                with connection.cursor() as cursor:
-                    # Without it, the statement of every abandoned probe would keep waiting for its lock.
-                    cursor.execute(statement("bound_statements"), {"milliseconds": math.ceil(seconds * 1000)})
+                # Without it, the statement of every abandoned read would keep waiting for its lock.
+                Database(alias).execute("bound_statements", {"milliseconds": math.ceil(seconds * 1000)})
                 yield
                 transaction.set_rollback(True, using=alias)
         except Error as error:

@@ -70,10 +70,10 @@ class Statement:
         self._pgconn = session.pgconn
         self._transformer = internals.Transformer(session)
         self._columns: list[str] = []
-        places: dict[str, str] = {}
-        text = _PARAMETER.sub(lambda name: places.setdefault(name[1], f"${len(places) + 1}"), sql)
-        self._parameters = list(places)
-        self._formats = [PyFormat.TEXT] * len(places)
+        placeholders: dict[str, str] = {}
+        text = _PARAMETER.sub(lambda name: placeholders.setdefault(name[1], f"${len(placeholders) + 1}"), sql)
+        self._parameters = list(placeholders)
+        self._formats = [PyFormat.TEXT] * len(placeholders)
         self._name = f"tenantfair_{uuid4().hex}".encode()
         answer = self._pgconn.prepare(self._name, text.encode())
         if answer.status != ExecStatus.COMMAND_OK:
@@ -118,7 +118,7 @@ class Statement:
 
     def _load(self, answer: PGresult) -> tuple[Sequence[str], Sequence[tuple[Any, ...]]]:
         if not self._columns:
-            self._columns = [(answer.fname(place) or b"").decode() for place in range(answer.nfields)]
+            self._columns = [(answer.fname(index) or b"").decode() for index in range(answer.nfields)]
         self._transformer.set_pgresult(answer)
         try:
             return self._columns, self._transformer.load_rows(0, answer.ntuples, tuple)

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import TypeVar
 
-from django.db import connections, transaction
+from django.db import transaction
 from django.db.models import BooleanField, F, Func, Model, QuerySet, Value
 from django.db.models.sql.where import WhereNode
 
-from tenantfair.sql import statement
+from tenantfair.db.database import Database
 
 M = TypeVar("M", bound=Model)
 
@@ -38,11 +38,8 @@ def _switched_off(alias: str, *names: str) -> Iterator[None]:
 
 
 def _swap(alias: str, settings: Mapping[str, str]) -> dict[str, str]:
-    with connections[alias].cursor() as cursor:
-        cursor.execute(
-            statement("swap_settings"), {"names": list(settings), "values": list(settings.values())}
-        )
-        return {name: before for name, before, _ in cursor.fetchall()}
+    rows = Database(alias).rows("swap_settings", {"names": list(settings), "values": list(settings.values())})
+    return {name: before for name, before, _ in rows}
 
 
 def pk_in(keys: Iterable[int]) -> Func:

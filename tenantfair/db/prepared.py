@@ -64,7 +64,7 @@ def read(
     params: Mapping[str, Any],
     reader: pipeline.Reader[T],
 ) -> T:
-    """Run one statement as `fetch` does, and return what `reader` makes of its columns and rows.
+    """Run one statement as `fetch` does, and return `reader`'s result for its columns and rows.
 
     On a worker's own connection `reader` runs while the server commits. It must have no side effects, because
     the commit may still fail.
@@ -79,10 +79,10 @@ def read(
 
 
 def _statement(statements: dict[str, pipeline.Statement], session: Any, sql: str) -> pipeline.Statement:
-    found = statements.get(sql)
-    if found is None or found.session is not session:
-        found = statements[sql] = pipeline.Statement(session, sql)
-    return found
+    statement = statements.get(sql)
+    if statement is None or statement.session is not session:
+        statement = statements[sql] = pipeline.Statement(session, sql)
+    return statement
 
 
 def _run(

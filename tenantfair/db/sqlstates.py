@@ -65,15 +65,15 @@ def driver_errors(error: BaseException) -> Iterator[psycopg.Error]:
     """Yield the driver's errors among `error`, its causes and contexts, and the members of its groups."""
     pending, seen = [error], set()
     while pending:
-        found = pending.pop()
-        if id(found) in seen:
+        current = pending.pop()
+        if id(current) in seen:
             continue
-        seen.add(id(found))
-        if isinstance(found, psycopg.Error):
-            yield found
-        if isinstance(found, BaseExceptionGroup):
-            pending += found.exceptions
-        pending += [link for link in (found.__context__, found.__cause__) if link is not None]
+        seen.add(id(current))
+        if isinstance(current, psycopg.Error):
+            yield current
+        if isinstance(current, BaseExceptionGroup):
+            pending += current.exceptions
+        pending += [link for link in (current.__context__, current.__cause__) if link is not None]
 
 
 def _unwrapped(error: BaseException) -> BaseException | None:

@@ -29,9 +29,9 @@ from psycopg.pq import ExecStatus, TransactionStatus
 from tenantfair.conf import get_settings
 from tenantfair.db import dedicated, internals
 from tenantfair.db.deadlines import Deadline
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.telemetry.logs import EventLog
 
-logger = logging.getLogger("tenantfair.wakeups")
+log = EventLog(logging.getLogger("tenantfair.wakeups"))
 
 # NULL where the search path leads to no run table.
 CHANNEL_SQL: Final = "SELECT 'tenantfair_' || to_regclass('tenantfair_run')::oid::text"
@@ -52,7 +52,7 @@ _LIBPQ_CALLS: Final = ("send_query", "flush", "is_busy", "consume_input", "get_r
 
 
 class _Line:
-    """A connection that sends wake-ups, for one thread at a time."""
+    """A connection that sends wake-ups. One thread uses it at a time."""
 
     def __init__(self, alias: str) -> None:
         options = {"connect_timeout": _DEADLINE_SECONDS, **connections[alias].settings_dict["OPTIONS"]}
@@ -105,7 +105,7 @@ class _Line:
 
 def _log_expiry() -> None:
     message = "The connection that sends wake-ups has not answered for %g s; it is replaced"
-    log_safely(logger, logging.WARNING, message, _DEADLINE_SECONDS, extra={"event": "connection_deaf"})
+    log.warning("connection_deaf", message, _DEADLINE_SECONDS)
 
 
 class _Sender:
@@ -180,10 +180,8 @@ def _send(alias: str, lines: dict[str, _Line]) -> bool:
         if alias not in lines:
             lines[alias] = _Line(alias)
         lines[alias].send()
-    except Exception:  # polling finds the work; no failure here may matter
-        log_safely(
-            logger, logging.DEBUG, "a wake-up was not sent", exc_info=True, extra={"event": "wakeup_failed"}
-        )
+    except Exception:  # polling finds the work
+        log.debug("wakeup_failed", "a wake-up was not sent", exc_info=True)
         if (broken := lines.pop(alias, None)) is not None:
             broken.close()
         return False

@@ -16,7 +16,7 @@ from tenantfair.databases import on_each
 from tenantfair.db.plans import index_scans_only, pk_in
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
-from tenantfair.models.leases import expired_before, lease_has_expired
+from tenantfair.models.runs import expired_before, lease_has_expired
 from tenantfair.policy import DefaultPolicy, get_default
 
 DEFAULT_LIMIT: Final = 100

@@ -7,16 +7,12 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 """
 
 # First, because it refuses a project that has not installed the app.
-from tenantfair.models import _base  # noqa: F401
-from tenantfair.models.activity import ActivityBucket, FailureBucket
+from tenantfair.models import base  # noqa: F401
 from tenantfair.models.audit import AuditEntry
-from tenantfair.models.dashboard import Dashboard
-from tenantfair.models.leases import Lease
+from tenantfair.models.monitoring import ActivityBucket, Dashboard, FailureBucket, Survey, WorkerStatus
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
-from tenantfair.models.runs import Run
-from tenantfair.models.survey import Survey
-from tenantfair.models.workers import WorkerStatus
+from tenantfair.models.runs import Lease, Run
 
 __all__ = [
     "MAX_SCAN_BUDGET",

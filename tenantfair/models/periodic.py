@@ -47,7 +47,7 @@ class PeriodicTask(models.Model):
     kwargs = models.JSONField(_("keyword arguments"), default=dict, blank=True)
     enabled = models.BooleanField(_("enabled"), default=True)
 
-    # Written by workers. No tick before `open_from` fires any more, and no worker looks before `check_at`.
+    # Written by workers. Ticks before `open_from` no longer fire. Workers next read the row at `check_at`.
     open_from = models.DateTimeField(db_default=Now(), editable=False)
     check_at = models.DateTimeField(db_default=Now(), editable=False)
     last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)

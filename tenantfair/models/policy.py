@@ -9,7 +9,7 @@ from django.db.models import ExpressionWrapper, Q, Value
 from django.db.models.functions import Now
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.models._base import DerivedState, check_function
+from tenantfair.models.base import DerivedState, check_function
 
 MIN_SCAN_BUDGET: Final = 32
 MAX_SCAN_BUDGET: Final = 4096

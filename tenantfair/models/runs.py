@@ -1,4 +1,4 @@
-"""The run table."""
+"""The run table, and the rule for an expired lease."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from django.db.models.functions import Coalesce, Left, Now
 from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.models._base import check_function
+from tenantfair.models.base import check_function
 from tenantfair.run_ids import new_run_id
 
 # The rows and keys of the indexes of failures. A query must spell them in the same way.
@@ -69,8 +69,8 @@ class Run(models.Model):
     task_path = models.TextField(_("task"))
     queue_name = models.TextField(_("queue"), db_default="default")
     backend = models.TextField(_("backend alias"), db_default="default")
-    claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - no claim, no name
-    poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - no poison, no reason
+    claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - NULL while unclaimed
+    poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - NULL unless poisoned
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
     # The W3C trace context of the enqueue; see `tenantfair.telemetry.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
@@ -196,3 +196,24 @@ class Run(models.Model):
 
     def __str__(self) -> str:
         return str(self.run_id)
+
+
+def expired_before() -> Func:
+    """Return the time one lease ago, by the database's clock. A lease last renewed before it has expired."""
+    return Func(template="(SELECT tenantfair_expired_before())", output_field=models.DateTimeField())
+
+
+def lease_has_expired() -> Q:
+    """Return the filter for runs with an expired lease, whether or not claims may take them over."""
+    return Q(claim_token__isnull=False, claimed_at__lt=expired_before())
+
+
+class Lease(Run):
+    """Gives the page of expired leases an entry in the admin and its own permissions. It has no table."""
+
+    class Meta:
+        proxy = True
+        verbose_name = _("lease")
+        verbose_name_plural = _("leases")
+        default_permissions = ("view",)
+        permissions: ClassVar = [("reap_lease", _("Can reap expired leases"))]

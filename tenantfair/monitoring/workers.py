@@ -14,7 +14,7 @@ from tenantfair import audit, databases
 from tenantfair.databases import on_each
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
-from tenantfair.models.workers import DEAD_KEPT
+from tenantfair.models.monitoring import DEAD_KEPT
 from tenantfair.monitoring._reports import send
 
 

@@ -20,7 +20,7 @@ from tenantfair import audit, databases, policy
 from tenantfair.core import values
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
-from tenantfair.models.leases import expired_before
+from tenantfair.models.runs import expired_before
 from tenantfair.policy.options import leave_group
 from tenantfair.runs import _moved, _selection, _statements, batches
 from tenantfair.runs._transitions import CANCEL

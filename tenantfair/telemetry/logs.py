@@ -14,7 +14,7 @@ from functools import partialmethod
 from typing import Any, Final
 
 # The alias and the message prefix of each thread. Not a context variable, because a task runs in an empty
-# context; not a thread-local, because a thread that has used one serves no other tenant.
+# context; not a thread-local, because a worker replaces each thread that has used one.
 _databases: Final[dict[int, tuple[str, str]]] = {}
 
 

@@ -13,13 +13,13 @@ from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.telemetry.logs import EventLog
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
     from opentelemetry.trace import Span, Tracer, TracerProvider
 
-logger = logging.getLogger("tenantfair.tracing")
+log = EventLog(logging.getLogger("tenantfair.tracing"))
 
 Attributes = Mapping[str, str | int | float]
 
@@ -131,10 +131,5 @@ def _warn(error: BaseException) -> None:
     """Log each class of error once: it would otherwise come with every run."""
     if type(error) not in _warned:
         _warned.add(type(error))
-        log_safely(
-            logger,
-            logging.WARNING,
-            "OpenTelemetry raised an error; runs go on without their spans",
-            exc_info=error,
-            extra={"event": "tracing_failed"},
-        )
+        message = "OpenTelemetry raised an error; runs go on without their spans"
+        log.warning("tracing_failed", message, exc_info=error)

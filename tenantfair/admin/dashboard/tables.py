@@ -20,8 +20,7 @@ from tenantfair.admin.markup import duration, moment
 from tenantfair.admin.run_filters import ERROR_CLASS, PERIODS, SHORT_ID_DIGITS, RunFilters
 from tenantfair.core.display import printable
 from tenantfair.models import Run
-from tenantfair.models.leases import lease_has_expired
-from tenantfair.models.runs import FAILED_AT
+from tenantfair.models.runs import FAILED_AT, lease_has_expired
 from tenantfair.monitoring import Count, Figures
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS

@@ -22,7 +22,7 @@ from tenantfair import __version__
 from tenantfair.core.errors import bounded
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
-from tenantfair.models.workers import REPORT_INTERVAL
+from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
 from tenantfair.sql import statement
 from tenantfair.telemetry.logs import log_safely

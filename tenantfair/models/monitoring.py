@@ -1,4 +1,4 @@
-"""What workers report about themselves. No claim reads it."""
+"""What workers report for operators: their state, their activity and the survey. No claim reads it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from django.db.models import Q
 from django.db.models.functions import Now
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.models._base import DerivedState
+from tenantfair.models.base import DerivedState
+from tenantfair.models.policy import Policy
 
 # How often a worker writes its row, and how long after that it still counts as alive.
 REPORT_INTERVAL: Final = timedelta(seconds=5)
@@ -65,3 +66,70 @@ class WorkerStatus(DerivedState):
 
     def __str__(self) -> str:
         return self.worker_id
+
+
+class ActivityBucket(DerivedState):
+    """The starts and outcomes of all workers in the `seconds` from `start`. It names no tenant."""
+
+    pk = models.CompositePrimaryKey("seconds", "start")
+    seconds = models.IntegerField()
+    start = models.DateTimeField()
+    starts = models.BigIntegerField(default=0)
+    completed = models.BigIntegerField(default=0)
+    failed = models.BigIntegerField(default=0)
+    retried = models.BigIntegerField(default=0)
+    # Seconds from due to start.
+    total_wait = models.FloatField(default=0)
+    max_wait = models.FloatField(default=0)
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return f"{self.seconds} s from {self.start}"
+
+
+class FailureBucket(DerivedState):
+    """The runs of one task that failed with one class of error in the `seconds` from `start`."""
+
+    pk = models.CompositePrimaryKey("seconds", "start", "task_path", "error_class")
+    seconds = models.IntegerField()
+    start = models.DateTimeField()
+    # Both are empty in the row that counts the failures beyond a bucket's limit of groups.
+    task_path = models.TextField(db_collation="C")
+    error_class = models.TextField(db_collation="C")
+    count = models.BigIntegerField()
+    last_at = models.DateTimeField()
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return f"{self.task_path}: {self.error_class}"
+
+
+class Survey(DerivedState):
+    """The single row in which workers add up all tenants, a page at a time (decision 0041)."""
+
+    id = models.SmallIntegerField(primary_key=True, default=1)
+    next_step_at = models.DateTimeField(db_default=Now())
+    # The pass that is under way and the last whole one, as `monitoring.survey.SurveyPass` writes them.
+    current = models.JSONField(default=dict)
+    finished = models.JSONField(default=dict)
+    finished_at = models.DateTimeField(null=True)
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return "survey"
+
+
+class Dashboard(Policy):
+    """Gives the dashboard an entry in the admin's index and its own permission. It has no table."""
+
+    class Meta:
+        proxy = True
+        verbose_name = _("dashboard")
+        verbose_name_plural = _("dashboard")
+        default_permissions = ("view",)

@@ -1,4 +1,4 @@
-"""What the models share."""
+"""The base class and the helper that the models share."""
 
 from __future__ import annotations
 

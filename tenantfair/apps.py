@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import sys
+import threading
 from importlib import import_module
 from typing import Any
 
@@ -10,10 +14,20 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.management.exiting import obey_sigterm_as_init
+
+def _obey_sigterm_as_init() -> None:
+    """Let SIGTERM end a starting worker that is PID 1: there the kernel drops a signal without a handler."""
+    if (
+        os.getpid() == 1
+        and sys.argv[1:2] == ["tenantfair_worker"]
+        and threading.current_thread() is threading.main_thread()
+        and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    ):
+        signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+
 
 # Here, because Django imports this module before any models, and long before it loads the command.
-obey_sigterm_as_init()
+_obey_sigterm_as_init()
 
 
 class TenantFairConfig(AppConfig):

@@ -28,7 +28,7 @@ from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.core import payloads, values
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.execution import execute
-from tenantfair.execution.caches import SharedCaches
+from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
 from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
-from tenantfair.execution.context import AttemptEnded, LeaseMonitor, RunContext
+from tenantfair.execution.context import (
+    AttemptEnded,
+    LeaseMonitor,
+    RunContext,
+    change,
+    from_lease,
+    task_errors,
+)
 from tenantfair.execution.control import TaskInterrupted
 from tenantfair.execution.execute import execute
 from tenantfair.execution.resolve import UnknownTask, resolve
-from tenantfair.execution.results import change, from_lease, task_errors
 
 __all__ = [
     "AttemptEnded",

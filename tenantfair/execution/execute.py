@@ -27,12 +27,19 @@ from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import TransactionLeftOpen
-from tenantfair.execution import results
-from tenantfair.execution.caches import SharedCaches
-from tenantfair.execution.context import Attempt, AttemptEnded, LeaseMonitor, RunContext
+from tenantfair.execution.connections import OpenTransactions
+from tenantfair.execution.context import (
+    Attempt,
+    AttemptEnded,
+    LeaseMonitor,
+    RunContext,
+    change,
+    from_lease,
+    task_errors,
+)
+from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.execution.tracing import traced
-from tenantfair.execution.transactions import OpenTransactions
 from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.telemetry.failures import already_reported, report_failure
@@ -121,7 +128,7 @@ class _Execution:
         self.attempt = attempt
         self.worker_id = worker_id
         self.backend = task_backends[attempt.lease.backend]
-        self.result = results.from_lease(task, attempt.lease)
+        self.result = from_lease(task, attempt.lease)
 
     def outcome(self, caches: SharedCaches | None, failure: Exception | None) -> Outcome:
         """Set up the empty context for the run's tenant, and make the attempt in it or count `failure`."""
@@ -165,7 +172,7 @@ class _Execution:
             value = payloads.normalize(value, what="result")
         except BaseException as error:  # a value's own code runs here, and may raise anything
             return self._fail(error)
-        results.change(
+        change(
             self.result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value
         )
         self._send(signals.task_finished)
@@ -274,11 +281,11 @@ class _Execution:
             extra=about("run_failed", lease, self.worker_id),
             tenant_id=lease.tenant_id,
         )
-        results.change(
+        change(
             self.result,
             status=TaskResultStatus.FAILED,
             finished_at=timezone.now(),
-            errors=[*self.result.errors, *results.task_errors([record])],
+            errors=[*self.result.errors, *task_errors([record])],
         )
         with already_reported(logger, shown):
             self._send(signals.task_finished)

@@ -23,9 +23,8 @@ from typing import Final
 
 from tenantfair.core.errors import bounded
 from tenantfair.execution import execute
-from tenantfair.execution.caches import SharedCaches
 from tenantfair.execution.connections import TaskConnections
-from tenantfair.execution.thread_locals import ThreadLocalWatch
+from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
 from tenantfair.runs import Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.telemetry.failures import report_failure

@@ -3,15 +3,18 @@
 import subprocess
 import sys
 
-from tenantfair.management import exiting
+from tenantfair.worker.process import exit
 
 WITHOUT_THE_EARLY_HOOK = """
 import threading, time
-from tenantfair.management import exiting
+import django
+
+django.setup()
+from tenantfair.worker.process import exit
 
 del threading._register_atexit
 threading.Thread(target=time.sleep, args=[60]).start()
-exiting.limit_exit(78, time.monotonic())
+exit.limit_exit(78, time.monotonic())
 """
 
 
@@ -26,6 +29,6 @@ def test_exit_hooks_that_this_python_does_not_offer_are_skipped(monkeypatch):
     monkeypatch.delattr("threading._shutdown")
     monkeypatch.setattr("atexit._run_exitfuncs", lambda: ran.append("atexit"))
 
-    exiting.run_exit_hooks()
+    exit.run_exit_hooks()
 
     assert ran == ["atexit"]

@@ -299,7 +299,7 @@ class TestThreads:
         assert len(seen) <= 2
 
     def test_where_thread_locals_cannot_be_counted_the_thread_is_replaced(self, monkeypatch):
-        monkeypatch.setattr("tenantfair.execution.thread_locals._sentinel_of", lambda probe: None)
+        monkeypatch.setattr("tenantfair.execution.isolation._sentinel_of", lambda probe: None)
         with one_slot() as slot:
             assert len({slot.run(threading.get_native_id, str(number)) for number in range(3)}) == 3
 

@@ -15,13 +15,13 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
-from tenantfair.management import exiting, replacing, worker_options
+from tenantfair.management import worker_options
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
-from tenantfair.management.reloading import Reloader, is_first_start
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
-from tenantfair.worker.process.child import SupervisorLink
-from tenantfair.worker.process.supervisor import Supervisor
+from tenantfair.worker.process import exit
+from tenantfair.worker.process.reloading import Reloader, is_first_start
+from tenantfair.worker.process.supervisor import Supervisor, SupervisorLink
 
 _SWITCH_SECONDS: Final = 0.001
 
@@ -54,7 +54,7 @@ class Command(BaseCommand):
     _owns_process = False
     # How this process is replaced: by its supervisor, by itself, or, if it is a host's, not at all.
     _link: SupervisorLink | None = None
-    _replacer: replacing.Replacer | None = None
+    _replacer: exit.Replacer | None = None
 
     def run_from_argv(self, argv: list[str]) -> None:
         self._owns_process = True
@@ -67,7 +67,7 @@ class Command(BaseCommand):
             raise
         finally:
             if self._last_worker is not None:
-                exiting.limit_exit(code, self._exit_deadline())
+                exit.limit_exit(code, self._exit_deadline())
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         kwargs.setdefault("formatter_class", _HelpFormatter)
@@ -88,9 +88,9 @@ class Command(BaseCommand):
         if options["processes"] is not None:
             self._supervise(options)
             return
-        if self._link is None and self._owns_process and replacing.is_own_command_line():
-            options["max_tasks"] = replacing.take_over(options["max_tasks"])
-            self._replacer = replacing.Replacer()
+        if self._link is None and self._owns_process and exit.is_own_command_line():
+            options["max_tasks"] = exit.take_over(options["max_tasks"])
+            self._replacer = exit.Replacer()
             self._replacer.when_frozen(self._end_frozen)
         if options["reload"] and self._link is not None:
             self._work_until_changed(options)
@@ -102,14 +102,14 @@ class Command(BaseCommand):
             self._leave(self._run(self._worker(options)))
         # Under `call_command()` the exit is the caller's business, unless a signal has asked for it.
         if not self._owns_process and self._last_worker and self._last_worker.drain_deadline is not None:
-            exiting.limit_exit(EXIT_DRAINED, self._exit_deadline())
+            exit.limit_exit(EXIT_DRAINED, self._exit_deadline())
 
     def _supervise(self, options: dict[str, Any]) -> None:
         if os.name != "posix":
             raise CommandError("--processes needs a POSIX system", returncode=EXIT_USAGE)
         _require_settings()
-        command, environment = replacing.command_line(), dict(os.environ)
-        if not (self._owns_process and replacing.is_own_command_line()):
+        command, environment = exit.command_line(), dict(os.environ)
+        if not (self._owns_process and exit.is_own_command_line()):
             if "DJANGO_SETTINGS_MODULE" not in environment:
                 raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
             command = [sys.executable, "-m", "django", "tenantfair_worker"]
@@ -162,7 +162,7 @@ class Command(BaseCommand):
         # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         self._last_worker = worker
-        worker.on_drain = lambda: exiting.abort_if_frozen(worker.config.drain_timeout)
+        worker.on_drain = lambda: exit.abort_if_frozen(worker.config.drain_timeout)
         if self._link is not None:
             self._link.attach(worker)
         try:
@@ -175,7 +175,7 @@ class Command(BaseCommand):
             raise
         finally:
             if worker.drain_deadline is not None:
-                exiting.cancel_abort()
+                exit.cancel_abort()
             if self._link is not None:
                 self._link.report(worker)
 
@@ -214,7 +214,7 @@ class Command(BaseCommand):
                     self._replacer.replace_after_hooks(self._exit_deadline(), worker.tasks_left)
                 self._replacer.replace(worker.tasks_left)
             if worker.has_cut_off:
-                exiting.exit_now(EXIT_DRAINED, self._link.kill_group_if_orphaned if self._link else None)
+                exit.exit_now(EXIT_DRAINED, self._link.kill_group_if_orphaned if self._link else None)
         if code == EXIT_DRAINED:
             return
         # Tasks still run in threads that nothing can end; an ordinary exit would wait or crash under them.
@@ -222,7 +222,7 @@ class Command(BaseCommand):
             message = "Forced to stop; running tasks were cut off."
         else:
             message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
-        exiting.exit_now(code, lambda: self.stderr.write(message))
+        exit.exit_now(code, lambda: self.stderr.write(message))
 
 
 def _aliases(given: str | Iterable[str] | None) -> list[str] | None:

@@ -12,24 +12,90 @@ import math
 import os
 import signal
 import subprocess
+import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing import Pipe
+from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from tenantfair import metrics
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.metrics.store import Key, export
 from tenantfair.telemetry.logs import log_safely
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT, Worker
 from tenantfair.worker.backoff import backoff
-from tenantfair.worker.process.child import VARIABLE, Report
 from tenantfair.worker.process.metrics_server import open_server
 from tenantfair.worker.process.signals import StopRequests
+
+# Holds the number of the connection's file descriptor.
+VARIABLE: Final = "TENANTFAIR_SUPERVISOR"
+_REPORT_SECONDS: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What a child tells its supervisor twice a second, and once more as it ends."""
+
+    counters: dict[Key, float]
+    is_healthy: bool = False
+    # It claims no more and wants a successor.
+    is_retiring: bool = False
+    # It has ended for lack of work, but could not serve one of its databases.
+    is_incomplete: bool = False
+
+
+class SupervisorLink:
+    """Receives the options and the requests to stop, and sends reports.
+
+    The supervisor sends the options first, then the number of its signals so far whenever that changes.
+    """
+
+    def __init__(self, connection: Connection[Any, Any]) -> None:
+        self._connection = connection
+        self._sending = threading.Lock()
+        self.supervisor_pid = os.getppid()
+        self.options: dict[str, Any] = connection.recv()
+
+    @classmethod
+    def inherited(cls) -> Self | None:
+        """Return the link of a process that a supervisor has started. Its own children inherit none."""
+        if (number := os.environ.pop(VARIABLE, None)) is None:
+            return None
+        os.set_inheritable(int(number), False)
+        try:
+            return cls(Connection(int(number)))
+        except (EOFError, OSError):
+            raise SystemExit("The supervisor has ended before this worker could start.") from None
+
+    def attach(self, worker: Worker) -> None:
+        """Report on `worker` and pass requests on to it, from a thread."""
+        threading.Thread(target=self._serve, args=[worker], name="tenantfair-link", daemon=True).start()
+
+    def report(self, worker: Worker) -> None:
+        """Send the state of `worker`, unless the supervisor is gone."""
+        with self._sending, suppress(OSError):
+            report = Report(export(), worker.is_healthy, worker.wants_successor, worker.is_incomplete)
+            self._connection.send(report)
+
+    def kill_group_if_orphaned(self) -> None:
+        """Kill this process and what its tasks have started, unless the supervisor is there to do that."""
+        if os.getppid() != self.supervisor_pid:
+            os.killpg(os.getpid(), signal.SIGKILL)
+
+    def _serve(self, worker: Worker) -> None:
+        try:
+            while True:
+                if self._connection.poll(_REPORT_SECONDS):
+                    worker.pass_on_signals(self._connection.recv())
+                self.report(worker)
+        except (EOFError, OSError):
+            worker.retire()
+
 
 logger = logging.getLogger("tenantfair.worker")
 

@@ -10,14 +10,14 @@ from django.db import connection, connections
 from tests.benchmarks.adapters.ours import enqueue_backlog, install, noop, task  # noqa: F401
 
 _WITHOUT_RESETS = {
-    "thread_locals.ThreadLocalWatch.is_clean": lambda _: True,
+    "isolation.ThreadLocalWatch.is_clean": lambda _: True,
     "connections.TaskConnections.before_task": lambda _: None,
     "connections.TaskConnections.after_task": lambda _: None,
     "connections.TaskConnections.close": lambda _: connections.close_all(),
-    "caches.SharedCaches.install": lambda _: None,
-    "caches.SharedCaches.close": lambda _: None,
-    "transactions.OpenTransactions.__init__": lambda _: None,
-    "transactions.OpenTransactions.roll_back_new": lambda _: [],
+    "isolation.SharedCaches.install": lambda _: None,
+    "isolation.SharedCaches.close": lambda _: None,
+    "connections.OpenTransactions.__init__": lambda _: None,
+    "connections.OpenTransactions.roll_back_new": lambda _: [],
 }
 _local = threading.local()
 

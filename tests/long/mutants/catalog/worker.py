@@ -33,7 +33,7 @@ MUTANTS = (
         "isolate-transaction",
         "A task that leaves a transaction open has failed.",
         PythonFunction(
-            "tenantfair.execution.transactions.OpenTransactions.roll_back_new", "return lost", "return []"
+            "tenantfair.execution.connections.OpenTransactions.roll_back_new", "return lost", "return []"
         ),
         "execution/test_isolation.py::TestConnections::test_a_transaction_left_open_is_a_failed_attempt_that_says_why[sync-atomic-never]",
     ),
@@ -41,7 +41,7 @@ MUTANTS = (
         "isolate-thread",
         "A thread that holds one tenant's thread-locals serves no other tenant.",
         PythonFunction(
-            "tenantfair.execution.thread_locals.ThreadLocalWatch.is_clean",
+            "tenantfair.execution.isolation.ThreadLocalWatch.is_clean",
             "self._sentinel is not None and self._usage() == self._clean",
             "True",
         ),

@@ -14,7 +14,7 @@ from typing import Final, NoReturn, Self
 
 from django.utils import autoreload
 
-from tenantfair.management.replacing import Replacer
+from tenantfair.worker.process.exit import Replacer
 from tenantfair.worker.process.signals import StopRequests
 
 _LOOK_SECONDS: Final = 1.0

@@ -7,6 +7,7 @@ left of the drain timeout. The interpreter's private exit functions are used her
 from __future__ import annotations
 
 import atexit
+import ctypes
 import faulthandler
 import logging
 import multiprocessing
@@ -15,12 +16,13 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import log_safely
+from tenantfair.worker.process.watchdog_process import REPLACE_SIGNAL
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -29,17 +31,6 @@ _GRACE_SECONDS: Final = 1.0
 # How much later than its deadline a process is ended in which no Python code can run.
 _FROZEN_SECONDS: Final = 5.0
 _STDERR: Final = 2
-
-
-def obey_sigterm_as_init() -> None:
-    """Let SIGTERM end a starting worker that is PID 1: there the kernel drops a signal without a handler."""
-    if (
-        os.getpid() == 1
-        and sys.argv[1:2] == ["tenantfair_worker"]
-        and threading.current_thread() is threading.main_thread()
-        and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
-    ):
-        signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 
 
 def abort_if_frozen(seconds: float) -> None:
@@ -124,3 +115,73 @@ def call_later(seconds: float, function: Callable[[], object]) -> None:
     timer.daemon = True
     with suppress(RuntimeError):
         timer.start()
+
+
+# What is left of --max-tasks, or "" without it.
+_TASKS_LEFT: Final = "TENANTFAIR_TASKS_LEFT"
+_FLUSH_SECONDS: Final = 1.0
+
+
+def is_own_command_line() -> bool:
+    """Return whether running this process's command line again starts the worker and nothing else."""
+    return os.name == "posix" and "tenantfair_worker" in sys.argv[1:] and "tenantfair_worker" in sys.orig_argv
+
+
+def command_line() -> list[str]:
+    """Return the command line of this process, with the interpreter's options."""
+    return [sys.executable, *sys.orig_argv[1:]]
+
+
+def take_over(max_tasks: int | None) -> int | None:
+    """Clean up after the worker that this one has replaced, if any; return how many tasks may start."""
+    if (left := os.environ.pop(_TASKS_LEFT, None)) is None:
+        return max_tasks
+    # Signals of the watchdog may be pending. Ignoring the signal discards them.
+    signal.signal(REPLACE_SIGNAL, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [REPLACE_SIGNAL])
+    with suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    return int(left) if left else max_tasks
+
+
+class Replacer:
+    """Remembers the directory and the environment as they are before any task has run."""
+
+    def __init__(self, environment: Mapping[str, str] | None = None) -> None:
+        self._folder = os.getcwd()
+        self._environment = {**os.environ, **(environment or {})}
+        # The C library only borrows it.
+        self._handler: Any = None
+
+    def replace_after_hooks(self, deadline: float, tasks_left: int | None = None) -> NoReturn:
+        """Run the exit hooks, at most until `deadline`, and replace the process."""
+        call_later(seconds_left(deadline), lambda: self.replace(tasks_left))
+        run_exit_hooks()
+        self.replace(tasks_left)
+
+    def replace(self, tasks_left: int | None = None) -> NoReturn:
+        """Flush the output and replace the process; exit hooks do not run."""
+        # A task's thread may hold the lock of a stream for good.
+        call_later(_FLUSH_SECONDS, lambda: self.replace_now(tasks_left))
+        with suppress(OSError, ValueError):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        self.replace_now(tasks_left)
+
+    def replace_now(self, tasks_left: int | None) -> NoReturn:
+        """Replace the process without taking a lock."""
+        kill_children()
+        os.chdir(self._folder)
+        environment = {**self._environment, _TASKS_LEFT: str(tasks_left or "")}
+        os.execve(sys.executable, command_line(), environment)  # noqa: S606
+
+    def when_frozen(self, end: Callable[[], object]) -> None:
+        """Have the watchdog's signal call `end`, which must not return, although a C call holds the GIL.
+
+        A handler of the `signal` module would wait for the GIL. A ctypes callback runs at once in the thread
+        that holds it; any other thread waits inside it, so that the next signal goes to another. This is not
+        async-signal-safe. If it crashes or hangs, the process is killed, as it would be without it.
+        """
+        self._handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda _: end())
+        ctypes.CDLL(None).signal(int(REPLACE_SIGNAL), self._handler)

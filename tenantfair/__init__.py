@@ -2,7 +2,7 @@
 
 The public modules:
 
-- Tasks: `backend`, `compat`, `tenants`, `middleware`, `execution`, `signals`, `exceptions`, `testing`.
+- Tasks: `backend`, `tenants`, `middleware`, `execution`, `signals`, `exceptions`, `testing`, `compat.task`.
 - Runs and limits: `runs`, `policy`, `models`.
 - Workers: `worker`, `claim`.
 - Operations: `admin`, `audit`, `leases`, `moving`, `doctor`, `certify`.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tests.api.surface import Fact
 
-_EXACT = {"value", "default", "labels", "arguments"}
+_EXACT = {"value", "default", "labels", "buckets", "arguments"}
 
 
 def is_compatible(pinned: Fact, current: Fact) -> bool:
@@ -44,19 +44,19 @@ def _replaces(new: _Parameter, old: _Parameter) -> bool:
 
 
 def _parameters(signature: str) -> list[_Parameter]:
-    found = ast.parse(f"def function{signature}: ...").body[0].args
-    positional = [*found.posonlyargs, *found.args]
-    defaults = [None] * (len(positional) - len(found.defaults)) + found.defaults
+    arguments = ast.parse(f"def function{signature}: ...").body[0].args
+    positional = [*arguments.posonlyargs, *arguments.args]
+    defaults = [None] * (len(positional) - len(arguments.defaults)) + arguments.defaults
     parameters = [
-        _Parameter(position, each.arg if each in found.args else None, default and ast.unparse(default))
+        _Parameter(position, each.arg if each in arguments.args else None, default and ast.unparse(default))
         for position, (each, default) in enumerate(zip(positional, defaults, strict=True))
     ]
     parameters += [
         _Parameter(None, each.arg, default and ast.unparse(default))
-        for each, default in zip(found.kwonlyargs, found.kw_defaults, strict=True)
+        for each, default in zip(arguments.kwonlyargs, arguments.kw_defaults, strict=True)
     ]
-    if found.vararg:
+    if arguments.vararg:
         parameters.append(_Parameter(len(positional), "*", "()"))
-    if found.kwarg:
+    if arguments.kwarg:
         parameters.append(_Parameter(None, "**", "{}"))
     return parameters

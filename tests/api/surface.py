@@ -15,6 +15,7 @@ import re
 import textwrap
 import typing
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property
 from importlib import import_module
@@ -27,20 +28,56 @@ from django.contrib import admin
 from django.core.management import get_commands, load_command_class
 from django.core.management.base import BaseCommand
 from django.db import connection, models
+from django.utils.module_loading import import_string
+from prometheus_client.parser import text_string_to_metric_families
 
 import tenantfair
 
 MODULES = [
     f"tenantfair.{name}"
     for name in (
-        *("backend", "tenants", "middleware", "runs", "policy", "execution", "claim", "worker", "doctor"),
-        *("certify", "metrics", "signals", "exceptions", "testing", "models", "admin"),
+        *("backend", "tenants", "middleware", "execution", "signals", "exceptions", "testing"),
+        *("runs", "policy", "models", "worker", "claim"),
+        *("admin", "audit", "leases", "moving", "doctor", "certify"),
+        *("metrics", "monitoring", "monitoring.prometheus", "contrib.django_tenants", "contrib.sentry"),
     )
 ]
+OTHER_NAMES = ("apps.TenantFairConfig", "compat.task", "conf.get_settings")
+# A run's errors, a pickled task and a migration name these by the module that defined them.
+STORED_PATHS = (
+    "certify.errors.RecordingFailed",
+    "certify.errors.RecordingLeft",
+    "certify.errors.RecordingNotAllowed",
+    "databases.InTransit",
+    "doctor.repair.RepairBlocked",
+    "execution.context.AttemptEnded",
+    "execution.control.TaskInterrupted",
+    "execution.resolve.UnknownTask",
+    "periodic.entries.InvalidEntry",
+    "run_ids.new_run_id",
+    "tenant_task.TenantTask",
+    "tenant_task._unpickle",
+)
+# Members and optional parameters of public names that only the package uses. No page describes them.
+_INTERNAL = {
+    "Call": {"was_blocked"},
+    "Figures": {"__init__", "among", "using"},
+    "Lease": {"waited"},
+    "LeaseMonitor": {"control", "excuses"},
+    "TenantLoad": {"__init__", "counts"},
+    "Wait": {"unexplained"},
+    "Worker": {
+        *("is_asked_to_stop", "is_healthy", "is_incomplete", "owns_process", "pass_on_signals", "plan"),
+        *("retire", "supervisor_pid", "tasks_left", "wants_successor"),
+    },
+    "execute": {"caches"},
+}
 # Apart from these, only records and exceptions have public instance attributes.
 _INSTANCE_ATTRIBUTES = {"Worker": {"finished"}}
+# The name of an event in `extra`, after a level, or as the first argument of a method of an `EventLog`.
 _LOG_EVENT = re.compile(
-    r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+|log\.[a-z]+\(\s*)"(\w+)"'
+    r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+|log\.log\(\s*[\w.]+,\s*|log\.[a-z]+\(\s*)'
+    r'"(\w+)"'
 )
 
 
@@ -55,11 +92,12 @@ class Fact(NamedTuple):
 def describe() -> dict[str, list[Fact]]:
     """Return the facts of the API by the heading of their table."""
     tables = {name: _module(name) for name in MODULES} | {
-        "Other names": _other_names(),
+        "Other names": _importable(OTHER_NAMES),
+        "Stored paths": _importable(STORED_PATHS),
         "Settings": _settings(),
         "Commands": _commands(),
         "Metrics": _metrics(),
-        "Checks, findings and log events": _identifiers(),
+        "Checks, findings and logs": _identifiers(),
         "Admin": _admin(),
         "SQL": _sql(),
     }
@@ -78,21 +116,24 @@ def _module(name: str) -> Iterator[tuple]:
         yield from _object(exported, getattr(module, exported))
 
 
-def _other_names() -> Iterator[tuple]:
-    for module, name in (("apps", "TenantFairConfig"), ("compat", "task"), ("conf", "get_settings")):
-        if hasattr(import_module(f"tenantfair.{module}"), name):
-            yield f"tenantfair.{module}.{name}", "exists", ()
+def _importable(paths: tuple[str, ...]) -> Iterator[tuple]:
+    for path in paths:
+        with suppress(ImportError):
+            import_string(f"tenantfair.{path}")
+            yield f"tenantfair.{path}", "exists", ()
 
 
-def _object(name: str, found: Any) -> Iterator[tuple]:
-    if typing.get_origin(found):
-        yield name, "one of", [getattr(each, "__name__", each) for each in typing.get_args(found)]
-    elif inspect.isclass(found):
-        yield from _class(name, found)
-    elif callable(found):
-        yield _function(name, found)
-    elif isinstance(found, (int, str)) and name != "SCOPE_PATTERN":
-        yield name, "value", [repr(found)]
+def _object(name: str, exported: Any) -> Iterator[tuple]:
+    if typing.get_origin(exported):
+        yield name, "one of", [getattr(each, "__name__", each) for each in typing.get_args(exported)]
+    elif inspect.isclass(exported):
+        yield from _class(name, exported)
+    elif callable(exported):
+        yield _function(name, exported)
+    elif isinstance(exported, (int, str)) and name != "SCOPE_PATTERN":
+        yield name, "value", [repr(exported)]
+    elif isinstance(exported, (tuple, frozenset)) and all(isinstance(each, str) for each in exported):
+        yield name, "members", sorted(exported)
     else:
         yield name, "exists", ()
 
@@ -117,17 +158,21 @@ def _class(name: str, cls: type) -> Iterator[tuple]:
         yield name, "bases", [base.__name__ for base in cls.__mro__[1:-2]]
     else:
         attributes &= _INSTANCE_ATTRIBUTES.get(name, set())
+    internal = _INTERNAL.get(name, set())
     # The fields of a task are Django's, and differ between its versions.
     if cls is not TenantTask and members.keys() & {"__init__", "__new__"}:
         fields = getattr(cls, "__dataclass_fields__", getattr(cls, "_fields", ()))
         attributes |= set(fields)
-        yield name, "record" if fields else "call", _function(name, cls)[2]
+        if "__init__" not in internal:
+            yield name, "record" if fields else "call", _function(name, cls)[2]
     for key, member in members.items():
+        if key.startswith("_") or key in internal:
+            continue
         if isinstance(member, (property, cached_property)):
             attributes.add(key)
-        elif inspect.isfunction(getattr(member, "__func__", member)) and not key.startswith("_"):
+        elif inspect.isfunction(getattr(member, "__func__", member)):
             yield _function(f"{name}.{key}", getattr(cls, key))
-    yield name, "attributes", sorted(key for key in attributes if not key.startswith("_"))
+    yield name, "attributes", sorted(key for key in attributes - internal if not key.startswith("_"))
 
 
 def _assigned_by(constructor: Any) -> set[str]:
@@ -154,7 +199,7 @@ def _function(name: str, function: Any) -> tuple:
     parameters = [
         each.replace(annotation=each.empty, default=_default(each.default))
         for each in inspect.signature(function).parameters.values()
-        if each.name != "self"
+        if each.name != "self" and (each.default is each.empty or each.name not in _INTERNAL.get(name, ()))
     ]
     aspect = "async call" if inspect.iscoroutinefunction(function) else "call"
     return name, aspect, [str(inspect.Signature(parameters))]
@@ -170,10 +215,12 @@ def _default(value: Any) -> Any:
 
 
 def _settings() -> Iterator[tuple]:
-    from tenantfair.conf import Settings
+    from tenantfair.conf import get_settings
 
-    for field in dataclasses.fields(Settings):
-        yield field.name.upper(), "default", [repr(field.default)]
+    for field in dataclasses.fields(get_settings()):
+        yield field.name.upper(), "exists", ()
+        if field.default is not dataclasses.MISSING:
+            yield field.name.upper(), "default", [repr(field.default)]
 
 
 def _commands() -> Iterator[tuple]:
@@ -181,6 +228,7 @@ def _commands() -> Iterator[tuple]:
 
     yield "wrong usage", "exit code", [str(base.EXIT_USAGE)]
     yield "unfit settings or schema", "exit code", [str(base.EXIT_CONFIG)]
+    yield "interrupted", "exit code", [str(base.EXIT_INTERRUPTED)]
     djangos = set(BaseCommand().create_parser("manage.py", "any")._option_string_actions)
     for name in sorted(name for name, app in get_commands().items() if app == "tenantfair"):
         yield from _parser(name, load_command_class("tenantfair", name).create_parser("", name), djangos)
@@ -211,26 +259,49 @@ def _parser(name: str, parser: argparse.ArgumentParser, djangos: set[str]) -> It
 
 
 def _metrics() -> Iterator[tuple]:
-    from tenantfair.metrics import FAMILIES
+    from tenantfair import metrics
 
-    for family in FAMILIES:
+    for family in metrics.FAMILIES:
         yield family.name, "labels", sorted(family.labels)
         for label, values in family.labels.items():
+            yield f"{family.name}{{{label}}}", "one of", values
+    for family in text_string_to_metric_families(metrics.render()):
+        if family.type == "histogram":
+            yield family.name, "buckets", [each.labels["le"] for each in family.samples if each.labels]
+    yield from _gauges()
+
+
+def _gauges() -> Iterator[tuple]:
+    from tenantfair.monitoring.prometheus import DomainCollector
+
+    collector = DomainCollector(timeout=60)
+    scraped = {family.name: family.samples for family in collector.collect()}
+    for family in collector.describe():
+        family.add_metric([""] * 9, 0)  # a family shows its labels only in a sample
+        labels = family.samples[0].labels
+        yield family.name, "labels", sorted(labels)
+        for label in sorted(labels.keys() - {"database", "tenant"}):
+            values = dict.fromkeys(sample.labels[label] for sample in scraped.get(family.name, ()))
             yield f"{family.name}{{{label}}}", "one of", values
 
 
 def _identifiers() -> Iterator[tuple]:
     from tenantfair import checks, doctor
 
-    yield "system checks", "ids", [check.id for check in checks.CHECKS.values()]
+    of_backends = re.findall(r'"(tenantfair\.[EW]\d{3})"', _source())
+    yield "system checks", "ids", sorted({*(check.id for check in checks.CHECKS.values()), *of_backends})
     yield "doctor findings", "ids", [kind.id for kind in doctor.KINDS.values()]
+    yield "loggers", "ids", sorted(set(re.findall(r'getLogger\("(tenantfair[\w.]*)"\)', _source())))
     yield "log events", "ids", sorted(log_events())
 
 
 def log_events() -> set[str]:
     """Return the events that the package's source logs."""
-    source = "".join(path.read_text() for path in Path(tenantfair.__file__).parent.rglob("*.py"))
-    return set(_LOG_EVENT.findall(source))
+    return set(_LOG_EVENT.findall(_source()))
+
+
+def _source() -> str:
+    return "".join(path.read_text() for path in Path(tenantfair.__file__).parent.rglob("*.py"))
 
 
 def _admin() -> Iterator[tuple]:

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+import tenantfair
 from tenantfair import exceptions
 from tests.api import surface
 from tests.api.compatibility import accepts_same_calls, is_compatible
@@ -25,12 +26,12 @@ def test_nothing_that_was_released_is_removed_or_changed() -> None:
         current = {(fact.name, fact.aspect): fact for fact in tables[heading]}
         for name, aspect, values in table(PAGE, heading):
             pinned = Fact(name.strip("`"), aspect, tuple(code(values)))
-            found = current.get((pinned.name, pinned.aspect))
-            if found is None:
+            fact = current.get((pinned.name, pinned.aspect))
+            if fact is None:
                 broken.append(f"{heading}: {pinned.name} ({aspect}) is gone")
-            elif not is_compatible(pinned, found):
-                changes = sorted(set(pinned.values) - set(found.values))
-                broken.append(f"{heading}: {pinned.name} ({aspect}) had {changes}, and has {found.values}")
+            elif not is_compatible(pinned, fact):
+                changes = sorted(set(pinned.values) - set(fact.values))
+                broken.append(f"{heading}: {pinned.name} ({aspect}) had {changes}, and has {fact.values}")
     assert not broken, "\n".join(broken)
     assert set(HEADINGS) == tables.keys()
 
@@ -82,18 +83,23 @@ def test_only_some_lists_may_grow(aspect: str, current: str, expected: bool) -> 
     assert is_compatible(Fact("x", aspect, ("a", "b")), Fact("x", aspect, tuple(current))) is expected
 
 
+def test_the_docstring_of_the_package_names_every_public_module() -> None:
+    named = {f"tenantfair.{name}" for name in code(tenantfair.__doc__)}
+    assert set(surface.MODULES) <= named
+
+
 def test_every_exception_is_exported() -> None:
     defined = {
         name
-        for name, found in vars(exceptions).items()
-        if isinstance(found, type) and issubclass(found, exceptions.TenantFairError)
+        for name, member in vars(exceptions).items()
+        if isinstance(member, type) and issubclass(member, exceptions.TenantFairError)
     }
     assert defined <= set(exceptions.__all__)
 
 
 def test_importing_the_package_imports_no_models() -> None:
     """Django imports `tenantfair` before its registry is ready."""
-    found = subprocess.run(
+    child = subprocess.run(
         [
             sys.executable,
             "-c",
@@ -103,4 +109,4 @@ def test_importing_the_package_imports_no_models() -> None:
         text=True,
         check=True,
     )
-    assert found.stdout.strip() == "False"
+    assert child.stdout.strip() == "False"

@@ -200,7 +200,7 @@ def test_a_broken_processor_fails_no_run_and_is_logged_once(provider, caplog, ho
     for _ in range(2):
         assert isinstance(execute(lease_on("tests.support.tasks.add", 1)), Completed)
 
-    assert [record.event for record in caplog.records if record.name == otel.logger.name] == [
+    assert [record.event for record in caplog.records if record.name == "tenantfair.tracing"] == [
         "tracing_failed"
     ]
     assert not otel._open_spans

@@ -29,7 +29,7 @@ from tenantfair.exceptions import StaleVersion
 from tenantfair.leases.expired import WINDOW
 from tenantfair.leases.reaping import backoff, refusal
 from tenantfair.models import Lease, Policy, Run
-from tenantfair.policy.records import MAX_VERSION
+from tenantfair.policy.domain import MAX_VERSION
 
 LISTED: Final = 100
 

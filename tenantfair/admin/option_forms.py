@@ -24,9 +24,8 @@ from tenantfair.admin.shown import shown_database
 from tenantfair.core.display import printable
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
-from tenantfair.policy.caps import require_scheduler
-from tenantfair.policy.options import options_of
-from tenantfair.policy.records import MAX_WEIGHT
+from tenantfair.policy.domain import require_scheduler
+from tenantfair.policy.options import MAX_WEIGHT, options_of
 from tenantfair.quantities import MAX_BURST
 
 OPTIONS: Final = ("weight", "rate", "burst", "parent", "paused")

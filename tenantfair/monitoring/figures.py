@@ -12,6 +12,7 @@ from django.db.models import F, Func, IntegerField, QuerySet, Value
 from django.db.models.functions import Now
 
 from tenantfair import databases
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidOption
@@ -112,7 +113,7 @@ class Figures:
         """The counts of the whole domain. `InvalidOption` for a reading of some tenants."""
         if self.among is not None:
             raise InvalidOption("among", "totals are those of the whole domain; read them without `among`")
-        count_own_writes(self.using)
+        count_own_writes(Database(self.using))
         with index_scans_only(self.using):
             [row] = named_rows(self.using, statement("count_domain"), {"count_limit": LIVE_ROWS})
         workers = WorkerStatus.objects.using(self.using).live().only("threads", "busy", "is_listening")
@@ -147,7 +148,7 @@ class Figures:
 
     @cached_property
     def _measured(self) -> tuple[list[TenantLoad], bool]:
-        count_own_writes(self.using)
+        count_own_writes(Database(self.using))
         capacity = read_capacity(self.using)
         with index_scans_only(self.using):
             scope_keys, is_complete = self._candidates()

@@ -14,7 +14,7 @@ from tenantfair.db import wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import Partition
 from tenantfair.moving.route import Route, listed, state_of, transaction_on
-from tenantfair.policy.caps import announce
+from tenantfair.policy.domain import announce
 
 # The values of a tenant that has no limits of its own.
 _NO_LIMITS: Final[dict[str, Any]] = {

@@ -6,13 +6,21 @@ domain is made on each database. A tenant id of None is the tenantless scope. A 
 transaction holds its row until that transaction ends.
 """
 
-from tenantfair.policy.boot import restore_policy_row, synchronize
-from tenantfair.policy.caps import get_default, put_default, put_override, put_scan_budget, reset_override
-from tenantfair.policy.inspection import inspect, inspect_many, list_scopes
-from tenantfair.policy.options import configure, pause, resume
-from tenantfair.policy.pauses import pause_domain, pause_queue, resume_domain, resume_queue
-from tenantfair.policy.reaper import put_reaper
-from tenantfair.policy.records import DefaultPolicy, Inspection, Override, SyncResult, TenantOptions
+from tenantfair.policy.boot import SyncResult, restore_policy_row, synchronize
+from tenantfair.policy.domain import (
+    DefaultPolicy,
+    get_default,
+    pause_domain,
+    pause_queue,
+    put_default,
+    put_reaper,
+    put_scan_budget,
+    resume_domain,
+    resume_queue,
+)
+from tenantfair.policy.inspection import Inspection, inspect, inspect_many, list_scopes
+from tenantfair.policy.options import TenantOptions
+from tenantfair.policy.tenants import Override, configure, pause, put_override, reset_override, resume
 
 __all__ = [
     "DefaultPolicy",

@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any
 
-from django.db import connections
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, schema
 from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy
-from tenantfair.policy.caps import announce, describe, get_default, restore_row
-from tenantfair.policy.records import SyncResult
+from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
 from tenantfair.quantities import rate_columns
-from tenantfair.sql import load
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SyncResult:
+    """Whether `synchronize()` wrote the policy and switched the mode, and how many claims it adopted."""
+
+    changed: bool
+    switched: bool
+    adopted: int
+    policy: DefaultPolicy
 
 
 def synchronize(using: str | None = None) -> SyncResult:
@@ -24,7 +33,7 @@ def synchronize(using: str | None = None) -> SyncResult:
     The configured cap replaces the default cap only if the setting has changed since it was last written.
     The lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
     settings. If nothing differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a
-    legacy domain is switched for good and its healthy claims are adopted in the same transaction. Pauses, the
+    legacy domain is switched permanently and its healthy claims are adopted in the same transaction. Pauses, the
     reaper's gates, the tenants' options, epochs and the cursor are never touched. Without `using` it writes
     to each database, and returns the result of the first.
 
@@ -40,11 +49,12 @@ def _synchronize(alias: str) -> SyncResult:
     fair = settings.engine == "tenant_fair"
     cap = require_default_cap(settings) if fair else None
     schema.verify(alias)
+    database = Database(alias)
     stored = Policy.objects.using(alias).filter(id=1).first()
     if stored is not None and not _drift(stored, settings, cap):
         return SyncResult(changed=False, switched=False, adopted=0, policy=describe(stored))
     with audit.acting_as("settings"), audit.attributed(alias):
-        restore_row(alias)
+        database.execute("restore_policy_row")
         locked = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
         drift = _drift(locked, settings, cap)
         if not drift:
@@ -53,7 +63,11 @@ def _synchronize(alias: str) -> SyncResult:
             drift |= {"policy_version": F("policy_version") + 1}
         Policy.objects.using(alias).filter(id=1).update(updated_at=Now(), **drift)
         switched = "admission_mode" in drift
-        adopted = _adopt(alias) if switched else 0
+        adopted = 0
+        if switched:
+            # All claims wait for this transaction, so it must not wait long for a run's row.
+            with database.short_lock_waits():
+                adopted = database.execute("adopt_claims")
         policy = get_default(using=alias)
         if policy.cap != locked.max_active:
             announce(Policy, using=alias, scope_key=None, cap=policy.cap, version=policy.version)
@@ -61,7 +75,7 @@ def _synchronize(alias: str) -> SyncResult:
 
 
 def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
-    """Return the columns to write so that settings hold; `cap` is None for the legacy engine."""
+    """Return the columns that differ from the settings. `cap` is None for the legacy engine."""
     if cap is None and row.admission_mode != Policy.Mode.LEGACY:
         raise InactiveEngine(row.admission_mode)
     wanted: dict[str, Any] = {
@@ -85,25 +99,15 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
     return drift
 
 
-def _adopt(alias: str) -> int:
-    """Mark the healthy claims as admitted. Waits only 250 ms for a row, because all claims wait too."""
-    with connections[alias].cursor() as cursor:
-        cursor.execute(load("bound_lock_wait"))
-        before, _ = cursor.fetchone()
-        cursor.execute(load("adopt_claims"))
-        adopted = int(cursor.rowcount)
-        cursor.execute("SELECT set_config('lock_timeout', %s::text, true)", [before])
-    return adopted
-
-
 def restore_policy_row(*, using: str, **_: Any) -> None:
-    """Receive `post_migrate`, which `flush` sends too: put the policy row back where the domain has lost it.
+    """Insert the policy row if it is missing. This receives `post_migrate`, which `flush` sends too.
 
     Does nothing where the domain is not installed. Where migrations of this app are turned off, as by
     `--no-migrations` in tests, it first installs what the migrations would have.
     """
-    if connections[using].vendor != "postgresql":
+    database = Database(using)
+    if database.connection.vendor != "postgresql":
         return
     schema.install_unmigrated(using)
     if schema.is_installed(using):
-        restore_row(using)
+        database.execute("restore_policy_row")

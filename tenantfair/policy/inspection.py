@@ -4,36 +4,83 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import nullcontext
+from dataclasses import dataclass
+from datetime import datetime, timedelta
 from typing import Any, Final, Literal
 
-from django.db import connections
 from django.db.models import Q
 
 from tenantfair import databases
 from tenantfair.conf import MAX_CAP
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
-from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InactiveEngine, NotInitialized
 from tenantfair.models import Partition
+from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED
-from tenantfair.policy.records import Inspection
-from tenantfair.sql import load
+from tenantfair.quantities import is_integer
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
 # The `count_limit` of the admin and of `tenantfair_inspect`.
 COUNT_LIMIT: Final = 500
 
+Limit = Literal["paused", "at_cap", "rate_limited"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Inspection:
+    """One scope's cap and committed work, as one statement saw them. It holds no claim token.
+
+    `queued`, `admitted_ready` and `admitted_claimed` count healthy runs that are due or claimed; `debt` is
+    how many more runs are admitted than the cap allows; `unfinished` counts everything not finished, future,
+    waiting and poisoned runs included; `oldest_due_wait` is how long the first unclaimed run has been due.
+    `cap` is None until the domain is initialised, `ring_position` until the scope has a partition. Caps apply
+    in mode `tenant_fair` only. `queued_is_exact` is false where a `count_limit` made `queued` a lower bound.
+
+    `rate` and `burst` are those in force for the scope's own runs, and `paused` is its own pause. `held_by`
+    names the limit that keeps all its due work from starting, be it the scope's, its parent's, a queue's or
+    the domain's; `held_until` is when a rate next lets a run start. `parked` says that the scope has
+    unfinished runs and none can start now. For a parent, these three describe the whole group.
+    """
+
+    scope_key: str
+    cap: int | None
+    source: Literal["override", "default"]
+    default_version: int
+    override_version: int
+    queued: int
+    admitted_ready: int
+    admitted_claimed: int
+    debt: int
+    unfinished: int
+    oldest_due_wait: timedelta | None
+    ring_position: int | None
+    admission_epoch: int
+    mode: Mode
+    queued_is_exact: bool = True
+    weight: int = 1
+    rate: str | None = None
+    burst: int | None = None
+    parent: str | None = None
+    is_parent: bool = False
+    paused: bool = False
+    held_by: Limit | None = None
+    held_until: datetime | None = None
+    parked: bool = False
+
 
 def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspection:
     """Return one scope's effective cap and counts. An unknown scope reads as zeros and is not created.
 
-    Raises `InvalidTenant`, `NotInitialized` before the first boot, and `InactiveEngine` in a legacy domain,
-    where caps do not hold; `inspect_many` answers there too. Inside a transaction that has enqueued, the
-    transaction's own runs are counted first, which locks their counts until it ends.
+    Raises `InvalidTenant`, `NotInitialized` before a worker has started, and `InactiveEngine` in a legacy
+    domain, where caps do not apply. `inspect_many()` raises neither of the last two.
+
+    Inside a transaction that has enqueued, its own runs are counted first, which locks their tenants' counts
+    until it ends.
     """
     scope_key = validate_scope(tenant_id)
-    row = _rows([scope_key], databases.for_tenant(scope_key, using))[0]
-    if not row.pop("initialized"):
+    row = _rows(Database(databases.for_tenant(scope_key, using)), [scope_key])[0]
+    if not row["initialized"]:
         raise NotInitialized
     if row["mode"] != "tenant_fair":
         raise InactiveEngine(row["mode"])
@@ -45,22 +92,20 @@ def inspect_many(
 ) -> dict[str, Inspection]:
     """Return the inspections of up to a few hundred scopes by scope key, from one statement per database.
 
-    Never refuses: in a legacy domain `mode` says so, and before the first boot `cap` is None.
+    It also works in a legacy domain, which `mode` reports, and in an uninitialised one, where `cap` is None.
 
     With `count_limit`, the cost does not grow with a scope's backlog. `queued` is then a lower bound for a
     scope with that many queued runs and also that many scheduled, waiting or poisoned ones.
     """
-    if count_limit is not None and (type(count_limit) is not int or not 1 <= count_limit <= MAX_CAP):
+    if count_limit is not None and not is_integer(count_limit, 1, MAX_CAP):
         raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {count_limit!r}")
     by_alias: dict[str, list[str]] = {}
     wanted = dict.fromkeys(map(tenant_text, scope_keys))
     for key in wanted:
         by_alias.setdefault(databases.for_tenant(key, using), []).append(key)
-    rows = [row for alias, keys in by_alias.items() for row in _rows(keys, alias, count_limit)]
-    for row in rows:
-        del row["initialized"]
-    found = {row["scope_key"]: _decode(row) for row in rows}
-    return {key: found[key] for key in wanted}
+    rows = [row for alias, keys in by_alias.items() for row in _rows(Database(alias), keys, count_limit)]
+    inspections = {row["scope_key"]: _decode(row) for row in rows}
+    return {key: inspections[key] for key in wanted}
 
 
 def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
@@ -69,25 +114,23 @@ def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
         "schedule__ring_position"
     )
     keys = scopes.values_list("scope_key", flat=True)
-    found = (key for alias in databases.aliases(using) for key in keys.using(alias)[:limit])
-    return list(dict.fromkeys(found))[:limit]
+    listed = (key for alias in databases.aliases(using) for key in keys.using(alias)[:limit])
+    return list(dict.fromkeys(listed))[:limit]
 
 
-def count_own_writes(alias: str) -> None:
+def count_own_writes(database: Database) -> None:
     """Update the scopes' counters for the runs that the caller's open transaction has written."""
-    if not connections[alias].get_autocommit():
-        with connections[alias].cursor() as cursor:
-            cursor.execute("SELECT tenantfair_fold() WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
+    if database.in_transaction:
+        database.execute("fold_own_writes")
 
 
-def _rows(scope_keys: list[str], alias: str, count_limit: int | None = None) -> list[dict[str, Any]]:
-    count_own_writes(alias)
-    with nullcontext() if count_limit is None else index_scans_only(alias):
-        return named_rows(
-            alias, load("inspect_scopes"), {"scope_keys": scope_keys, "count_limit": count_limit}
-        )
+def _rows(database: Database, scope_keys: list[str], count_limit: int | None = None) -> list[dict[str, Any]]:
+    count_own_writes(database)
+    with nullcontext() if count_limit is None else index_scans_only(database.alias):
+        return database.dicts("inspect_scopes", {"scope_keys": scope_keys, "count_limit": count_limit})
 
 
 def _decode(row: dict[str, Any]) -> Inspection:
+    del row["initialized"]
     source: Literal["override", "default"] = "override" if row.pop("overridden") else "default"
     return Inspection(source=source, **row)

@@ -1,206 +1,154 @@
-"""Sets a tenant's weight, rate, burst, parent and pause by compare-and-set."""
+"""The table of the options that a tenant can have.
+
+Validation, the command's flags and cells, the admin's form fields, moves and removal all read this table.
+"Adding a limit" in the documentation lists what else a new option needs.
+"""
 
 from __future__ import annotations
 
-from contextlib import suppress
-from enum import Enum
-from typing import Any, Final
+from dataclasses import dataclass
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING, Any, Final, Literal
 
-from django.db.models import BigIntegerField, F, Func, Q, QuerySet, Value
-from django.db.models.functions import Now
+from django.db.models import Q
+from django.utils.translation import gettext_lazy as _
 
-from tenantfair import audit, databases
-from tenantfair.db import wakeups
-from tenantfair.exceptions import InvalidOption, StaleVersion, TenantMoved
+from tenantfair.conf import MAX_CAP
+from tenantfair.exceptions import InvalidCap, InvalidOption
 from tenantfair.models import Partition
-from tenantfair.policy.caps import require_scheduler
-from tenantfair.policy.records import TenantOptions, validate_burst, validate_version, validate_weight
-from tenantfair.quantities import rate_columns
-from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
+from tenantfair.quantities import MAX_BURST, is_integer, rate_columns
 
-# Partitions with a cap override or any other option.
-CONFIGURED: Final = (
-    Q(max_active__isnull=False)
-    | Q(weight__gt=1)
-    | Q(rate__isnull=False)
-    | Q(burst__isnull=False)
-    | Q(paused=True)
-    | Q(group_key__isnull=False)
+if TYPE_CHECKING:
+    from django_stubs_ext import StrOrPromise
+
+MAX_WEIGHT: Final = 256
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Option:
+    """One option of a tenant.
+
+    `name` is its attribute in `TenantOptions` and `Inspection`, its flag and its form field. `column` is its
+    field in `Partition`, which holds `default` while the option is not set.
+    """
+
+    name: str
+    column: str
+    kind: Literal["integer", "rate", "tenant", "switch"]
+    default: int | None = None
+    # An integer is in 1..maximum.
+    maximum: int = 0
+    # The admin's words are translated; those of the command line are not.
+    label: StrOrPromise = ""
+    help_text: StrOrPromise = ""
+    flag_help: str = ""
+
+    @property
+    def is_set(self) -> Q:
+        """The condition for partitions that have this option."""
+        if self.default is None:
+            return Q((f"{self.column}__isnull", False))
+        return Q((self.column, True)) if self.kind == "switch" else Q((f"{self.column}__gt", self.default))
+
+    def columns(self, value: object) -> dict[str, Any]:
+        """Return the columns that store `value`, or the default for None. Raises `InvalidOption`."""
+        if self.kind == "rate":
+            return rate_columns(value)
+        if value is None:
+            return {self.column: self.default}
+        if self.kind == "integer" and not is_integer(value, 1, self.maximum):
+            raise InvalidOption(self.name, f"a {self.name} is an integer in 1..{self.maximum}, not {value!r}")
+        return {self.column: value}
+
+
+# Written by `put_override()`.
+CAP: Final = Option(name="cap", column="max_active", kind="integer", maximum=MAX_CAP)
+# The arguments of `configure()`.
+CONFIGURABLE: Final = (
+    Option(
+        name="weight",
+        column="weight",
+        kind="integer",
+        default=1,
+        maximum=MAX_WEIGHT,
+        label=_("Weight"),
+        help_text=_("Starts per turn. A member of a group uses its parent's weight."),
+        flag_help=f"starts per turn, 1..{MAX_WEIGHT}",
+    ),
+    Option(
+        name="rate",
+        column="rate",
+        kind="rate",
+        label=_("Rate"),
+        help_text=_("Such as 100/m; also /s, /h and /d. Leave it empty to inherit the default."),
+        flag_help="such as 100/m; also /s, /h and /d",
+    ),
+    Option(
+        name="burst",
+        column="burst",
+        kind="integer",
+        maximum=MAX_BURST,
+        label=_("Burst"),
+        help_text=_("How many runs the rate lets start at once after a quiet time."),
+        flag_help=f"starts at once under a rate, 1..{MAX_BURST}",
+    ),
+    Option(
+        name="parent",
+        column="group_key",
+        kind="tenant",
+        label=_("Parent"),
+        help_text=_("Tenants with one parent share its turn, and its cap, rate and pause."),
+        flag_help="share this tenant's turn, cap, rate and pause",
+    ),
 )
+# Written by `pause()` and `resume()`.
+PAUSED: Final = Option(
+    name="paused",
+    column="paused",
+    kind="switch",
+    default=False,
+    label=_("Paused"),
+    help_text=_("Nothing new starts. Running runs end, and enqueues go on."),
+)
+# The options that only the tenant-fair engine accepts.
+SCHEDULING: Final = (*CONFIGURABLE, PAUSED)
+OPTIONS: Final = (CAP, *SCHEDULING)
+
+# The condition for partitions that have any option.
+CONFIGURED: Final = reduce(or_, (option.is_set for option in OPTIONS))
+# The columns of a tenant's own limits, with their defaults. Its group and its pause are not among them.
+NO_LIMITS: Final = {
+    column: default
+    for option in OPTIONS
+    if option.kind != "tenant" and option is not PAUSED
+    for column, default in option.columns(None).items()
+}
 
 
-class _Unchanged(Enum):
-    """The default of an option that is not given; None resets an option."""
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TenantOptions:
+    """The options of one scope. A `cap`, `rate` or `burst` of None inherits the domain's."""
 
-    UNCHANGED = "unchanged"
-
-    def __repr__(self) -> str:
-        return "UNCHANGED"
-
-
-UNCHANGED: Final = _Unchanged.UNCHANGED
-
-
-class _Regrouped(Exception):
-    """Another transaction moved the tenant to another group before its row was locked."""
+    scope_key: str
+    cap: int | None
+    version: int
+    weight: int
+    rate: str | None
+    burst: int | None
+    parent: str | None
+    paused: bool
 
 
-def configure(
-    tenant_id: TenantKey | None,
-    *,
-    weight: int | _Unchanged | None = UNCHANGED,
-    rate: str | _Unchanged | None = UNCHANGED,
-    burst: int | _Unchanged | None = UNCHANGED,
-    parent: TenantKey | _Unchanged | None = UNCHANGED,
-    expected_version: int | None = None,
-    using: str | None = None,
-) -> TenantOptions:
-    """Set the options that are given, reset those given as None, and return all the tenant's options.
-
-    The options apply to runs that are queued already. The tenant and its parent need not have had a run.
-    Raises `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`, and
-    `InactiveEngine` with the legacy engine. After an error nothing has changed.
-    """
-    scope_key = validate_scope(tenant_id)
-    columns: dict[str, Any] = {}
-    if weight is not UNCHANGED:
-        columns["weight"] = 1 if weight is None else validate_weight(weight)
-    if rate is not UNCHANGED:
-        columns |= rate_columns(rate)
-    if burst is not UNCHANGED:
-        columns["burst"] = None if burst is None else validate_burst(burst)
-    parent_key = parent if parent is None or parent is UNCHANGED else validate_tenant(parent)
-    if parent_key == scope_key:
-        raise InvalidOption("parent", f"{scope_key!r} cannot be its own parent")
-    return _write(scope_key, columns, parent_key, expected_version, using)
-
-
-def pause(
-    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
-) -> TenantOptions:
-    """Start no more runs of this tenant, or of its group if it is a parent. Running runs end as usual.
-
-    Enqueues go on. Raises what `configure` raises.
-    """
-    return _write(validate_scope(tenant_id), {"paused": True}, UNCHANGED, expected_version, using)
-
-
-def resume(
-    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
-) -> TenantOptions:
-    """End this tenant's own pause. A pause of its parent, a queue or the domain still holds."""
-    return _write(validate_scope(tenant_id), {"paused": False}, UNCHANGED, expected_version, using)
-
-
-def leave_group(scope_key: str, *, using: str) -> None:
-    """Lock a tenant and take it out of its parent's group, whichever engine the domain runs."""
-    while True:
-        with suppress(_Regrouped), audit.attributed(using):
-            _attempt(Partition.objects.using(using), scope_key, {}, None, None)
-            return
-
-
-def options_of(row: Partition) -> TenantOptions:
+def options_of(partition: Partition) -> TenantOptions:
     """Return the options that a stored partition has."""
-    return TenantOptions(
-        scope_key=row.scope_key,
-        cap=row.max_active,
-        version=row.partition_version,
-        weight=row.weight,
-        rate=row.rate,
-        burst=row.burst,
-        parent=None if row.group_key == row.scope_key else row.group_key,
-        paused=row.paused,
-    )
+    values = {option.name: getattr(partition, option.column) for option in OPTIONS}
+    if partition.group_key == partition.scope_key:  # A parent stores its own key.
+        values["parent"] = None
+    return TenantOptions(scope_key=partition.scope_key, version=partition.partition_version, **values)
 
 
-def _write(
-    scope_key: str,
-    columns: dict[str, Any],
-    parent: str | _Unchanged | None,
-    expected: int | None,
-    using: str | None,
-) -> TenantOptions:
-    validate_version(expected)
-    alias = databases.for_tenant(scope_key, using)
-    if isinstance(parent, str) and databases.for_tenant(parent, using) != alias:
-        raise InvalidOption("parent", f"{parent!r} is on another database than {scope_key!r}")
-    partitions = Partition.objects.using(alias)
-    while True:
-        try:
-            with audit.attributed(alias):
-                require_scheduler(alias)
-                written = _attempt(partitions, scope_key, columns, parent, expected)
-                wakeups.request(alias)
-                return written
-        except _Regrouped:
-            continue  # The rollback has released the locks, so the next attempt takes them in order again.
-
-
-def _attempt(
-    partitions: QuerySet[Partition],
-    scope_key: str,
-    columns: dict[str, Any],
-    parent: str | _Unchanged | None,
-    expected: int | None,
-) -> TenantOptions:
-    own = partitions.filter(scope_key=scope_key)
-    seen = own.first()
-    if seen is None and expected:
-        raise StaleVersion(expected, None)
-    keys: set[str | None] = {scope_key}
-    if parent is not UNCHANGED:
-        keys |= {parent, None if seen is None else seen.group_key}
-    # In the order of the keys, which is also the order in which a commit creates partitions.
-    locked = {key: lock_partition(partitions, key) for key in sorted(key for key in keys if key is not None)}
-    tenant = locked[scope_key]
-    if columns and tenant.moved_to is not None:
-        raise TenantMoved(tenant.moved_to)
-    if expected is not None and expected != tenant.partition_version:
-        raise StaleVersion(expected, tenant.partition_version)
-    if parent is not UNCHANGED:
-        if tenant.group_key not in {None, *locked}:
-            raise _Regrouped
-        _regroup(partitions, tenant, None if parent is None else locked[parent])
-    own.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
-    return options_of(own.get())
-
-
-def lock_partition(partitions: QuerySet[Partition], scope_key: str) -> Partition:
-    """Lock a partition, creating it if need be."""
-    while (row := partitions.select_for_update(no_key=True).filter(scope_key=scope_key).first()) is None:
-        partitions.bulk_create([Partition(scope_key=scope_key)], ignore_conflicts=True)
-    return row
-
-
-def _regroup(partitions: QuerySet[Partition], tenant: Partition, parent: Partition | None) -> None:
-    """Move a tenant to the end of a parent's group, or out of its group. Both parents are locked."""
-    former = options_of(tenant).parent
-    if former == (None if parent is None else parent.scope_key):
-        return
-    own = partitions.filter(scope_key=tenant.scope_key)
-    if parent is None:
-        own.update(group_key=None, member_turn=0, joined_turn=0, queue_turns=None)
-    else:
-        if tenant.is_held or parent.is_held:
-            raise InvalidOption("parent", "a tenant that is moving or has moved cannot join a group here")
-        if tenant.group_key == tenant.scope_key:
-            raise InvalidOption("parent", f"{tenant.scope_key!r} has members, so it cannot have a parent")
-        if options_of(parent).parent is not None:
-            raise InvalidOption("parent", f"{parent.scope_key!r} has a parent, so it cannot be one")
-        _mark_parent(partitions, parent.scope_key, is_parent=True)
-        turn = Func(Value(parent.scope_key), function="tenantfair_next_turn", output_field=BigIntegerField())
-        own.update(group_key=parent.scope_key, member_turn=turn, joined_turn=turn, queue_turns=None)
-    if former is not None:
-        members = partitions.filter(group_key=former).exclude(scope_key=former)
-        _mark_parent(partitions, former, is_parent=members.exists())
-
-
-def _mark_parent(partitions: QuerySet[Partition], scope_key: str, *, is_parent: bool) -> None:
-    """Record whether a tenant has members. A change raises its version: its limits change their reach."""
-    row = partitions.filter(scope_key=scope_key)
-    row.filter(group_key__isnull=is_parent).update(
-        group_key=scope_key if is_parent else None, partition_version=F("partition_version") + 1
-    )
-    # Always written, so that above READ COMMITTED a transaction with an outdated list of members fails.
-    row.update(updated_at=Now())
+def validate_cap(cap: int) -> None:
+    """Raise `InvalidCap` unless `cap` is an integer in 1..2147483647."""
+    if not is_integer(cap, 1, CAP.maximum):
+        raise InvalidCap(f"a cap is an integer in 1..{CAP.maximum}, not {cap!r}")

@@ -1,4 +1,4 @@
-"""Tell a tenant id that runs have named from a mistyped one, and find what was meant."""
+"""Detects mistyped tenant ids, and suggests the known tenants that resemble them."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from tenantfair.core import values
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
-from tenantfair.policy.options import leave_group
+from tenantfair.policy.tenants import leave_group
 from tenantfair.runs import _moved, _selection, _statements, batches
 from tenantfair.runs._transitions import CANCEL
 from tenantfair.runs.pruning import Deletion

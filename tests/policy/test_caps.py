@@ -81,15 +81,15 @@ def test_a_pristine_domain_has_no_default_cap_and_version_0() -> None:
 def test_a_domain_without_a_policy_row_reads_as_pristine() -> None:
     Policy.objects.all().delete()
 
-    assert policy.get_default() == policy.caps.PRISTINE
+    assert policy.get_default() == policy.domain.PRISTINE
 
 
 def test_the_pristine_values_are_those_of_a_fresh_install() -> None:
     fresh = policy.get_default()
 
     assert (
-        policy.caps.describe(Policy(**{**Policy.objects.values().get(), "updated_at": None}))
-        == policy.caps.PRISTINE
+        policy.domain.describe(Policy(**{**Policy.objects.values().get(), "updated_at": None}))
+        == policy.domain.PRISTINE
     )
     assert fresh.updated_at is not None
 

@@ -73,7 +73,7 @@ MUTANTS = (
         "cas-policy",
         "A write to the policy with a stale version changes nothing.",
         PythonFunction(
-            "tenantfair.policy.caps.write_policy", "policy.filter(policy_version=expected)", "policy"
+            "tenantfair.policy.domain._write_policy", "policy.filter(policy_version=expected)", "policy"
         ),
         "policy/test_caps.py::test_put_default_with_another_version_changes_nothing",
     ),
@@ -81,7 +81,7 @@ MUTANTS = (
         "cas-override",
         "A write to an override with a stale version changes nothing.",
         PythonFunction(
-            "tenantfair.policy.caps._update_override",
+            "tenantfair.policy.tenants._write_override",
             "partition.filter(partition_version=expected)",
             "partition",
         ),
@@ -96,7 +96,9 @@ MUTANTS = (
     Mutant(
         "cas-options",
         "A write to a tenant's options with a stale version changes nothing.",
-        PythonFunction("tenantfair.policy.options._attempt", "expected != tenant.partition_version", "False"),
+        PythonFunction(
+            "tenantfair.policy.tenants._lock_and_update", "expected != tenant.partition_version", "False"
+        ),
         "policy/test_options.py::test_every_write_is_compare_and_set_and_is_no_change_of_a_cap",
     ),
 )

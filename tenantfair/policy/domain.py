@@ -1,0 +1,284 @@
+"""Reads and writes the domain's policy row: default cap, scan budget, pauses and the reaper's gates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+from typing import Any, Final, Literal, cast
+
+from django.db import models, transaction
+from django.db.models import Case, F, When
+from django.db.models.functions import Coalesce, Now
+
+from tenantfair import audit, databases
+from tenantfair.conf import LeaseRecovery, Share, get_settings, is_queue_name
+from tenantfair.db import Database, wakeups
+from tenantfair.exceptions import (
+    InactiveEngine,
+    InvalidOption,
+    InvalidScanBudget,
+    InvalidVersion,
+    NotInitialized,
+    StaleVersion,
+)
+from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Policy
+from tenantfair.policy.options import validate_cap
+from tenantfair.quantities import is_integer
+from tenantfair.signals import cap_changed
+
+MAX_VERSION: Final = 2**63 - 1
+
+Mode = Literal["legacy", "tenant_fair"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DefaultPolicy:
+    """The domain's policy. `cap` is None until it is initialised.
+
+    `configured` is the cap that the settings last asked for. `updated_at` is the time of the row's last
+    write, which may be a claim, and None if there is no row.
+    """
+
+    cap: int | None
+    version: int
+    configured: int | None
+    mode: Mode
+    scan_budget: int
+    lease_seconds: int
+    max_attempts: int
+    updated_at: datetime | None
+    share: Share = "starts"
+    rate: str | None = None
+    burst: int | None = None
+    queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    paused: bool = False
+    paused_queues: tuple[str, ...] = ()
+    lease_recovery: LeaseRecovery = "automatic"
+    reaper_enabled: bool = False
+    reaper_dry_run_only: bool = True
+
+
+# The values of a new policy row, also used while the row is missing.
+PRISTINE: Final = DefaultPolicy(
+    cap=None,
+    version=0,
+    configured=None,
+    mode="legacy",
+    scan_budget=32,
+    lease_seconds=60,
+    max_attempts=5,
+    updated_at=None,
+)
+
+
+def describe(row: Policy) -> DefaultPolicy:
+    """Return the values of a stored policy row."""
+    return DefaultPolicy(
+        cap=row.max_active,
+        version=row.policy_version,
+        configured=row.configured_max_active,
+        mode=cast(Mode, row.admission_mode),
+        scan_budget=row.scan_budget,
+        lease_seconds=row.lease_seconds,
+        max_attempts=row.max_attempts,
+        updated_at=row.updated_at,
+        share=cast(Share, row.share),
+        rate=row.rate,
+        burst=row.burst,
+        queue_caps=row.queue_caps,
+        paused=row.paused,
+        paused_queues=tuple(row.paused_queues),
+        lease_recovery=cast(LeaseRecovery, row.lease_recovery),
+        reaper_enabled=row.reaper_enabled,
+        reaper_dry_run_only=row.reaper_dry_run_only,
+    )
+
+
+def get_default(*, using: str | None = None) -> DefaultPolicy:
+    """Return the domain's policy. Until it is initialised, `cap` is None and `version` is 0."""
+    row = Policy.objects.using(databases.aliases(using)[0]).filter(id=1).first()
+    return PRISTINE if row is None else describe(row)
+
+
+def put_default(cap: int, *, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
+    """Set the default cap and return the new policy.
+
+    If no worker has started yet, the mode does not change, and the first worker replaces this cap with the
+    configured one. Lowering the cap stops no run. Raises `InvalidCap`, `InvalidVersion`, `StaleVersion`.
+    """
+    validate_cap(cap)
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
+        Database(alias).execute("restore_policy_row")
+        policy = _write_policy(
+            alias, expected, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
+        )
+        announce(Policy, using=alias, scope_key=None, cap=cap, version=policy.version)
+        return policy
+
+    return _write_each(write, expected_version, using)
+
+
+def put_scan_budget(
+    budget: int, *, expected_version: int | None = None, using: str | None = None
+) -> DefaultPolicy:
+    """Set how many ring positions one claim call may inspect, and return the new policy.
+
+    Raises `InvalidScanBudget`, `InvalidVersion`, `NotInitialized`, `StaleVersion`.
+    """
+    if not is_integer(budget, MIN_SCAN_BUDGET, MAX_SCAN_BUDGET):
+        raise InvalidScanBudget(
+            f"a scan budget is an integer in {MIN_SCAN_BUDGET}..{MAX_SCAN_BUDGET}, not {budget!r}"
+        )
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
+        require_initialized(alias)
+        return _write_policy(alias, expected, scan_budget=budget)
+
+    return _write_each(write, expected_version, using)
+
+
+def put_reaper(
+    *,
+    enabled: bool | None = None,
+    dry_run_only: bool | None = None,
+    expected_version: int | None = None,
+    using: str | None = None,
+) -> DefaultPolicy:
+    """Set the given gates of `leases.reap()`, and return the policy.
+
+    Reaping works only while `enabled` is true and `dry_run_only` is false. Both gates start closed.
+    Raises `InvalidOption` unless at least one is given and each is a boolean, `InvalidVersion`, and
+    `StaleVersion`.
+    """
+    given = {"enabled": enabled, "dry_run_only": dry_run_only}
+    gates = {name: value for name, value in given.items() if value is not None}
+    if not gates:
+        raise InvalidOption("enabled", "give enabled, dry_run_only or both")
+    for name, value in gates.items():
+        if not isinstance(value, bool):
+            raise InvalidOption(name, f"{name} is True or False, not {value!r:.80}")
+    columns = {f"reaper_{name}": value for name, value in gates.items()}
+    # A policy without a default cap keeps version 0, and a legacy domain may never get one.
+    version = Case(When(initialized_at=None, then=F("policy_version")), default=F("policy_version") + 1)
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
+        Database(alias).execute("restore_policy_row")
+        return _write_policy(alias, expected, policy_version=version, **columns)
+
+    return _write_each(write, expected_version, using)
+
+
+def pause_domain(*, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
+    """Start no more runs at all, and return the policy. Running runs end as usual, and enqueues go on.
+
+    Raises `InvalidVersion`, `NotInitialized`, `StaleVersion`, and `InactiveEngine` with the legacy engine.
+    """
+    return _write_pause(lambda row: {"paused": True}, expected_version, using)
+
+
+def resume_domain(*, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
+    """End the pause of the domain. Paused tenants and queues stay paused."""
+    return _write_pause(lambda row: {"paused": False}, expected_version, using)
+
+
+def pause_queue(name: str, *, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
+    """Start no more runs of this queue for any tenant, and return the policy.
+
+    Raises `InvalidOption` for an invalid name, and the errors of `pause_domain()`.
+    """
+    _validate_queue(name)
+    return _write_pause(
+        lambda row: {"paused_queues": sorted({*row.paused_queues, name})}, expected_version, using
+    )
+
+
+def resume_queue(
+    name: str, *, expected_version: int | None = None, using: str | None = None
+) -> DefaultPolicy:
+    """End the pause of this queue, and return the policy."""
+    _validate_queue(name)
+    return _write_pause(
+        lambda row: {"paused_queues": sorted(set(row.paused_queues) - {name})}, expected_version, using
+    )
+
+
+def _write_pause(
+    columns: Callable[[Policy], dict[str, Any]], expected: int | None, using: str | None
+) -> DefaultPolicy:
+    def write(alias: str, version: int | None) -> DefaultPolicy:
+        require_scheduler(alias)
+        row = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
+        written = _write_policy(alias, version, **columns(row))
+        wakeups.request(alias)
+        return written
+
+    return _write_each(write, expected, using)
+
+
+def _write_each(
+    write: Callable[[str, int | None], DefaultPolicy], expected: int | None, using: str | None
+) -> DefaultPolicy:
+    """Call `write` in a transaction on `using`, or else on each database, and return the first result.
+
+    Versions differ between databases. `expected` is compared on the first, which `get_default()` reads;
+    if it is stale, no database is written.
+    """
+    validate_version(expected)
+
+    def write_on(alias: str, version: int | None = None) -> DefaultPolicy:
+        with audit.attributed(alias):
+            return write(alias, version)
+
+    first = databases.aliases(using)[0]
+    checked = {} if expected is None else {first: write_on(first, expected)}
+    return databases.on_each(lambda alias: checked.get(alias) or write_on(alias), using)[first]
+
+
+def _write_policy(alias: str, expected: int | None, **values: Any) -> DefaultPolicy:
+    """Update the policy row if its version is the expected one, and return the new policy."""
+    policy = Policy.objects.using(alias).filter(id=1)
+    matching = policy if expected is None else policy.filter(policy_version=expected)
+    values = {"policy_version": F("policy_version") + 1, "updated_at": Now(), **values}
+    if not matching.update(**values):
+        raise StaleVersion(expected or 0, policy.values_list("policy_version", flat=True).first())
+    return describe(policy.get())
+
+
+def announce(
+    sender: type[models.Model], *, using: str, scope_key: str | None, cap: int | None, version: int
+) -> None:
+    """Send `cap_changed` and wake idle workers after the commit, or at once outside a transaction."""
+    send = partial(
+        cap_changed.send_robust, sender=sender, using=using, scope_key=scope_key, cap=cap, version=version
+    )
+    transaction.on_commit(send, using=using)
+    wakeups.request(using)
+
+
+def require_scheduler(alias: str) -> None:
+    """Raise `InactiveEngine` or `NotInitialized` unless the domain accepts scheduling options."""
+    # A legacy domain accepts them if the next worker will switch it to tenant-fair claims.
+    if get_settings().engine == "legacy" and get_default(using=alias).mode == "legacy":
+        raise InactiveEngine("legacy", ", which has no weights, rates, groups or pauses")
+    require_initialized(alias)
+
+
+def require_initialized(alias: str) -> None:
+    """Raise `NotInitialized` unless the domain has a default cap."""
+    if not Policy.objects.using(alias).filter(id=1, initialized_at__isnull=False).exists():
+        raise NotInitialized
+
+
+def validate_version(version: int | None) -> None:
+    """Raise `InvalidVersion` unless `version` is None or an integer in 0..2**63-1."""
+    if version is not None and not is_integer(version, 0, MAX_VERSION):
+        raise InvalidVersion(f"an expected version is an integer in 0..2**63-1, not {version!r}")
+
+
+def _validate_queue(name: str) -> None:
+    """Raise `InvalidOption` unless `name` can name a queue."""
+    if not is_queue_name(name):
+        raise InvalidOption("queue", f"a queue's name is text that is not empty, not {name!r}")

@@ -1,0 +1,238 @@
+"""Writes a tenant's cap, scheduling options and pause by compare-and-set."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any, Final
+
+from django.db.models import BigIntegerField, F, Func, QuerySet, Value
+from django.db.models.functions import Now
+
+from tenantfair import audit, databases
+from tenantfair.db import Database, wakeups
+from tenantfair.exceptions import InvalidOption, StaleVersion, TenantMoved
+from tenantfair.models import Partition
+from tenantfair.policy.domain import announce, require_initialized, require_scheduler, validate_version
+from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap
+from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Override:
+    """One scope's own cap. With a `cap` of None, the scope inherits the default."""
+
+    scope_key: str
+    cap: int | None
+    version: int
+
+
+class _Unchanged(Enum):
+    """The default of an option that is not given; None resets an option."""
+
+    UNCHANGED = "unchanged"
+
+    def __repr__(self) -> str:
+        return "UNCHANGED"
+
+
+UNCHANGED: Final = _Unchanged.UNCHANGED
+
+
+class _Regrouped(Exception):
+    """Another transaction moved the tenant to another group before its row was locked."""
+
+
+def put_override(
+    tenant_id: TenantKey | None, cap: int, *, expected_version: int | None = None, using: str | None = None
+) -> Override:
+    """Give one scope its own cap, creating its partition if need be, and return the override.
+
+    A scope without a partition has version 0. Raises `InvalidTenant`, `InvalidCap`, `InvalidVersion`,
+    `NotInitialized`, `StaleVersion`. A stale write creates no partition.
+    """
+    scope_key = validate_scope(tenant_id)
+    validate_cap(cap)
+    return _write_override(scope_key, cap, expected_version, using)
+
+
+def reset_override(
+    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
+) -> Override:
+    """Make one scope inherit the default cap again; its partition and ring position stay.
+
+    Raises `InvalidTenant`, `InvalidVersion`, `NotInitialized`, and `StaleVersion` also for a scope that has
+    no partition.
+    """
+    return _write_override(validate_scope(tenant_id), None, expected_version, using)
+
+
+def _write_override(scope_key: str, cap: int | None, expected: int | None, using: str | None) -> Override:
+    validate_version(expected)
+    alias = databases.for_tenant(scope_key, using)
+    partition = Partition.objects.using(alias).filter(scope_key=scope_key)
+    versions = partition.values_list("partition_version", flat=True)
+    with audit.attributed(alias):
+        require_initialized(alias)
+        if cap is not None and not expected:
+            params = {"scope_key": scope_key, "cap": cap, "expected": expected}
+            version = Database(alias).value("put_override", params)
+        else:
+            matching = partition if expected is None else partition.filter(partition_version=expected)
+            next_version = F("partition_version") + 1
+            changed = matching.update(max_active=cap, partition_version=next_version, updated_at=Now())
+            version = versions.get() if changed else None
+        if version is None:
+            raise StaleVersion(expected or 0, versions.first())
+        # Checked after the write, whose lock keeps a move from starting.
+        if len(databases.aliases()) > 1 and (moved_to := partition.values_list("moved_to", flat=True).get()):
+            raise TenantMoved(moved_to)
+        announce(Partition, using=alias, scope_key=scope_key, cap=cap, version=version)
+    return Override(scope_key=scope_key, cap=cap, version=version)
+
+
+def configure(
+    tenant_id: TenantKey | None,
+    *,
+    weight: int | _Unchanged | None = UNCHANGED,
+    rate: str | _Unchanged | None = UNCHANGED,
+    burst: int | _Unchanged | None = UNCHANGED,
+    parent: TenantKey | _Unchanged | None = UNCHANGED,
+    expected_version: int | None = None,
+    using: str | None = None,
+) -> TenantOptions:
+    """Set the options that are given, reset those given as None, and return all the tenant's options.
+
+    The options apply to runs that are queued already. The tenant and its parent need not have had a run.
+    Raises `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`, and
+    `InactiveEngine` with the legacy engine. After an error nothing has changed.
+    """
+    scope_key = validate_scope(tenant_id)
+    given = {"weight": weight, "rate": rate, "burst": burst}
+    columns: dict[str, Any] = {}
+    for option in CONFIGURABLE:
+        # The parent is not a plain column: `_regroup()` writes it.
+        if option.name != "parent" and given[option.name] is not UNCHANGED:
+            columns |= option.columns(given[option.name])
+    parent_key = parent if parent is None or parent is UNCHANGED else validate_tenant(parent)
+    if parent_key == scope_key:
+        raise InvalidOption("parent", f"{scope_key!r} cannot be its own parent")
+    return _write_options(scope_key, columns, parent_key, expected_version, using)
+
+
+def pause(
+    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
+) -> TenantOptions:
+    """Start no more runs of this tenant, or of its group if it is a parent. Running runs end as usual.
+
+    Enqueues are still accepted. Raises the errors of `configure()`.
+    """
+    return _write_options(validate_scope(tenant_id), {"paused": True}, UNCHANGED, expected_version, using)
+
+
+def resume(
+    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
+) -> TenantOptions:
+    """End this tenant's own pause. A pause of its parent, a queue or the domain still applies."""
+    return _write_options(validate_scope(tenant_id), {"paused": False}, UNCHANGED, expected_version, using)
+
+
+def leave_group(scope_key: str, *, using: str) -> None:
+    """Lock a tenant and take it out of its parent's group, whichever engine the domain runs."""
+    while True:
+        with suppress(_Regrouped), audit.attributed(using):
+            _lock_and_update(Partition.objects.using(using), scope_key, {}, None, None)
+            return
+
+
+def _write_options(
+    scope_key: str,
+    columns: dict[str, Any],
+    parent: str | _Unchanged | None,
+    expected: int | None,
+    using: str | None,
+) -> TenantOptions:
+    validate_version(expected)
+    alias = databases.for_tenant(scope_key, using)
+    if isinstance(parent, str) and databases.for_tenant(parent, using) != alias:
+        raise InvalidOption("parent", f"{parent!r} is on another database than {scope_key!r}")
+    partitions = Partition.objects.using(alias)
+    while True:
+        try:
+            with audit.attributed(alias):
+                require_scheduler(alias)
+                written = _lock_and_update(partitions, scope_key, columns, parent, expected)
+                wakeups.request(alias)
+                return written
+        except _Regrouped:
+            continue  # The rollback has released the locks, so the next attempt takes them in order again.
+
+
+def _lock_and_update(
+    partitions: QuerySet[Partition],
+    scope_key: str,
+    columns: dict[str, Any],
+    parent: str | _Unchanged | None,
+    expected: int | None,
+) -> TenantOptions:
+    own = partitions.filter(scope_key=scope_key)
+    unlocked = own.first()
+    if unlocked is None and expected:
+        raise StaleVersion(expected, None)
+    keys: set[str | None] = {scope_key}
+    if parent is not UNCHANGED:
+        keys |= {parent, None if unlocked is None else unlocked.group_key}
+    # Lock in key order to avoid deadlocks. A commit creates partitions in the same order.
+    locked = {key: lock_partition(partitions, key) for key in sorted(key for key in keys if key is not None)}
+    tenant = locked[scope_key]
+    if columns and tenant.moved_to is not None:
+        raise TenantMoved(tenant.moved_to)
+    if expected is not None and expected != tenant.partition_version:
+        raise StaleVersion(expected, tenant.partition_version)
+    if parent is not UNCHANGED:
+        if tenant.group_key not in {None, *locked}:
+            raise _Regrouped
+        _regroup(partitions, tenant, None if parent is None else locked[parent])
+    own.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
+    return options_of(own.get())
+
+
+def lock_partition(partitions: QuerySet[Partition], scope_key: str) -> Partition:
+    """Lock a partition, creating it if need be."""
+    while (row := partitions.select_for_update(no_key=True).filter(scope_key=scope_key).first()) is None:
+        partitions.bulk_create([Partition(scope_key=scope_key)], ignore_conflicts=True)
+    return row
+
+
+def _regroup(partitions: QuerySet[Partition], tenant: Partition, parent: Partition | None) -> None:
+    """Move a tenant to the end of a parent's group, or out of its group. Both parents are locked."""
+    former = options_of(tenant).parent
+    if former == (None if parent is None else parent.scope_key):
+        return
+    own = partitions.filter(scope_key=tenant.scope_key)
+    if parent is None:
+        own.update(group_key=None, member_turn=0, joined_turn=0, queue_turns=None)
+    else:
+        if tenant.is_held or parent.is_held:
+            raise InvalidOption("parent", "a tenant that is moving or has moved cannot join a group here")
+        if tenant.group_key == tenant.scope_key:
+            raise InvalidOption("parent", f"{tenant.scope_key!r} has members, so it cannot have a parent")
+        if options_of(parent).parent is not None:
+            raise InvalidOption("parent", f"{parent.scope_key!r} has a parent, so it cannot be one")
+        _mark_parent(partitions, parent.scope_key, is_parent=True)
+        turn = Func(Value(parent.scope_key), function="tenantfair_next_turn", output_field=BigIntegerField())
+        own.update(group_key=parent.scope_key, member_turn=turn, joined_turn=turn, queue_turns=None)
+    if former is not None:
+        members = partitions.filter(group_key=former).exclude(scope_key=former)
+        _mark_parent(partitions, former, is_parent=members.exists())
+
+
+def _mark_parent(partitions: QuerySet[Partition], scope_key: str, *, is_parent: bool) -> None:
+    """Record whether a tenant has members. A change raises its version, as its limits cover the group."""
+    row = partitions.filter(scope_key=scope_key)
+    row.filter(group_key__isnull=is_parent).update(
+        group_key=scope_key if is_parent else None, partition_version=F("partition_version") + 1
+    )
+    # Always write the row. Above READ COMMITTED, that fails a transaction whose list of members is outdated.
+    row.update(updated_at=Now())

@@ -23,7 +23,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
-from tenantfair.monitoring.records import Cause
+from tenantfair.monitoring.loads import Cause
 
 CAUSE_LABELS: Final = {
     "paused": _("paused"),

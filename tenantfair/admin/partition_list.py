@@ -23,7 +23,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count, TenantLoad
 from tenantfair.monitoring.figures import LIVE_ROWS
-from tenantfair.monitoring.records import Measure
+from tenantfair.monitoring.loads import Measure
 from tenantfair.policy import Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.sql import load

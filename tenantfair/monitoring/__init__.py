@@ -7,7 +7,7 @@ tenants there are.
 from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, series
 from tenantfair.monitoring.figures import Figures, order_tenants, rank, read, totals, worst_waits
 from tenantfair.monitoring.findings import Problem, Thresholds, problems
-from tenantfair.monitoring.records import CAUSES, LIMIT_CAUSES, Count, TenantLoad, Totals, Wait
+from tenantfair.monitoring.loads import CAUSES, LIMIT_CAUSES, Count, TenantLoad, Totals, Wait
 from tenantfair.monitoring.workers import request_drain
 
 __all__ = [

@@ -17,8 +17,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
-from tenantfair.monitoring.measuring import measure
-from tenantfair.monitoring.records import (
+from tenantfair.monitoring.loads import (
     CAUSES,
     MEASURES,
     STATES,
@@ -28,6 +27,7 @@ from tenantfair.monitoring.records import (
     TenantLoad,
     Totals,
     Wait,
+    measure,
 )
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.policy.inspection import count_own_writes

@@ -10,7 +10,7 @@ from typing import Final, Literal
 from tenantfair.exceptions import InvalidOption
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.records import Wait
+from tenantfair.monitoring.loads import Wait
 
 Kind = Literal[
     "no_worker",

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from tenantfair.monitoring.figures import Figures
-from tenantfair.monitoring.records import CAUSES, LIMIT_CAUSES
+from tenantfair.monitoring.loads import CAUSES, LIMIT_CAUSES
 
 
 class Gauge(NamedTuple):

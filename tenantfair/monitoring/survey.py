@@ -14,8 +14,7 @@ from django.db.models.functions import Now
 
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run, Schedule, Survey
-from tenantfair.monitoring.measuring import measure
-from tenantfair.monitoring.records import LIMIT_CAUSES, TenantLoad
+from tenantfair.monitoring.loads import LIMIT_CAUSES, TenantLoad, measure
 from tenantfair.runs.capacity import Capacity
 
 TENANTS_PER_STEP: Final = 250

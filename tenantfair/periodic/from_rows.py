@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -11,14 +12,18 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
+from django.apps import apps
+from django.core.exceptions import ValidationError
 from django.db import transaction
+from django.utils.translation import gettext_lazy as _
 
 from tenantfair import databases
+from tenantfair.conf import get_settings
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import RunExists
 from tenantfair.periodic._statements import fetch
-from tenantfair.periodic.entries import Entry, InvalidEntry, read
+from tenantfair.periodic.entries import Entry, InvalidEntry, read, read_schedule, read_task, read_tenant
 from tenantfair.periodic.reports import Reports, summary
 from tenantfair.periodic.schedules import INSTANT
 from tenantfair.run_ids import derived_run_id
@@ -109,3 +114,49 @@ class RowTicker:
         # The run is committed before the row's tick. If that commit is lost, the id prevents a second run.
         with suppress(RunExists):
             create(replace(run, run_id=derived_run_id(tick, f"{self._using}:{row_id}")), using=alias)
+
+
+_MESSAGES: Final = {
+    "task": _("Enter the dotted path of a task that workers may run, such as shop.tasks.send_report."),
+    "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
+    "every": _("Enter a number of seconds from 1 to 2147483647."),
+    "timezone": _("Enter the name of a time zone, such as Europe/Berlin."),
+    "tenant": _("Enter a valid tenant id. Leave it empty only if the project has no tenants."),
+    "args": _("The arguments must be a JSON list and, with the keyword arguments, fit the task."),
+    "kwargs": _("The keyword arguments must be a JSON object."),
+    "missed": _("Choose what happens to a missed tick."),
+}
+
+
+def validate_row(row: Mapping[str, Any], using: str) -> None:
+    """Raise `ValidationError` unless a worker can fire a row with these columns."""
+    raw = as_entry(row)
+    keys = [
+        _wrong_key(lambda: read_schedule(raw)),
+        _wrong_key(lambda: read_tenant(raw)),
+        _wrong_key(lambda: read_task(row["task"])) if _may_import(str(row["task"])) else "task",
+    ]
+    if not any(keys):
+        keys = [_wrong_key(lambda: read_row(row, using))]
+    if errors := {key: ValidationError(_MESSAGES[key], code="invalid") for key in keys if key}:
+        raise ValidationError(errors)
+
+
+def _wrong_key(read: Callable[[], object]) -> str | None:
+    try:
+        read()
+    except InvalidEntry as error:
+        return error.key
+    return None
+
+
+def _may_import(path: str) -> bool:
+    """Return whether to look for a task at a path from a form. Importing a module runs its code."""
+    module = path.rpartition(".")[0]
+    parts = module.split(".")
+    return "__main__" not in parts and (
+        module in sys.modules
+        or get_settings().task_modules is not None
+        or "tasks" in parts
+        or apps.get_containing_app_config(module) is not None
+    )

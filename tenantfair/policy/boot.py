@@ -30,12 +30,12 @@ class SyncResult:
 def synchronize(using: str | None = None) -> SyncResult:
     """Write the settings to the policy. A worker calls this before its first claim.
 
-    The configured cap replaces the default cap only if the setting has changed since it was last written.
-    The lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
+    The configured cap replaces the default cap only if the setting has changed since it was last written. The
+    lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
     settings. If nothing differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a
-    legacy domain is switched permanently and its healthy claims are adopted in the same transaction. Pauses, the
-    reaper's gates, the tenants' options, epochs and the cursor are never touched. Without `using` it writes
-    to each database, and returns the result of the first.
+    legacy domain is switched permanently and its healthy claims are adopted in the same transaction. Pauses,
+    the reaper's gates, the tenants' options, epochs and the cursor are never touched. Without `using` it
+    writes to each database, and returns the result of the first.
 
     Raises `ConfigurationError` without a default cap, `SchemaMismatch` before anything is written, and
     `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. If another session has locked a claimed

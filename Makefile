@@ -41,10 +41,10 @@ help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects)
-	@$(PYTEST) --dist=worksteal --ignore=tests/long --ignore=tests/benchmarks $(ARGS)
+	@$(PYTEST) --dist=worksteal -m 'not slow' $(ARGS)
 
-test-long: $(VENV)/.browser ## Run the other tests: processes, faults, interleavings, docs, browser
-	@$(PYTEST) --dist=loadfile -o testpaths='tests/long tests/benchmarks' $(ARGS)
+test-long: $(VENV)/.browser ## Run the slow tests: processes, faults, interleavings, docs, browser
+	@$(PYTEST) --dist=loadfile -m slow $(ARGS)
 
 lint: $(VENV)/.lint ## Check style, format and import direction
 	@$(PY) -m ruff check .
@@ -58,7 +58,7 @@ docs: $(VENV)/.docs ## Build the documentation site into build/docs (SERVE=1: se
 	@$(PY) -m mkdocs $(if $(SERVE),serve,build) $(ARGS)
 
 pictures: $(VENV)/.browser ## Take the pictures of the admin in docs/pictures (needs Chromium)
-	@$(PY) -m tests.long.browser.pictures $(ARGS)
+	@$(PY) -m tests.admin.browser.pictures $(ARGS)
 
 demo: $(VENV)/.stamp ## Watch tenants share two workers
 	@$(PY) -m example_project.demo $(ARGS)

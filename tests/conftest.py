@@ -1,8 +1,10 @@
-"""Fixtures for all tests."""
+"""Fixtures for all tests, and the division into fast and slow ones."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +12,23 @@ from tests.support.claim_support import Bench, bench
 from tests.support.many_databases import east  # noqa: F401 - a fixture
 
 pytest.register_assert_rewrite("tests.support.model_check")
+
+SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("long", "benchmarks")]
+SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if any(item.path.is_relative_to(folder) for folder in SLOW_FOLDERS):
+        item.add_marker(pytest.mark.slow)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep `make test` from importing slow modules: one imports playwright, another downloads tests."""
+    if config.option.markexpr != "not slow":
+        return None
+    if collection_path.match("test_*.py") and SLOW_MODULE.search(collection_path.read_text("utf-8")):
+        return True
+    return True if collection_path in SLOW_FOLDERS else None
 
 
 @pytest.fixture

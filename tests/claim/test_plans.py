@@ -1,4 +1,4 @@
-"""A claim touches a bounded number of pages. `tests/long/claim/test_plans.py` has all shapes at full size."""
+"""A claim touches a bounded number of pages. `test_plans_full_size.py` has all shapes at full size."""
 
 from __future__ import annotations
 

@@ -18,9 +18,9 @@ from tenantfair.models import Run
 from tenantfair.runs import _writes, finishing, outcomes
 from tenantfair.runs.views import database_now
 from tenantfair.sql import load
+from tests.core.test_payloads import UNSTORABLE
 from tests.support.factories import LONG_AGO, RunFactory, claim, claimed_lease, policy_in_force, snapshot
 from tests.support.tasks import add
-from tests.test_payloads import UNSTORABLE
 
 pytestmark = pytest.mark.django_db
 

@@ -16,6 +16,7 @@ from tenantfair.models import Run, Schedule
 from tenantfair.runs import RunView
 from tenantfair.runs.views import database_now
 from tenantfair.sql import load
+from tests.core.test_payloads import UNSTORABLE
 from tests.support.factories import (
     FINISHED,
     LONG_AGO,
@@ -28,7 +29,6 @@ from tests.support.factories import (
     snapshot,
 )
 from tests.support.tasks import add
-from tests.test_payloads import UNSTORABLE
 
 pytestmark = pytest.mark.django_db
 

@@ -1,6 +1,6 @@
 """Anything that the public API can do, in any order: the domain is as predicted after every step.
 
-This is a small sample; tests/long/spec has a larger one. A failure prints the steps that lead to it.
+This is a small sample; `test_state_machine_large.py` has a larger one. A failure prints its steps.
 """
 
 import pytest

@@ -125,10 +125,10 @@ FAULTS: dict[str, Fault] = {
     "odd_values": Fault(
         "values that cannot be stored, odd tenants, odd times",
         (
-            "tests/long/test_odd_tenants.py",
+            "tests/test_odd_tenants.py",
             "tests/execution/test_unreadable_rows.py",
-            "tests/test_time_zones.py",
-            "tests/test_payloads.py::test_what_cannot_be_stored_is_refused_by_one_error",
+            "tests/install/test_time_zones.py",
+            "tests/core/test_payloads.py::test_what_cannot_be_stored_is_refused_by_one_error",
         ),
     ),
     "cap_edits": Fault("caps flipped during claims, overrides added and reset"),

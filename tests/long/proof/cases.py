@@ -10,13 +10,13 @@ from tests.long.proof.record import Row
 
 PART = "cases"
 FILES = (
-    "tests/commands/test_wrong_usage.py",
+    "tests/management/test_wrong_usage.py",
     "tests/db/test_session_state.py",
     "tests/execution/test_unreadable_rows.py",
     "tests/sql/test_dump_and_load.py",
-    "tests/long/test_odd_tenants.py",
-    "tests/test_other_database.py",
-    "tests/test_time_zones.py",
+    "tests/test_odd_tenants.py",
+    "tests/install/test_other_database.py",
+    "tests/install/test_time_zones.py",
     "tests/worker/test_misbehaving_tasks.py",
     "tests/worker/test_shortened_lease.py",
 )

@@ -16,9 +16,9 @@ UNITS = {
     ),
     "histories": (
         "random histories in the database, with the same counts by both",
-        "tests/long/fairness/test_histories.py::test_both_judges_accept_the_claim_with_the_same_counts",
+        "tests/certify/test_histories.py::test_both_judges_accept_the_claim_with_the_same_counts",
     ),
-    "races": ("certificates of claims that race with other writes", "tests/long/fairness/test_concurrent.py"),
+    "races": ("certificates of claims that race with other writes", "tests/certify/test_concurrent.py"),
 }
 
 

@@ -6,7 +6,7 @@ import time
 import traceback
 from collections.abc import Iterator
 
-from tests.long.fairness.histories import judge_model
+from tests.certify.histories import judge_model
 from tests.long.proof import pytests
 from tests.long.proof.record import Row, is_thorough
 from tests.spec.oracle import Refused

@@ -16,4 +16,4 @@ def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
     os.environ["TENANTFAIR_SCALE_RUNS"] = str(runs := 12_000 if quick else 200_000)
     if UNIT not in done:
         what = f"pages and probes read as many rows of {10 * runs:,} runs as of {runs:,}"
-        yield pytests.run(PART, UNIT, what, "tests/long/scale/test_rows_read.py")
+        yield pytests.run(PART, UNIT, what, "tests/monitoring/scale/test_rows_read.py")

@@ -1,0 +1,16 @@
+"""Claim, parking, idle check, fold and sweep touch a bounded number of pages, whatever the tables hold."""
+
+import pytest
+
+from tests.support.plans import SHAPES, assert_bounded_with_any_statistics, measured_bench
+
+pytestmark = pytest.mark.slow
+
+LARGE = ("higher priority", "another queue", "parked tenants", "many nudges")
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize("shape", SHAPES)
+def test_pages_are_bounded_by_tenants_and_outcomes(shape):
+    with measured_bench() as domain:
+        assert_bounded_with_any_statistics(domain, SHAPES[shape], 100_000 if shape in LARGE else 50_000)

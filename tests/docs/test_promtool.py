@@ -1,0 +1,111 @@
+"""Prometheus's own tool accepts the metrics, the dashboard's queries and the rules, and each alert fires."""
+
+import shutil
+import subprocess
+
+import pytest
+import yaml
+from prometheus_client import generate_latest
+
+from tenantfair.metrics.exposition import LocalCollector, registry_of
+from tenantfair.monitoring.prometheus import DomainCollector
+from tests.support.alerting import RULES, RULES_FILE, TARGETS
+from tests.support.factories import policy_in_force
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed"),
+]
+
+MINUTES = 120
+# Each series as its first value and its step per minute. Limits hold tenants back, and a few runs fail.
+HEALTHY = {
+    "database_up": "1+0",
+    "live_workers": "2+0",
+    'longest_wait_seconds{cause="at_cap"}': "9000+60",
+    'longest_wait_seconds{cause="paused"}': "9000+60",
+    'longest_wait_seconds{cause="no_worker"}': "0+0",
+    'longest_wait_seconds{cause="workers_full"}': "30+0",
+    "longest_stall_seconds": "5+0",
+    "expired_leases": "0+0",
+    'runs{state="failed"}': "100+1",
+    'runs{state="poisoned"}': "0+0",
+    'listeners{state="up"}': "2+0",
+    'listeners{state="down"}': "0+0",
+    'task_outcomes_total{outcome="completed"}': "0+100",
+    'task_outcomes_total{outcome="failed"}': "0+1",
+    'task_outcomes_total{outcome="abandoned"}': "7+0",
+    'claim_calls_total{result="ok"}': "0+60",
+    'claim_calls_total{result="error"}': "3+0",
+    "fences_lost_total": "20+0",
+    "lost_wakeups_total": "1+0",
+}
+# What differs from HEALTHY when exactly this alert fires. None removes a series.
+INCIDENTS = {
+    "TenantfairMetricsMissing": dict.fromkeys(HEALTHY),
+    "TenantfairDatabaseDown": {"database_up": "0+0", "live_workers": None},
+    "TenantfairNoWorker": {
+        "live_workers": "0+0",
+        'longest_wait_seconds{cause="no_worker"}': "0+60",
+        "longest_stall_seconds": "0+60",
+    },
+    "TenantfairQueueUnserved": {'longest_wait_seconds{cause="no_worker"}': "0+60"},
+    "TenantfairTenantStalled": {"longest_stall_seconds": "0+60"},
+    "TenantfairWorkersBehind": {'longest_wait_seconds{cause="workers_full"}': "0+60"},
+    "TenantfairLeasesExpired": {"expired_leases": "1+0"},
+    "TenantfairRunsPoisoned": {'runs{state="poisoned"}': "1+0"},
+    "TenantfairListenerDown": {'listeners{state="down"}': "1+0"},
+    "TenantfairRunsFailing": {'task_outcomes_total{outcome="failed"}': "0+10"},
+    "TenantfairRunsAbandoned": {'task_outcomes_total{outcome="abandoned"}': "0+1"},
+    "TenantfairClaimsRefused": {'claim_calls_total{result="error"}': "0+60"},
+    "TenantfairLeasesLost": {"fences_lost_total": "0+1"},
+    "TenantfairWakeupsLost": {"lost_wakeups_total": "0+1"},
+}
+
+
+def promtool(*arguments, text=None):
+    done = subprocess.run(["promtool", *arguments], input=text, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def case(changes, alerts):
+    """Return a test in which two processes report the series, and each of `alerts` fires once."""
+    series = []
+    for selector, values in (HEALTHY | changes).items():
+        name, _, label = selector.removesuffix("}").partition("{")
+        for instance in "ab" if values else "":
+            labels = f'instance="{instance}",database="default",{label}'
+            series.append({"series": f"tenantfair_{name}{{{labels}}}", "values": f"{values}x{MINUTES}"})
+    firing = {
+        "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
+        "eval_time": f"{MINUTES}m",
+        "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts],
+    }
+    return {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
+
+
+def test_each_incident_fires_its_alert_and_no_other(tmp_path):
+    cases = [case({}, []), *(case(INCIDENTS[rule["alert"]], [rule["alert"]]) for rule in RULES)]
+    (tmp_path / "cases.yml").write_text(yaml.safe_dump({"rule_files": [str(RULES_FILE)], "tests": cases}))
+
+    promtool("check", "rules", RULES_FILE)
+    promtool("test", "rules", tmp_path / "cases.yml")
+
+
+def test_the_dashboards_queries_are_valid(tmp_path):
+    rules = [
+        {"record": f"panel_{number}", "expr": target["expr"].replace("$__rate_interval", "5m")}
+        for number, target in enumerate(TARGETS)
+    ]
+    (tmp_path / "panels.yml").write_text(yaml.safe_dump({"groups": [{"name": "panels", "rules": rules}]}))
+
+    promtool("check", "rules", tmp_path / "panels.yml")
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_scrape_follows_the_naming_rules():
+    policy_in_force()
+
+    promtool(
+        "check", "metrics", text=generate_latest(registry_of(LocalCollector(), DomainCollector())).decode()
+    )

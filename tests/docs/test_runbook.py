@@ -1,0 +1,186 @@
+"""Each incident of the runbook is staged, and its commands are run against it, in the page's order."""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from contextlib import contextmanager
+from io import StringIO
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.db import connection
+
+from example_project.devserver.database import with_database
+from tenantfair import leases, monitoring, policy, runs
+from tenantfair.models import Run
+from tenantfair.testing import drain
+from tests.support import tasks
+from tests.support.alerting import RULES
+from tests.support.docs_pages import DOCS, ROOT, blocks, section
+from tests.support.factories import claim, policy_in_force, run_in, worker_status
+from tests.support.monitoring import add_runs, ago
+from tests.support.worker_parts import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+
+RUNBOOK = DOCS / "runbook.md"
+# Stands in for the page's `shop.tasks.send`.
+SEND = tasks.add.module_path
+INCIDENTS = {
+    "Nothing starts": "test_nothing_starts",
+    "One tenant floods the queue": "test_one_tenant_floods",
+    "A tenant or a run waits": "test_a_tenant_waits",
+    "Failures rise after a deployment": "test_failures_rise",
+    "Leases expire or runs are poisoned": "test_leases_expire",
+}
+
+
+def manage(*words):
+    """Return the exit code of a command, and what it said."""
+    out = StringIO()
+    try:
+        call_command(*words, stdout=out, stderr=out)
+    except CommandError as error:
+        return error.returncode, f"{out.getvalue()}{error}"
+    return 0, out.getvalue()
+
+
+class Steps:
+    """The commands of one incident that have not been run yet."""
+
+    def __init__(self, heading):
+        text = section(RUNBOOK, heading)
+        lines = [line for block in blocks(RUNBOOK) if block.text in text for line in block.commands]
+        self.left = [shlex.split(line.replace("shop.tasks.send", SEND))[2:] for line in lines]
+
+    def run(self, exit_code=0):
+        """Run the next command, and return what it said."""
+        code, said = manage(*self.left.pop(0))
+        assert code == exit_code, said
+        return said
+
+    @contextmanager
+    def start(self):
+        """Run the next command as a process until the block ends."""
+        url = with_database(os.environ["DATABASE_URL"], connection.settings_dict["NAME"])
+        command = [sys.executable, "-m", "django", *self.left.pop(0)]
+        with subprocess.Popen(command, cwd=ROOT, env={**os.environ, "DATABASE_URL": url}) as process:
+            try:
+                yield
+            finally:
+                process.terminate()
+        assert process.returncode == 0
+
+
+@pytest.fixture
+def steps(request, monkeypatch):
+    monkeypatch.setattr("builtins.input", lambda: "yes")
+    policy.synchronize()
+    (heading,) = (heading for heading, test in INCIDENTS.items() if test == request.node.name)
+    found = Steps(heading)
+    yield found
+    assert found.left == []
+
+
+def states(**filters):
+    return sorted(runs.state_of(run) for run in Run.objects.filter(**filters))
+
+
+def test_every_incident_and_alert_of_the_page_exists():
+    text = RUNBOOK.read_text()
+
+    assert re.findall(r"^## (.+)", text, re.MULTILINE) == list(INCIDENTS)
+    assert set(re.findall(r"`(Tenantfair\w+)`", text)) <= {rule["alert"] for rule in RULES}
+
+
+def test_nothing_starts(steps):
+    add_runs("acme", 3, wake_at=ago(600))
+
+    assert "unhealthy: no_worker, stalled" in steps.run(exit_code=1)
+    assert "stalled" in steps.run(exit_code=1)
+    with steps.start():
+        until(lambda: states() == ["completed"] * 3, "the runs complete")
+        until(lambda: manage("tenantfair_health")[0] == 0, "the domain is healthy")
+
+
+def test_one_tenant_floods(steps):
+    add_runs("acme", 1_200)
+    (running,) = claim(1).leases
+    wanted = runs.enqueue(tasks.echo, tenant_id="acme")
+    add_runs("globex", 2)
+
+    assert "1200" in steps.run().split()
+    steps.run()
+    assert runs.explain(wanted).reason == "paused"
+    assert "1199" in steps.run().replace(",", "")
+    assert "cancelled" not in states()
+    steps.run()
+    steps.run()
+    drain()
+
+    assert states(tenant_id="acme") == ["cancelled"] * 1_199 + ["claimed", "completed"]
+    assert states(run_id=running.run_id) == ["claimed"]
+    assert states(tenant_id="globex") == ["completed"] * 2
+
+
+def test_a_tenant_waits(steps):
+    policy.put_default(4)
+    worker_status(threads=16)
+    add_runs("acme", 8)
+    assert len(claim(16).leases) == 4
+
+    assert "at its cap: 4 of 4 running" in steps.run()
+    steps.run()
+    assert len(claim(16).leases) == 4
+    assert runs.explain_tenant("acme").reason == "running"
+    steps.run()
+    assert policy.inspect("acme").cap == 4
+
+
+def test_failures_rise(steps, monkeypatch):
+    def enqueue():
+        return runs.enqueue(tasks.add, args=[1], tenant_id="acme", retry_limit=0)
+
+    working = tasks.add.func.__code__
+    monkeypatch.setattr(tasks.add.func, "__code__", (lambda left, right=1: 1 / 0).__code__)
+    for _ in range(6):
+        enqueue()
+    drain()
+    unrelated = run_in("failed", task_path=tasks.echo.module_path)
+    assert states(task_path=SEND) == ["failed"] * 6
+
+    steps.run()
+    later = enqueue()
+    drain()
+    assert runs.explain(later).reason == "paused"
+
+    monkeypatch.setattr(tasks.add.func, "__code__", working)
+    steps.run()
+    assert "6" in steps.run().split()
+    assert states(task_path=SEND).count("failed") == 6
+    steps.run()
+    drain()
+
+    assert states(task_path=SEND) == ["completed"] * 7
+    assert states(pk=unrelated.pk) == ["failed"]
+
+
+def test_leases_expire(steps):
+    policy_in_force(lease_recovery="manual")
+    first, last = run_in("claimed"), run_in("claimed", claim_attempts=5)
+    assert not claim(2).leases
+
+    listed = steps.run()
+    assert re.search(rf"{first.run_id}.* retry", listed)
+    assert re.search(rf"{last.run_id}.* dead_letter", listed)
+    steps.run()
+    assert "1 to be retried, 1 poisoned" in steps.run()
+    steps.run()
+    assert leases.reap(actor="ann").reason == "dry_run_only"
+    steps.run()
+
+    assert states() == ["queued", "scheduled"]
+    assert leases.stale(10) == []
+    assert not monitoring.totals().poisoned

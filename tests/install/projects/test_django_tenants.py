@@ -1,0 +1,212 @@
+"""A project on django-tenants: with the backend made for it, and with a callable and decorator of its own."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.install.projects.project import project_of
+
+pytestmark = pytest.mark.slow
+
+FILES = {
+    "settings.py": """
+        DATABASES["default"]["ENGINE"] = "django_tenants.postgresql_backend"
+        DATABASE_ROUTERS = ["django_tenants.routers.TenantSyncRouter"]
+        SHARED_APPS = ["django_tenants", "django.contrib.contenttypes", "customers", *INSTALLED_APPS]
+        TENANT_APPS = ["notes"]
+        INSTALLED_APPS = SHARED_APPS + TENANT_APPS
+        TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
+        TENANT_LIMIT_SET_CALLS = True
+        TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
+    """,
+    "recipe_settings.py": """
+        from settings import *
+        BACKEND = "tenantfair.backend.TenantFairBackend"
+        TASKS = {"default": {"BACKEND": BACKEND, "OPTIONS": {"tenant": "recipe.schema_of_connection"}}}
+    """,
+    "misplaced_settings.py": """
+        from settings import *
+        SHARED_APPS.remove("tenantfair")
+        TENANT_APPS.append("tenantfair")
+    """,
+    "customers/__init__.py": "",
+    "customers/models.py": """
+        from django_tenants.models import DomainMixin, TenantMixin
+        class Customer(TenantMixin): pass
+        class Domain(DomainMixin): pass
+    """,
+    "notes/__init__.py": "",
+    "notes/models.py": """
+        from django.db import models
+        class Note(models.Model):
+            text = models.TextField()
+    """,
+    "recipe.py": """
+        from functools import wraps
+        from django.db import connection
+        from django_tenants.utils import schema_context
+        from tenantfair.runs import TENANTLESS
+        from tenantfair.tenants import current_tenant
+
+        def schema_of_connection():
+            schema = connection.schema_name
+            return TENANTLESS if schema == "public" else schema
+
+        def in_tenant_schema(function):
+            @wraps(function)
+            def in_schema(*args, **kwargs):
+                with schema_context(current_tenant() or "public"):
+                    return function(*args, **kwargs)
+            return in_schema
+    """,
+    "notes/tasks.py": """
+        from django.db import connection
+        from django_tenants.utils import schema_context
+        from customers.models import Customer
+        from notes.models import Note
+        from recipe import in_tenant_schema
+        from tenantfair import runs
+        from tenantfair.compat import task
+        from tenantfair.tenants import tenant
+
+        @task
+        def read():
+            return [Note.objects.get().text, type(connection.tenant).__name__]
+
+        @task
+        async def read_async():
+            return [(await Note.objects.aget()).text, connection.schema_name]
+
+        @task
+        @in_tenant_schema
+        def read_decorated():
+            return Note.objects.get().text
+
+        @task
+        def where():
+            with connection.cursor() as cursor:
+                cursor.execute("SELECT current_schema()")
+                return cursor.fetchone()[0]
+
+        @task
+        def stay_in_acme():
+            connection.set_tenant(Customer.objects.get(schema_name="acme"))
+            return Note.objects.get().text
+
+        def enqueue_around():
+            made = [where.enqueue()]
+            for schema in ("globex", "public"):
+                with schema_context(schema):
+                    made.append(where.enqueue())
+            with tenant("globex"):
+                made.append(where.enqueue())
+            made.append(where.enqueue())
+            return [runs.get(result.id).tenant_id for result in made]
+
+        @task
+        def fan_out():
+            return enqueue_around()
+
+        @task
+        @in_tenant_schema
+        def fan_out_decorated():
+            return enqueue_around()
+    """,
+    "scenes.py": """
+        from django.db import connection
+        from django_tenants.utils import schema_context
+        from customers.models import Customer
+        from notes import tasks
+        from notes.models import Note
+        from tenantfair import runs
+        from tenantfair.compat import signals
+        from tenantfair.testing import drain
+        from tenantfair.worker import Worker
+
+        def create_tenants():
+            for name in ("acme", "globex"):
+                Customer.objects.create(schema_name=name)
+                with schema_context(name):
+                    Note.objects.create(text=f"of {name}")
+
+        def run(*pairs):
+            made = {}
+            for schema, name in pairs:
+                with schema_context(schema):
+                    made[f"{schema} {name}"] = getattr(tasks, name).enqueue().id
+            Worker(until_idle=True, concurrency=1).run()
+            views = {key: runs.get(run_id) for key, run_id in made.items()}
+            return {key: view.result or view.errors[0]["exception_class_path"] for key, view in views.items()}
+
+        def with_the_backend():
+            heard = set()
+            def receiver(task_result, **_):
+                if task_result.task.name == "read":
+                    heard.add(connection.schema_name)
+            signals.task_finished.connect(receiver)
+            found = run(
+                ("acme", "read"), ("globex", "read"), ("globex", "read_async"), ("acme", "fan_out"),
+                ("globex", "stay_in_acme"), ("globex", "read_decorated"), ("public", "where"),
+                ("gone", "where"),
+            )
+            with schema_context("acme"):
+                tasks.read.enqueue()
+            with schema_context("globex"):
+                found["drained"] = [drain()[0].result, connection.schema_name]
+            return found | {"heard": sorted(heard)}
+
+        def with_the_recipe():
+            return run(
+                ("acme", "stay_in_acme"), ("acme", "where"), ("globex", "where"),
+                ("globex", "read_decorated"), ("acme", "fan_out"), ("acme", "fan_out_decorated"),
+            )
+    """,
+}
+FANNED_OUT = ["acme", "globex", None, "globex", "acme"]
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    with project_of(tmp_path_factory.mktemp("tenants"), FILES) as project:
+        project.manage("makemigrations", "customers", "notes")
+        project.manage("migrate_schemas", "--shared")
+        project.evaluate("create_tenants")
+        yield project
+
+
+@pytest.mark.parametrize("settings", ["settings", "recipe_settings"])
+def test_migrate_schemas_passes_with_tenants(project, settings):
+    assert "acme" in project.manage("migrate_schemas", settings=settings).stdout
+
+
+def test_the_app_among_the_tenant_apps_is_reported(project):
+    shown = project.manage("check", settings="misplaced_settings", code=1).stderr
+
+    assert "tenantfair.E006" in shown
+    assert "tenantfair.E102" in shown
+
+
+def test_the_backend_runs_each_task_in_the_schema_it_was_enqueued_in(project):
+    assert project.evaluate("with_the_backend") == {
+        "acme read": ["of acme", "Customer"],
+        "globex read": ["of globex", "Customer"],
+        "globex read_async": ["of globex", "globex"],
+        "acme fan_out": FANNED_OUT,
+        "globex stay_in_acme": "of acme",
+        "globex read_decorated": "of globex",
+        "public where": "public",
+        "gone where": "tenantfair.exceptions.InvalidTenant",
+        "drained": [["of acme", "Customer"], "globex"],
+        "heard": ["acme", "globex"],
+    }
+
+
+def test_a_callable_and_a_decorator_of_the_projects_own_work_too(project):
+    assert project.evaluate("with_the_recipe", "recipe_settings") == {
+        "acme stay_in_acme": "of acme",
+        "acme where": "public",
+        "globex where": "public",
+        "globex read_decorated": "of globex",
+        "acme fan_out": FANNED_OUT,
+        "acme fan_out_decorated": FANNED_OUT,
+    }

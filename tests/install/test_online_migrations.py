@@ -1,0 +1,195 @@
+"""The migrations after 0.1.0 let enqueues go on, and can be run again after an interruption."""
+
+from itertools import count
+
+import pytest
+from django.db import OperationalError, connections
+
+from tenantfair import claim, schema
+from tests.support.domains import migrate, scratch_alias
+from tests.support.rows import assert_exact, enqueue, in_background, result, sessions, until_blocked
+from tests.support.snapshot import SNAPSHOT, dump
+from tests.support.threads import until_someone_waits_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+
+SCHEMA = "tf_online"
+RUNS = 1_000_000
+# The rows of the run table that sessions have read: this one, and those that have reported.
+RUNS_READ = """
+    SELECT pg_stat_get_xact_tuples_returned(run) + pg_stat_get_tuples_returned(run)
+    FROM CAST('tenantfair_run' AS regclass) AS run, pg_stat_clear_snapshot()
+"""
+
+
+@pytest.fixture
+def alias():
+    """An alias with the schema of 0.1.0, in mode tenant_fair."""
+    with scratch_alias(SCHEMA) as found:
+        migrate(found, "0002")
+        with connections[found].cursor() as cursor:
+            cursor.execute(
+                "UPDATE tenantfair_policy SET admission_mode = 'tenant_fair', max_active = 10,"
+                " configured_max_active = 10, policy_version = 1, initialized_at = now()"
+            )
+        yield found
+
+
+@pytest.fixture
+def session(alias):
+    """Return a function that opens a session on the schema. It waits for a lock for at most ten seconds."""
+    with sessions() as another:
+        yield lambda: another(options=f"-c search_path={SCHEMA} -c lock_timeout=10s")
+
+
+def assert_upgraded(alias, session, tenants):
+    assert schema.problems(alias) == []
+    assert dump(alias).partition("-- ROW")[0] == SNAPSHOT.read_text().partition("-- ROW")[0]
+    assert_exact(session)
+    assert {lease.tenant_id for lease in claim.claim_due(32, using=alias).leases} == tenants
+
+
+def builds_an_index(sql):
+    return sql.startswith(("CREATE INDEX CONCURRENTLY", "CREATE UNIQUE INDEX CONCURRENTLY"))
+
+
+def paused(execute, session, meanwhile):
+    """Call `execute` behind an open enqueue, and `meanwhile` while it waits for that transaction."""
+    with session() as writer, session() as observer:
+        writer.execute("BEGIN")
+        enqueue(writer, "in flight")
+        writer.execute("LOCK TABLE tenantfair_partition IN ROW EXCLUSIVE MODE")
+
+        def watch():
+            try:
+                until_someone_waits_for(writer, observer)
+                meanwhile(observer)
+            finally:
+                writer.execute("COMMIT")
+
+        watching = in_background(watch)
+        try:
+            return execute()
+        finally:
+            result(watching)
+
+
+def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanwhile(alias, session):
+    db, connection = session(), connections[alias]
+    db.execute(
+        "INSERT INTO tenantfair_run (tenant_id, task_path, status, finished_at, wake_at)"
+        " SELECT 't' || n / 100000, 't', 'completed', now(), NULL FROM generate_series(1, %s) AS n"
+        " UNION ALL SELECT 'backlog', 't', 'running', NULL, now() FROM generate_series(1, %s)",
+        [RUNS * 9 // 10, RUNS // 10],
+    )
+    builds, others = [], []
+
+    def watch(execute, sql, *rest):
+        (before,) = connection.connection.execute(RUNS_READ).fetchone()
+        if builds_an_index(sql):
+            tenant = f"during {len(builds)}"
+            answer = paused(lambda: execute(sql, *rest), session, lambda other: enqueue(other, tenant))
+        else:
+            answer = execute(sql, *rest)
+        (after,) = connection.connection.execute(RUNS_READ).fetchone()
+        (builds if builds_an_index(sql) else others).append(after - before)
+        return answer
+
+    # Parallel workers would report their rows later.
+    connection.connection.execute("SET max_parallel_maintenance_workers = 0")
+    with connection.execute_wrapper(watch):
+        migrate(alias)
+
+    # Six indexes are on the runs, and four on the tenants.
+    assert sorted(read >= RUNS for read in builds) == [False] * 4 + [True] * 6
+    assert sum(others) < 1000
+    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(10))})
+
+
+class Interrupted(Exception):
+    pass
+
+
+def interrupt_after(statements):
+    """Return a wrapper that fails after so many changes outside a transaction have committed."""
+    seen = count(1)
+
+    def wrapper(execute, sql, params, many, context):
+        answer = execute(sql, params, many, context)
+        is_a_step = not context["connection"].in_atomic_block and not sql.lstrip().startswith("SELECT")
+        if is_a_step and next(seen) == statements:
+            raise Interrupted
+        return answer
+
+    return wrapper
+
+
+def migrate_with_interruptions(alias, target):
+    """Interrupt a migration after its first step, then after its second, and so on; count the attempts."""
+    for attempt in count(1):
+        try:
+            with connections[alias].execute_wrapper(interrupt_after(attempt)):
+                migrate(alias, target)
+        except Interrupted:
+            continue
+        return attempt
+
+
+def test_a_migration_that_was_interrupted_after_any_step_can_be_run_again(alias, session):
+    db = session()
+    enqueue(db, "acme")
+    released = dump(alias)
+
+    forwards = {
+        target: migrate_with_interruptions(alias, target)
+        for target in ("0003", "0004", "0005", "0006", "0007")
+    }
+    assert min(forwards["0003"], forwards["0005"], forwards["0006"], forwards["0007"]) > 2
+    migrate(alias)
+    assert_upgraded(alias, db, {"acme"})
+
+    migrate(alias, "0007")
+    for target in ("0006", "0005", "0004", "0003", "0002"):
+        migrate_with_interruptions(alias, target)
+    assert dump(alias).partition("-- ROW")[0] == released.partition("-- ROW")[0]
+
+
+@pytest.mark.parametrize("index", ["run_lane", "partition_members", "partition_group", "run_unique_key"])
+def test_an_index_build_that_was_cancelled_is_done_again(alias, session, index):
+    pid = connections[alias].connection.info.backend_pid
+
+    def cancel(execute, sql, *rest):
+        if not (builds_an_index(sql) and index in sql):
+            return execute(sql, *rest)
+        return paused(
+            lambda: execute(sql, *rest),
+            session,
+            lambda other: other.execute("SELECT pg_cancel_backend(%s)", [pid]),
+        )
+
+    with connections[alias].execute_wrapper(cancel), pytest.raises(OperationalError, match="canceling"):
+        migrate(alias)
+    is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = %s::regclass"
+    assert session().execute(is_valid, [f"tenantfair_{index}"]).fetchone() == (False,)
+
+    migrate(alias)
+
+    assert_upgraded(alias, session(), {"in flight"})
+
+
+@pytest.mark.parametrize(("start", "target"), [("0003", "0004"), ("0005", "0006")])
+def test_enqueues_in_flight_and_behind_a_migrations_lock_commit_and_are_not_lost(
+    alias, session, start, target
+):
+    migrate(alias, start)
+    behind, waiting = session(), []
+
+    def enqueue_behind(observer):
+        waiting.append(in_background(enqueue, behind, "behind"))
+        until_blocked(observer, behind)
+
+    paused(lambda: migrate(alias, target), session, enqueue_behind)
+    result(waiting[0])
+    migrate(alias)
+
+    assert_upgraded(alias, behind, {"in flight", "behind"})

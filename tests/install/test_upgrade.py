@@ -1,0 +1,196 @@
+"""A database of 0.1.0 migrates whole, forth and back, while a web process of 0.1.0 goes on using it."""
+
+import io
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+from collections import Counter
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from django.db import connections
+
+from tenantfair import claim, doctor, policy, runs, schema
+from tests.install.project import ROOT
+from tests.support.domains import migrate, scratch_alias, scratch_domain
+from tests.support.snapshot import dump
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+
+RELEASE = "d72caf1"
+SCHEMA = "tf_upgrade"
+STATES = {
+    "queued",
+    "ready",
+    "claimed",
+    "scheduled",
+    "waiting",
+    "poisoned",
+    "completed",
+    "failed",
+    "cancelled",
+}
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    """A folder with the package of 0.1.0 and a project that uses it."""
+    if shutil.which("git") is None:
+        pytest.skip("git is not installed")
+    archive = subprocess.run(
+        ["git", "archive", RELEASE, "tenantfair"], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip(f"this clone has no commit {RELEASE}")
+    folder = tmp_path_factory.mktemp("release")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(folder, filter="data")
+    shutil.copy(ROOT / "tests/settings.py", folder / "base_settings.py")
+    shutil.copy(Path(__file__).with_name("released_site.py"), folder)
+    return folder
+
+
+@pytest.fixture
+def alias():
+    with scratch_alias(SCHEMA) as found:
+        yield found
+
+
+@pytest.fixture
+def old(release, alias):
+    """Return a function that calls a function of `released_site` in one long-lived process of 0.1.0."""
+    keys = ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT", "OPTIONS")
+    database = {key: connections[alias].settings_dict[key] for key in keys}
+    environment = {name: value for name, value in os.environ.items() if name != "DJANGO_SETTINGS_MODULE"}
+    with subprocess.Popen(
+        [sys.executable, "-c", "import released_site; released_site.serve()"],
+        cwd=release,
+        env=environment | {"RELEASED_DATABASE": json.dumps(database)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+
+        def call(name):
+            print(name, file=process.stdin, flush=True)
+            answer = process.stdout.readline()
+            assert answer, f"the process of 0.1.0 failed in {name}()"
+            return json.loads(answer)
+
+        try:
+            assert Path(call("install")).is_relative_to(release)
+            yield call
+        finally:
+            process.kill()
+
+
+def query(alias, statement):
+    with connections[alias].cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall()
+
+
+def rows(alias, like=None):
+    """Return the rows of the models' tables; only the columns that `like` has, if it is given."""
+    found = {}
+    for table in ("policy", "partition", "schedule", "run"):
+        stored = query(alias, f"SELECT to_jsonb(t)::text FROM tenantfair_{table} AS t ORDER BY t")
+        found[table] = [json.loads(row) for (row,) in stored]
+        if like:
+            found[table] = [{name: row[name] for name in like[table][0]} for row in found[table]]
+    return found
+
+
+def objects(alias):
+    """Return the app's part of the schema, without the policy row."""
+    parts = dump(alias).strip().split("\n\n")
+    return [part for part in parts if "tenantfair_" in part and not part.startswith("-- ROW")]
+
+
+def awake(alias):
+    return {scope for (scope,) in query(alias, "SELECT scope_key FROM tenantfair_nudge")}
+
+
+def test_a_database_with_runs_in_every_state_migrates_forth_and_back_and_forth(old, alias):
+    assert set(old("populate")) == STATES
+    released_objects, released_rows = objects(alias), rows(alias)
+    with scratch_domain("tf_fresh") as fresh:
+        fresh_objects = objects(fresh)
+
+    for _ in range(2):
+        migrate(alias)
+        assert objects(alias) == fresh_objects
+        assert rows(alias, like=released_rows) == released_rows
+        assert awake(alias) == {"queued", "ready", "expired", ""}
+
+        migrate(alias, "0002")
+        assert objects(alias) == released_objects
+        assert rows(alias) == released_rows
+
+    migrate(alias)
+    assert schema.problems(alias) == []
+    assert claim.sweep(using=alias).lost == 0
+    of_the_runs = {"stalled", "claim_expired", "task_unknown"}
+    assert {finding.id for finding in doctor.examine(alias).findings} <= of_the_runs
+    batch = claim.claim_due(100, using=alias)
+    assert Counter((lease.tenant_id, lease.work_class) for lease in batch.leases) == {
+        ("queued", "queued_ready"): 10,
+        ("ready", "admitted_ready"): 1,
+        ("expired", "expired"): 1,
+        (None, "queued_ready"): 1,
+    }
+    assert awake(alias) == set()
+    policy.put_override("full", 2, using=alias)
+    assert [lease.tenant_id for lease in claim.claim_due(100, using=alias).leases] == ["full"]
+
+
+def test_the_released_claim_works_after_going_back(old, alias):
+    migrate(alias)
+    policy.configure("web", weight=3, parent="org", using=alias)
+    old("serve_requests")
+
+    migrate(alias, "0002")
+
+    assert old("drain") == [2]
+
+
+@contextmanager
+def after_each_commit(alias, work):
+    """Call `work` before and after every change of the schema that is not inside a transaction."""
+    connection = connections[alias]
+
+    def wrapper(execute, sql, *rest):
+        if connection.in_atomic_block or sql.lstrip().startswith("SELECT"):
+            return execute(sql, *rest)
+        work()
+        answer = execute(sql, *rest)
+        work()
+        return answer
+
+    with connection.execute_wrapper(wrapper):
+        yield
+
+
+def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(old, alias):
+    enqueued = [old("serve_requests")]
+
+    with after_each_commit(alias, lambda: enqueued.append(old("serve_requests"))):
+        migrate(alias)
+    enqueued.append(old("serve_requests"))
+
+    assert len(enqueued) > 20
+    assert [str(lease.run_id) for lease in drained(alias)] == enqueued
+    assert old("results") == [2] * len(enqueued)
+    assert doctor.examine(alias).findings == ()
+
+
+def drained(alias):
+    """Complete the runs one by one. Their task exists only in the other process."""
+    # A claim can spend its whole scan budget on tenants that have no run left.
+    while (batch := claim.claim_due(1, using=alias)).leases or not batch.call.exhausted:
+        runs.finish([runs.Completed(lease, 2) for lease in batch.leases], using=alias)
+        yield from batch.leases

@@ -73,7 +73,7 @@ mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices
 	@$(PY) -m tests.long.mutants $(ARGS)
 
 snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/schema.sql
-	@$(PY) -m tests.support.snapshot $(ARGS)
+	@$(PY) -m tests.support.db.snapshot $(ARGS)
 
 test-matrix: $(VENV)/.stamp ## Run the tests on every Python, Django and PostgreSQL at hand
 	@$(PY) -m tests.long.matrix $(ARGS)

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.claim_support import Bench, bench
-from tests.support.many_databases import east  # noqa: F401 - a fixture
+from tests.support.claims import Bench, bench
+from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 
-pytest.register_assert_rewrite("tests.support.model_check")
+pytest.register_assert_rewrite("tests.support.randomized.model_check")
 
 SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("long", "benchmarks")]
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)

@@ -23,7 +23,7 @@ from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.runs import NewRun
 from tenantfair.testing import drain, enqueued
 from tests.periodic.support import at
-from tests.support.many_databases import PLACED, down
+from tests.support.db.many_databases import PLACED, down
 from tests.support.tasks import echo, enqueue_another
 
 ECHO = "tests.support.tasks.echo"

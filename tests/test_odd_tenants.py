@@ -12,8 +12,8 @@ from tenantfair import policy
 from tenantfair.backend import for_tenant
 from tenantfair.compat import task_backends
 from tenantfair.models import Partition, Run
+from tests.support.db.rows import assert_exact, sessions
 from tests.support.factories import policy_in_force
-from tests.support.rows import assert_exact, sessions
 from tests.support.tasks import echo
 from tests.support.worker_parts import run_until_idle
 

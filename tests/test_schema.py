@@ -15,8 +15,8 @@ from tenantfair.models import Policy
 from tenantfair.sql import manifest
 from tenantfair.testing import drain
 from tests.support import tasks
-from tests.support.domains import migrate, scratch_alias, scratch_domain
-from tests.support.snapshot import dump
+from tests.support.db.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.snapshot import dump
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

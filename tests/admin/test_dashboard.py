@@ -25,8 +25,8 @@ from tests.support.admin_pages import (
     partitions_url,
     person,
 )
+from tests.support.db.threads import in_django_thread
 from tests.support.factories import policy_in_force, run_in, worker_status
-from tests.support.threads import in_django_thread
 
 pytestmark = pytest.mark.django_db
 
@@ -355,7 +355,7 @@ class TestCharts:
         assert dashboard(staff, query).content.count(b'role="img" aria-label="') == 3
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_see_their_own_figures_and_none_of_the_domain(admin_client: Client) -> None:
     worker_status(threads=77, busy=77)
     for tenant, number in (("acme", 1), ("rival", 6)):

@@ -7,7 +7,7 @@ from django.db.models.functions import Now
 from tenantfair import policy
 from tests.support.admin_pages import EVERYTHING, page_of, partition_url, person, run_url
 from tests.support.factories import policy_in_force, run_in
-from tests.support.workers_reported import report_worker
+from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -39,7 +39,7 @@ def test_both_pages_give_the_reason_and_what_would_help(run):
 
 
 def test_limited_staff_get_the_reason_without_names_and_counts_of_others(run, settings):
-    settings.ROOT_URLCONF = "tests.support.admin_limited_urls"
+    settings.ROOT_URLCONF = "tests.admin.limited_urls"
     client = person(*EVERYTHING)
     for text in texts(client, run):
         assert 'All workers of the queue "default" are busy. Add workers' in text

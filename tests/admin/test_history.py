@@ -64,7 +64,7 @@ def test_no_one_changes_the_history(admin_client):
     assert admin_client.get(history_url("?scope_key=%00")).status_code == 400
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_see_neither_other_tenants_nor_the_policy():
     client = person("view_partition", "view_auditentry")
 

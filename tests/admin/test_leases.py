@@ -86,7 +86,7 @@ def test_the_gates_refuse_a_reap_and_are_set_by_compare_and_set():
     assert client.post(URL, {"action": "gates"}).status_code == client.post(URL).status_code == 400
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 @pytest.mark.django_db(transaction=True)
 def test_limited_staff_see_and_reap_only_their_own_tenants_leases():
     policy_in_force(**OPEN)

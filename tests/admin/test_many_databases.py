@@ -12,7 +12,7 @@ from tenantfair import policy, runs
 from tenantfair.admin import shown
 from tenantfair.models import Partition, PeriodicTask, Run, WorkerStatus
 from tests.support.admin_pages import Page, messages_of, page_of, person, run_url, runs_url
-from tests.support.many_databases import EAST, PLACED, down
+from tests.support.db.many_databases import EAST, PLACED, down
 from tests.support.tasks import add
 
 ON_EAST = f"?database={EAST}"
@@ -204,7 +204,7 @@ def test_a_silent_database_is_not_waited_for_again(monkeypatch):
     assert asked == [0]
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_stay_limited_on_each_database():
     client = person("view_run", "view_partition", "cancel_run")
     hidden = Run.objects.using(EAST).get()

@@ -192,7 +192,7 @@ def test_a_legacy_domain_refuses_options_in_the_form(staff, settings):
         assert "has no weights, rates" in page_of(staff.post(url, values, follow=True)).text
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_neither_see_nor_change_groups_of_other_tenants(staff):
     policy.configure("hidden", weight=2)
     before = stored()

@@ -255,7 +255,7 @@ def test_a_search_finds_a_full_scope_behind_a_thousand_fuller_ones() -> None:
     assert [partition.scope_key for partition in found] == ["acme"]
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 class TestStaffLimitedToTenants:
     @pytest.fixture
     def staff(self) -> Client:

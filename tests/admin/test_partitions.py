@@ -24,9 +24,9 @@ from tests.support.admin_pages import (
     partitions_url,
     person,
 )
+from tests.support.db.rows import result
+from tests.support.db.threads import in_django_thread
 from tests.support.factories import policy_in_force, run_in
-from tests.support.rows import result
-from tests.support.threads import in_django_thread
 
 pytestmark = pytest.mark.django_db
 

@@ -125,7 +125,7 @@ def test_a_viewer_changes_nothing_and_sees_arguments_only_with_view_payload():
     assert "secret" in page_of(trusted.get(url("change", task.pk))).text
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_neither_see_nor_enter_another_tenant():
     own, other = row(), row(tenant="globex")
     client = person(*ALL)

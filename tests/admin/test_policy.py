@@ -12,9 +12,9 @@ from django.test import Client
 from tenantfair import policy
 from tenantfair.models import Policy
 from tests.support.admin_pages import POLICY_URL, messages_of, page_of, person
+from tests.support.db.rows import result
+from tests.support.db.threads import in_django_thread
 from tests.support.factories import policy_in_force, run_in
-from tests.support.rows import result
-from tests.support.threads import in_django_thread
 
 pytestmark = pytest.mark.django_db
 

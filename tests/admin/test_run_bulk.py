@@ -184,7 +184,7 @@ def test_it_needs_a_token_against_forgery(operator):
     assert client.post(address, {"position": position}).status_code == 403
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_count_and_change_only_their_runs(operator):
     own, other = run_in("failed"), run_in("failed", tenant_id="globex")
 

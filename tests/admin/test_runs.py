@@ -16,8 +16,8 @@ from tenantfair.admin.mixins import MAX_CHOSEN
 from tenantfair.models import Run
 from tenantfair.runs import get
 from tests.support.admin_pages import messages_of, page_of, person, run_url, runs_url
+from tests.support.db.rows import sessions
 from tests.support.factories import STATES, policy_in_force, run_in
-from tests.support.rows import sessions
 
 pytestmark = pytest.mark.django_db
 

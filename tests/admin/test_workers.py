@@ -118,7 +118,7 @@ def test_a_worker_that_stopped_before_the_confirmation_is_no_error(busy):
     assert "has stopped meanwhile" in message
 
 
-@pytest.mark.urls("tests.support.admin_limited_urls")
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_see_their_own_runs_and_no_count_of_others(busy):
     # A commit would have created the tenants' rows.
     with connection.cursor() as cursor:

@@ -36,8 +36,8 @@ from tenantfair.runs import NewRun
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain
 from tests.support import tasks
-from tests.support.domains import scratch_domain
-from tests.support.rows import sessions
+from tests.support.db.domains import scratch_domain
+from tests.support.db.rows import sessions
 
 BACKEND = "tenantfair.backend.TenantFairBackend"
 PAST = datetime(2020, 1, 1, tzinfo=UTC)

@@ -12,7 +12,7 @@ from typing import Any
 import django
 from django.test import TestCase, override_settings
 
-from tests.support import django_suite
+from tests.backend import django_suite
 
 sys.path.append(str(django_suite.fetch()))
 

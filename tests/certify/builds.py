@@ -6,7 +6,7 @@ from typing import NamedTuple
 from tenantfair.certify import Rule
 from tenantfair.sql import manifest
 from tests.spec import oracle, scenarios
-from tests.support import markers
+from tests.support.db import markers
 
 
 class Build(NamedTuple):

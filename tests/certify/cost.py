@@ -24,7 +24,7 @@ def main() -> None:
 
     django.setup()
     from tenantfair.certify import clean, triggers
-    from tests.support.claim_support import bench
+    from tests.support.claims import bench
 
     figures: dict[tuple[str, bool], list[tuple[float, float, float]]] = {}
     with bench() as domain:

@@ -7,7 +7,7 @@ from tests.certify.scene import certified
 from tests.spec import oracle
 from tests.spec.scenarios import random_history
 from tests.spec.witness import DatabaseWitness, ModelWitness
-from tests.support.claim_support import bench
+from tests.support.claims import bench
 
 CALLS = 60
 

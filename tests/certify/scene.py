@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tenantfair.certify import Certificate, certify
-from tests.support.claim_support import Bench, Claimed
+from tests.support.claims import Bench, Claimed
 
 
 class Scene:

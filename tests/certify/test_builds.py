@@ -7,7 +7,7 @@ from tests.certify.builds import BUILDS
 from tests.certify.scene import certified
 from tests.spec import oracle, scenarios
 from tests.spec.witness import DatabaseWitness
-from tests.support.claim_support import bench
+from tests.support.claims import bench
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -10,8 +10,8 @@ from django.db import connections
 from tenantfair import policy
 from tenantfair.exceptions import TenantFairError
 from tests.certify.scene import certified
-from tests.support.claim_support import bench
-from tests.support.rows import in_background
+from tests.support.claims import bench
+from tests.support.db.rows import in_background
 
 pytestmark = pytest.mark.slow
 

@@ -27,9 +27,9 @@ from tenantfair.certify import (
 from tenantfair.certify.triggers import Unstoppable
 from tenantfair.claim import claim_due
 from tests.certify.scene import Scene, certified, claim
-from tests.support.claim_support import Bench, Session, bench
-from tests.support.domains import migrate, scratch_alias
-from tests.support.rows import in_background, result
+from tests.support.claims import Bench, Session, bench
+from tests.support.db.domains import migrate, scratch_alias
+from tests.support.db.rows import in_background, result
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

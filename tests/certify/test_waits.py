@@ -7,9 +7,9 @@ from tenantfair.certify import Counts, Reason, Rule
 from tenantfair.certify.verdict import Peak
 from tenantfair.sql import manifest
 from tests.certify.scene import certified, claim
-from tests.support import markers
-from tests.support.claim_support import Gate, at, bench
-from tests.support.rows import in_background, result
+from tests.support.claims import Gate, at, bench
+from tests.support.db import markers
+from tests.support.db.rows import in_background, result
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

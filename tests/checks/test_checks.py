@@ -12,7 +12,7 @@ from django.db import connection, connections, router
 from django.db.backends.postgresql import psycopg_any
 
 from tenantfair import checks, policy, schema
-from tests.support.domains import another_vendor, migrate, scratch_alias, scratch_domain
+from tests.support.db.domains import another_vendor, migrate, scratch_alias, scratch_domain
 
 database = pytest.mark.django_db(transaction=True)
 

@@ -10,8 +10,7 @@ from psycopg import errors
 
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
-from tests.support import markers
-from tests.support.claim_support import (
+from tests.support.claims import (
     NOW,
     Bench,
     Gate,
@@ -19,7 +18,8 @@ from tests.support.claim_support import (
     at,
     claims_observed,
 )
-from tests.support.rows import in_background, result
+from tests.support.db import markers
+from tests.support.db.rows import in_background, result
 
 pytestmark = pytest.mark.django_db
 

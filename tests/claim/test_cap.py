@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.claim_support import (
+from tests.support.claims import (
     MAX_ATTEMPTS,
     NOW,
     Bench,

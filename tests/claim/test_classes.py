@@ -8,7 +8,7 @@ import pytest
 from django.test import override_settings
 
 from tenantfair.policy import synchronize
-from tests.support.claim_support import LEASE, MAX_ATTEMPTS, NOW, Bench
+from tests.support.claims import LEASE, MAX_ATTEMPTS, NOW, Bench
 
 pytestmark = pytest.mark.django_db
 

@@ -17,8 +17,8 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 from tenantfair.sql import load
+from tests.support.db.rows import LOCKED_HERE, in_background, result, sessions
 from tests.support.factories import policy_in_force, run_in
-from tests.support.rows import LOCKED_HERE, in_background, result, sessions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -12,7 +12,7 @@ from tenantfair.claim.legacy import Legacy
 from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.sql import load
-from tests.support.claim_support import LEASE, MAX_ATTEMPTS, NOW, Bench, at, bench
+from tests.support.claims import LEASE, MAX_ATTEMPTS, NOW, Bench, at, bench
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

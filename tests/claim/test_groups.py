@@ -6,7 +6,7 @@ import pytest
 from psycopg import errors
 
 from tenantfair import policy
-from tests.support.claim_support import at
+from tests.support.claims import at
 
 
 def keys(domain, number, runs):

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tenantfair.claim import due_work_exists
-from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at
+from tests.support.claims import MAX_ATTEMPTS, NOW, Bench, Session, at
 
 pytestmark = pytest.mark.django_db
 

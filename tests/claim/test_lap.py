@@ -12,7 +12,7 @@ from tenantfair.claim import ClaimBatch, claim_due
 from tenantfair.claim.legacy import Legacy
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Policy, Run, Schedule
-from tests.support.claim_support import claims_observed
+from tests.support.claims import claims_observed
 from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)

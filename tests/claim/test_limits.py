@@ -3,7 +3,7 @@
 import pytest
 from psycopg import errors
 
-from tests.support.claim_support import at
+from tests.support.claims import at
 
 PER_SECOND = {"rate": "1/s", "rate_micros": 10**6}
 

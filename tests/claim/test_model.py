@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.claim_support import Bench
-from tests.support.model_check import check_history, model_bench
+from tests.support.claims import Bench
+from tests.support.randomized.model_check import check_history, model_bench
 
 SEED = int(os.environ.get("TENANTFAIR_MODEL_SEED", "0"))
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tenantfair import claim, metrics
-from tests.support.claim_support import LEASE, at
+from tests.support.claims import LEASE, at
 
 
 def park(domain):

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 from psycopg import sql
 
-from tests.support.claim_support import Bench
-from tests.support.plans import (
+from tests.claim.plans import (
     SHAPES,
     assert_bounded_with_any_statistics,
     claim_statement,
     measured,
     measured_bench,
 )
+from tests.support.claims import Bench
 
 
 @pytest.fixture

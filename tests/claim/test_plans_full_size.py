@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.plans import SHAPES, assert_bounded_with_any_statistics, measured_bench
+from tests.claim.plans import SHAPES, assert_bounded_with_any_statistics, measured_bench
 
 pytestmark = pytest.mark.slow
 

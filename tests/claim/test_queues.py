@@ -6,9 +6,9 @@ import pytest
 from psycopg import errors
 
 from tenantfair.claim import claim_due
-from tests.support import markers
-from tests.support.claim_support import Gate
-from tests.support.rows import in_background, result
+from tests.support.claims import Gate
+from tests.support.db import markers
+from tests.support.db.rows import in_background, result
 
 
 def test_priority_orders_a_tenants_due_runs_across_its_queues(domain):

@@ -9,8 +9,8 @@ from threading import Barrier
 import pytest
 from psycopg import errors
 
-from tests.support.claim_support import NOW, Bench, Session, at
-from tests.support.rows import in_background, result
+from tests.support.claims import NOW, Bench, Session, at
+from tests.support.db.rows import in_background, result
 
 pytestmark = pytest.mark.django_db
 

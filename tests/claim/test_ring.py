@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.support.claim_support import NOW, Bench, at
+from tests.support.claims import NOW, Bench, at
 
 pytestmark = pytest.mark.django_db
 

@@ -9,7 +9,7 @@ from math import ceil
 import pytest
 
 from tenantfair.sql import load
-from tests.support.claim_support import NOW, Bench, at
+from tests.support.claims import NOW, Bench, at
 
 pytestmark = pytest.mark.django_db
 

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.claim_support import at
+from tests.support.claims import at
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch, TenantFairError
 from tenantfair.models import Run
 from tenantfair.sql import load
-from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, at, claims_observed
+from tests.support.claims import MAX_ATTEMPTS, NOW, Bench, at, claims_observed
 
 pytestmark = pytest.mark.django_db
 

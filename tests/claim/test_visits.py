@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from psycopg import errors
 
-from tests.support.claim_support import MAX_ATTEMPTS, Bench, at
+from tests.support.claims import MAX_ATTEMPTS, Bench, at
 
 pytestmark = pytest.mark.django_db
 

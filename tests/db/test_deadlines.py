@@ -5,7 +5,7 @@ import pytest
 
 from tenantfair.db import deadlines, pipeline
 from tenantfair.db.deadlines import Deadline
-from tests.support.rows import sessions
+from tests.support.db.rows import sessions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

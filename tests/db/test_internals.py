@@ -8,9 +8,9 @@ from psycopg import sql
 
 from tenantfair.db import internals, pipeline, wakeups
 from tenantfair.models import Run
+from tests.support.db.rows import connect
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import policy_in_force, run_in
-from tests.support.rows import connect
-from tests.support.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -43,8 +43,8 @@ from tenantfair.policy import Inspection
 from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
 from tests.api.surface import log_events
+from tests.support.db.rows import ALL_TABLES
 from tests.support.docs_pages import DOCS, ROOT, anchors, blocks, cells, code, links, pages, section, table
-from tests.support.rows import ALL_TABLES
 
 pytestmark = pytest.mark.slow
 

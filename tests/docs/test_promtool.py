@@ -9,8 +9,8 @@ from prometheus_client import generate_latest
 
 from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.monitoring.prometheus import DomainCollector
-from tests.support.alerting import RULES, RULES_FILE, TARGETS
 from tests.support.factories import policy_in_force
+from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS
 
 pytestmark = [
     pytest.mark.slow,

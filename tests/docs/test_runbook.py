@@ -17,10 +17,10 @@ from tenantfair import leases, monitoring, policy, runs
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tests.support import tasks
-from tests.support.alerting import RULES
 from tests.support.docs_pages import DOCS, ROOT, blocks, section
 from tests.support.factories import claim, policy_in_force, run_in, worker_status
-from tests.support.monitoring import add_runs, ago
+from tests.support.monitoring.alerting import RULES
+from tests.support.monitoring.figures import add_runs, ago
 from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]

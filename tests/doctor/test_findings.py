@@ -14,6 +14,15 @@ from tenantfair.exceptions import SchemaMismatch
 from tenantfair.sql import manifest
 from tests.runs.test_walk import Walk
 from tests.sql.test_counter_soak import live
+from tests.support.db.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.rows import (
+    Session,
+    enqueue,
+    in_background,
+    insert_run,
+    result,
+    sessions,
+)
 from tests.support.doctor_damage import (
     ACME,
     BROKEN,
@@ -30,16 +39,7 @@ from tests.support.doctor_damage import (
     ids,
     write,
 )
-from tests.support.domains import migrate, scratch_alias, scratch_domain
 from tests.support.factories import policy_in_force
-from tests.support.rows import (
-    Session,
-    enqueue,
-    in_background,
-    insert_run,
-    result,
-    sessions,
-)
 from tests.support.tasks import add
 
 __all__ = ["alias"]

@@ -12,11 +12,11 @@ from django.db import connections
 from tenantfair import doctor, schema
 from tenantfair.doctor.repair import RepairBlocked
 from tenantfair.exceptions import SchemaMismatch
+from tests.support.db.domains import migrate
+from tests.support.db.rows import assert_exact, enqueue
+from tests.support.db.snapshot import dump
+from tests.support.db.threads import in_django_thread, until_someone_waits_for
 from tests.support.doctor_damage import alias, connect_there, damage, write
-from tests.support.domains import migrate
-from tests.support.rows import assert_exact, enqueue
-from tests.support.snapshot import dump
-from tests.support.threads import in_django_thread, until_someone_waits_for
 
 __all__ = ["alias"]
 

@@ -13,18 +13,7 @@ from tenantfair.doctor.repair import RepairBlocked
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.models import Policy, Schedule
 from tests.sql.test_counter_soak import live
-from tests.support.doctor_damage import (
-    ACME,
-    alias,
-    change,
-    connect_there,
-    damage,
-    ids,
-    until,
-    write,
-)
-from tests.support.factories import policy_in_force
-from tests.support.rows import (
+from tests.support.db.rows import (
     assert_exact,
     counts,
     enqueue,
@@ -36,7 +25,18 @@ from tests.support.rows import (
     sessions,
     until_blocked,
 )
-from tests.support.threads import until_someone_waits_for
+from tests.support.db.threads import until_someone_waits_for
+from tests.support.doctor_damage import (
+    ACME,
+    alias,
+    change,
+    connect_there,
+    damage,
+    ids,
+    until,
+    write,
+)
+from tests.support.factories import policy_in_force
 
 __all__ = ["alias"]
 

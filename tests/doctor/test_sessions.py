@@ -11,6 +11,12 @@ from psycopg.pq import ExecStatus
 
 from tenantfair import doctor
 from tenantfair.doctor import Limits
+from tests.support.db.rows import (
+    Session,
+    connect,
+    script,
+    sessions,
+)
 from tests.support.doctor_damage import (
     BY_SESSIONS,
     SCHEMA,
@@ -18,12 +24,6 @@ from tests.support.doctor_damage import (
     connect_there,
     ids,
     until,
-)
-from tests.support.rows import (
-    Session,
-    connect,
-    script,
-    sessions,
 )
 
 __all__ = ["alias"]

@@ -12,8 +12,8 @@ from django.db import connection
 from tenantfair import runs
 from tenantfair.execution import execute
 from tenantfair.testing import drain
+from tests.execution.steps import lease_for
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.steps import lease_for
 from tests.support.worker_parts import until
 
 RELEASE = threading.Event()

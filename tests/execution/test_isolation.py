@@ -21,7 +21,7 @@ from tenantfair.execution import AttemptEnded, execute
 from tenantfair.models import Run
 from tenantfair.runs import Released, Retry, Yielded
 from tenantfair.tenants import current_tenant
-from tests.support.steps import async_step, lease_for, one_slot, step
+from tests.execution.steps import async_step, lease_for, one_slot, step
 from tests.support.worker_parts import until
 
 ALIAS = "tasks"

@@ -11,8 +11,8 @@ from tenantfair.claim import Engine
 from tenantfair.claim.legacy import Legacy
 from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.models import Run
+from tests.support.db.rows import assert_exact, sessions
 from tests.support.factories import claim, policy_in_force, run_in
-from tests.support.rows import assert_exact, sessions
 from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -7,8 +7,8 @@ from django.db import connection
 
 from tenantfair import leases, policy, runs
 from tenantfair.models import AuditEntry, PeriodicTask
+from tests.support.db.rows import enqueue, sessions
 from tests.support.factories import STATES, policy_in_force, run_in
-from tests.support.rows import enqueue, sessions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

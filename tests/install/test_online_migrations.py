@@ -6,10 +6,10 @@ import pytest
 from django.db import OperationalError, connections
 
 from tenantfair import claim, schema
-from tests.support.domains import migrate, scratch_alias
-from tests.support.rows import assert_exact, enqueue, in_background, result, sessions, until_blocked
-from tests.support.snapshot import SNAPSHOT, dump
-from tests.support.threads import until_someone_waits_for
+from tests.support.db.domains import migrate, scratch_alias
+from tests.support.db.rows import assert_exact, enqueue, in_background, result, sessions, until_blocked
+from tests.support.db.snapshot import SNAPSHOT, dump
+from tests.support.db.threads import until_someone_waits_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 

@@ -17,7 +17,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.support.domains import scratch_domain
+from tests.support.db.domains import scratch_domain
 from tests.support.tasks import approval, echo, enqueue_another
 
 pytestmark = pytest.mark.django_db(transaction=True)

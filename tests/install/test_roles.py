@@ -7,7 +7,7 @@ from tenantfair import claim, doctor, policy, runs
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.testing import drain
 from tenantfair.worker import Worker, preflight
-from tests.support.domains import migrate, scratch_alias
+from tests.support.db.domains import migrate, scratch_alias
 from tests.support.tasks import add
 
 pytestmark = pytest.mark.django_db(transaction=True)

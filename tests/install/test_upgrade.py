@@ -16,8 +16,8 @@ from django.db import connections
 
 from tenantfair import claim, doctor, policy, runs, schema
 from tests.install.project import ROOT
-from tests.support.domains import migrate, scratch_alias, scratch_domain
-from tests.support.snapshot import dump
+from tests.support.db.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.snapshot import dump
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 

@@ -9,8 +9,8 @@ from tenantfair import leases, policy
 from tenantfair.db import wakeups
 from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.models import AuditEntry
+from tests.support.db.many_databases import down
 from tests.support.factories import LONG_AGO, RunFactory
-from tests.support.many_databases import down
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -14,7 +14,7 @@ from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.models import AuditEntry, Policy, Run
 from tenantfair.worker.process import frozen
 from tests.certify import scene
-from tests.support.claim_support import LEASE, at
+from tests.support.claims import LEASE, at
 from tests.support.factories import claimed_lease, lease_of, policy_in_force, run_in, snapshot
 
 pytestmark = pytest.mark.django_db(transaction=True)

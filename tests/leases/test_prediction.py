@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.reap_check import check_state
+from tests.support.randomized.reap_check import check_state
 
 
 @pytest.mark.django_db

@@ -10,9 +10,9 @@ from tenantfair import leases, policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import AuditEntry, Policy, Run
+from tests.support.db.rows import assert_exact, result
+from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
-from tests.support.rows import assert_exact, result
-from tests.support.threads import all_at_once, in_django_thread, until_someone_waits_for
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

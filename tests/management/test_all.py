@@ -12,7 +12,7 @@ from django.db import connection
 
 from tenantfair.management.commands import tenantfair_prune, tenantfair_worker
 from tenantfair.models import Run
-from tests.support.domains import another_vendor
+from tests.support.db.domains import another_vendor
 from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -11,8 +11,8 @@ from django.core.management import CommandError, call_command
 from tenantfair import runs
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import batches
+from tests.support.db.many_databases import down
 from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
-from tests.support.many_databases import down
 from tests.support.tasks import add
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -11,7 +11,7 @@ from django.core.management import CommandError, call_command, load_command_clas
 
 from tenantfair import policy
 from tenantfair.models import Partition, Policy
-from tests.support.domains import scratch_alias
+from tests.support.db.domains import scratch_alias
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

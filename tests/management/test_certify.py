@@ -15,7 +15,7 @@ from django.db import connections
 from tenantfair.certify import recorder
 from tests.certify.builds import FORGETFUL
 from tests.certify.scene import claim
-from tests.support.claim_support import Bench, bench
+from tests.support.claims import Bench, bench
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

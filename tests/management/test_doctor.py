@@ -13,8 +13,8 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 
 from tenantfair import policy
+from tests.support.db.domains import scratch_alias, scratch_domain
 from tests.support.doctor_damage import CLAIMED, QUEUED, SCHEMA, TASK, alias, change, damage
-from tests.support.domains import scratch_alias, scratch_domain
 
 __all__ = ["alias"]
 

@@ -8,11 +8,11 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
 
+from tests.support.db.rows import connect
 from tests.support.factories import policy_in_force
-from tests.support.monitoring import add_runs, ago
-from tests.support.rows import connect
+from tests.support.monitoring.figures import add_runs, ago
+from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import until
-from tests.support.workers_reported import report_worker
 
 pytestmark = pytest.mark.django_db
 

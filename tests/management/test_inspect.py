@@ -13,7 +13,7 @@ from django.core.management import CommandError, call_command
 
 from tenantfair import policy
 from tenantfair.models import Policy, Run
-from tests.support.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

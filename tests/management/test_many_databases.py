@@ -13,8 +13,8 @@ from tenantfair.exceptions import WorkerNotFound
 from tenantfair.models import Partition, WorkerStatus
 from tenantfair.monitoring.prometheus import DomainCollector
 from tenantfair.monitoring.workers import request_drain
-from tests.support import many_databases
-from tests.support.many_databases import PLACED, down
+from tests.support.db import many_databases
+from tests.support.db.many_databases import PLACED, down
 from tests.support.tasks import add
 
 ON_EACH = [

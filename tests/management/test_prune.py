@@ -14,7 +14,7 @@ from django.db import connection
 from tenantfair import policy
 from tenantfair.management.commands.tenantfair_prune import age, positive
 from tenantfair.models import Run
-from tests.support.domains import scratch_alias, scratch_domain
+from tests.support.db.domains import scratch_alias, scratch_domain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

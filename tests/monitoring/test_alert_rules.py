@@ -8,9 +8,9 @@ from django.core.management import get_commands
 
 from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.monitoring.prometheus import DomainCollector
-from tests.support.alerting import RULES, RULES_FILE, TARGETS
 from tests.support.docs_pages import DOCS, table
 from tests.support.factories import policy_in_force, run_in
+from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS
 
 
 @pytest.mark.django_db(transaction=True)

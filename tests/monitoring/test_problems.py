@@ -10,8 +10,8 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.monitoring import Thresholds, activity
 from tests.support.factories import claim, policy_in_force
-from tests.support.monitoring import add_runs, ago
-from tests.support.workers_reported import report_worker
+from tests.support.monitoring.figures import add_runs, ago
+from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db
 

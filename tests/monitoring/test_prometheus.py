@@ -20,9 +20,9 @@ from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.models import WorkerStatus
 from tenantfair.monitoring.prometheus import DomainCollector, metrics_view
 from tenantfair.worker.process.metrics_server import open_server
-from tests.support.claim_support import connect
+from tests.support.claims import connect
 from tests.support.factories import policy_in_force, run_in
-from tests.support.scrapes import samples, scrape
+from tests.support.monitoring.scrapes import samples, scrape
 from tests.support.worker_parts import until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -11,11 +11,11 @@ from tenantfair.models import Partition, Run, Survey
 from tenantfair.monitoring import Count, figures, survey
 from tenantfair.worker import Worker
 from tenantfair.worker.services import maintenance
+from tests.support.db.rows import connect
 from tests.support.factories import claim, policy_in_force
-from tests.support.monitoring import add_runs, ago, waits_by_cause
-from tests.support.rows import connect
+from tests.support.monitoring.figures import add_runs, ago, waits_by_cause
+from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import running, until
-from tests.support.workers_reported import report_worker
 
 pytestmark = pytest.mark.django_db
 

@@ -3,8 +3,8 @@
 import pytest
 from django.db import connections
 
-from tests.support.domains import scratch_domain
-from tests.support.many_databases import listing
+from tests.support.db.domains import scratch_domain
+from tests.support.db.many_databases import listing
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ from tenantfair import doctor, runs
 from tenantfair.claim import claim_due
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.moving import forwarding, move_tenant
-from tests.support.many_databases import EAST
+from tests.support.db.many_databases import EAST
 from tests.support.tasks import echo
 
 BOTH = ("default", EAST)

@@ -16,8 +16,8 @@ from tenantfair.worker import Worker
 from tenantfair.worker.forwarder import Forwarder
 from tenantfair.worker.sessions import WorkerConnections
 from tests.moving.support import BOTH, claim, enqueue, forward, ids_on, move, periodic
+from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO
-from tests.support.threads import in_django_thread
 
 ROLES_PAGE = Path(__file__).parents[2] / "docs/howto/roles.md"
 # Makes each insert of a run hang until its client has gone.

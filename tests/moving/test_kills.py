@@ -19,7 +19,7 @@ from tests.moving.support import (
     partition,
     periodic,
 )
-from tests.support.many_databases import PLACED
+from tests.support.db.many_databases import PLACED
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.slow

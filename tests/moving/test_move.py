@@ -41,10 +41,10 @@ from tests.moving.support import (
     partition,
     periodic,
 )
-from tests.support.domains import scratch_alias, scratch_domain
+from tests.support.db.domains import scratch_alias, scratch_domain
+from tests.support.db.many_databases import PLACED, down
+from tests.support.db.rows import sessions
 from tests.support.factories import FINISHED, LONG_AGO, STATES, lease_of, run_in
-from tests.support.many_databases import PLACED, down
-from tests.support.rows import sessions
 
 
 def stored(alias, table, condition="true"):

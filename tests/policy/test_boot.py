@@ -15,9 +15,14 @@ from tenantfair import policy
 from tenantfair.exceptions import ConfigurationError, InactiveEngine, SchemaMismatch
 from tenantfair.models import Partition, Policy, Run, Schedule
 from tenantfair.signals import cap_changed
-from tests.support.domains import scratch_alias, scratch_domain
-from tests.support.rows import result, script, sessions
-from tests.support.threads import LONGEST_WAIT_SECONDS, all_at_once, in_django_thread, until_someone_waits_for
+from tests.support.db.domains import scratch_alias, scratch_domain
+from tests.support.db.rows import result, script, sessions
+from tests.support.db.threads import (
+    LONGEST_WAIT_SECONDS,
+    all_at_once,
+    in_django_thread,
+    until_someone_waits_for,
+)
 
 pytestmark = pytest.mark.django_db
 

@@ -25,9 +25,9 @@ from tenantfair.exceptions import (
 from tenantfair.models import Partition, Policy, Run, Schedule
 from tenantfair.signals import cap_changed
 from tenantfair.sql import load
-from tests.support.domains import scratch_domain
-from tests.support.rows import result, script, sessions
-from tests.support.threads import all_at_once, in_django_thread, until_someone_waits_for
+from tests.support.db.domains import scratch_domain
+from tests.support.db.rows import result, script, sessions
+from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
 
 pytestmark = pytest.mark.django_db
 

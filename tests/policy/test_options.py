@@ -24,8 +24,8 @@ from tenantfair.models import Partition, Policy, Run
 from tenantfair.policy.similar import is_known
 from tenantfair.signals import cap_changed
 from tenantfair.testing import drain
-from tests.support.rows import sessions
-from tests.support.threads import all_at_once, in_django_thread, until_someone_waits_for
+from tests.support.db.rows import sessions
+from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
 
 pytestmark = pytest.mark.django_db
 

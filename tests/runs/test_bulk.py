@@ -14,10 +14,10 @@ from tenantfair.db import wakeups
 from tenantfair.exceptions import InvalidOption, InvalidRun, InvalidTenant, RunNotActive
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import BulkResult, batches
+from tests.support.db.rows import assert_exact, enqueue, result, sessions
+from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO, STATES, claim, lease_of, policy_in_force, run_in, snapshot
-from tests.support.rows import assert_exact, enqueue, result, sessions
 from tests.support.tasks import add
-from tests.support.threads import in_django_thread
 
 pytestmark = pytest.mark.django_db
 committed = pytest.mark.django_db(transaction=True)

@@ -6,7 +6,7 @@ import pytest
 from django.db.models.functions import Now
 
 from tenantfair.runs.capacity import read_capacity
-from tests.support.workers_reported import report_worker
+from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db
 

@@ -16,11 +16,11 @@ from tenantfair.claim.base import Lease
 from tenantfair.exceptions import InvalidRun, RunBusy, RunExists
 from tenantfair.models import Run
 from tenantfair.runs import NewRun
-from tests.support.domains import migrate, scratch_alias
+from tests.support.db.domains import migrate, scratch_alias
+from tests.support.db.rows import result
+from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO, lease_of
-from tests.support.rows import result
 from tests.support.tasks import add
-from tests.support.threads import in_django_thread
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -12,7 +12,7 @@ from tenantfair.exceptions import InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Policy, Run
 from tenantfair.runs import explaining
 from tests.support.factories import claim, policy_in_force, run_in
-from tests.support.workers_reported import report_worker
+from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -12,8 +12,8 @@ import pytest
 
 from tenantfair.runs import explaining
 from tenantfair.runs.reasons import REASONS
-from tests.support.explain_check import check_explanations
-from tests.support.model_check import model_bench
+from tests.support.randomized.explain_check import check_explanations
+from tests.support.randomized.model_check import model_bench
 
 pytestmark = pytest.mark.slow
 
@@ -61,6 +61,6 @@ def test_the_judge_notices_a_wrong_explanation(domain, monkeypatch, applies, lie
 
     monkeypatch.setattr(explaining, "explain_run_at", lying)
     # The comparison with the tenant's explanation must not be what notices it.
-    monkeypatch.setattr("tests.support.explain_check.Trial.check_tenant", lambda _: None)
+    monkeypatch.setattr("tests.support.randomized.explain_check.Trial.check_tenant", lambda _: None)
     with pytest.raises(AssertionError):
         sum((check_explanations(domain, seed) for seed in range(25)), Counter())

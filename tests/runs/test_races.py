@@ -19,6 +19,8 @@ from tenantfair.exceptions import RunBusy, RunExists, RunNotActive, StaleClaim
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import NewRun, _statements, finishing
 from tests.spec import serial
+from tests.support.db.rows import Session, assert_exact, result, sessions
+from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
 from tests.support.factories import (
     LONG_AGO,
     claim,
@@ -28,9 +30,7 @@ from tests.support.factories import (
     run_in,
     snapshot,
 )
-from tests.support.rows import Session, assert_exact, result, sessions
 from tests.support.tasks import add
-from tests.support.threads import all_at_once, in_django_thread, until_someone_waits_for
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -9,8 +9,8 @@ from tenantfair import doctor, policy, runs
 from tenantfair.exceptions import InvalidOption, InvalidRun, InvalidTenant
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.runs import RemovalResult, removal
+from tests.support.db.rows import assert_exact, enqueue, sessions
 from tests.support.factories import STATES, claim, policy_in_force, run_in
-from tests.support.rows import assert_exact, enqueue, sessions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -17,10 +17,10 @@ from tenantfair.exceptions import InvalidRun, RunBusy, RunExists, UniqueKeyTaken
 from tenantfair.models import Run
 from tenantfair.runs import NewRun, _keyed
 from tenantfair.testing import drain
+from tests.support.db.rows import result, sessions
+from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
 from tests.support.factories import snapshot
-from tests.support.rows import result, sessions
 from tests.support.tasks import add
-from tests.support.threads import all_at_once, in_django_thread, until_someone_waits_for
 
 pytestmark = pytest.mark.django_db
 concurrent = pytest.mark.django_db(transaction=True)

@@ -5,7 +5,7 @@ This is a small sample; `test_state_machine_large.py` has a larger one. A failur
 
 import pytest
 
-from tests.support.machine import run_machines
+from tests.support.state_machine.machine import run_machines
 
 
 @pytest.mark.django_db(transaction=True)

@@ -14,8 +14,8 @@ from hypothesis import Phase
 
 from tenantfair.runs import finishing
 from tenantfair.sql import load
-from tests.support.claim_support import connect
-from tests.support.machine import run_machines
+from tests.support.claims import connect
+from tests.support.state_machine.machine import run_machines
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 

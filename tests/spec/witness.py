@@ -16,8 +16,8 @@ from psycopg.types.json import Jsonb
 
 from tests.spec import model
 from tests.spec.oracle import Call, Visit
-from tests.support.claim_support import LEASE, Bench, at
-from tests.support.stored_domain import read_domain, read_due_alarms, read_nudges
+from tests.support.claims import LEASE, Bench, at
+from tests.support.randomized.stored_domain import read_domain, read_due_alarms, read_nudges
 
 
 def _request(seconds: float, demand: int, queues: Iterable[str] | None, reserve: int) -> dict[str, Any]:

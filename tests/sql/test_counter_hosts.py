@@ -8,8 +8,8 @@ from typing import LiteralString
 import pytest
 from psycopg import errors
 
-from tests.support.domains import scratch_domain
-from tests.support.rows import Session, assert_exact, counts, enqueue, script, sessions
+from tests.support.db.domains import scratch_domain
+from tests.support.db.rows import Session, assert_exact, counts, enqueue, script, sessions
 
 ENQUEUE = "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('a', 'tests.task', now())"
 

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from tests.support.rows import (
+from tests.support.db.rows import (
     FINISH_ALL,
     Session,
     assert_exact,

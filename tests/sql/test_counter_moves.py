@@ -10,7 +10,7 @@ from django.utils import timezone
 from psycopg import errors
 
 from tenantfair.models import Partition, Run, Schedule
-from tests.support.rows import (
+from tests.support.db.rows import (
     FINISH_ALL,
     FINISHED,
     STATES,

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import psycopg
 import pytest
 
-from tests.support.rows import (
+from tests.support.db.rows import (
     STATES,
     Session,
     assert_exact,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.rows import (
+from tests.support.db.rows import (
     FINISH_ALL,
     Session,
     assert_exact,

@@ -9,8 +9,8 @@ from django.core.management import call_command
 
 from tenantfair import policy, runs
 from tenantfair.models import Run
+from tests.support.db.rows import assert_exact, sessions
 from tests.support.factories import STATES, policy_in_force, run_in
-from tests.support.rows import assert_exact, sessions
 from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)

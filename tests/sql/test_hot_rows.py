@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tenantfair import policy
-from tests.support.rows import Session, enqueue, sessions, without_autovacuum
+from tests.support.db.rows import Session, enqueue, sessions, without_autovacuum
 
 CALLS = 300
 CLAIM = """

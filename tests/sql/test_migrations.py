@@ -19,10 +19,10 @@ from django.db.migrations.operations import RunSQL
 import tenantfair
 from tenantfair import policy, schema, sql
 from tenantfair.models import Partition, Policy, Run, Schedule
-from tests.support.domains import migrate, scratch_alias, scratch_domain
-from tests.support.rows import connect, enqueue, in_background, result
-from tests.support.snapshot import SNAPSHOT, dump
-from tests.support.threads import in_django_thread, until_someone_waits_for
+from tests.support.db.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.rows import connect, enqueue, in_background, result
+from tests.support.db.snapshot import SNAPSHOT, dump
+from tests.support.db.threads import in_django_thread, until_someone_waits_for
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 
@@ -60,7 +60,7 @@ def objects_of(alias: str) -> set[str]:
 
 @database
 def test_a_fresh_install_equals_the_committed_snapshot(empty: str) -> None:
-    """`python -m tests.support.snapshot` writes the new one; its diff is part of the review."""
+    """`python -m tests.support.db.snapshot` writes the new one; its diff is part of the review."""
     migrate(empty)
 
     assert dump(empty).splitlines() == SNAPSHOT.read_text(encoding="utf-8").splitlines()

@@ -8,7 +8,7 @@ from typing import LiteralString
 import pytest
 from psycopg import errors
 
-from tests.support.rows import (
+from tests.support.db.rows import (
     FINISH_ALL,
     Session,
     assert_exact,

@@ -9,7 +9,7 @@ import pytest
 from django.core.management import call_command
 from psycopg import errors
 
-from tests.support.rows import (
+from tests.support.db.rows import (
     FINISH_ALL,
     Session,
     assert_exact,

@@ -12,7 +12,7 @@ from django.utils import timezone
 from psycopg import errors
 
 from tenantfair.models import Partition, PeriodicTask, Policy, Run
-from tests.support.rows import STATES, Session, insert_run, sessions
+from tests.support.db.rows import STATES, Session, insert_run, sessions
 
 INITIALISED = {"max_active": "4", "policy_version": "1", "initialized_at": "now()"}
 HUGE = "2147483648"

@@ -11,7 +11,7 @@ from psycopg import errors
 
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.tenants import validate_tenant
-from tests.support.rows import Session, insert_run, sessions
+from tests.support.db.rows import Session, insert_run, sessions
 
 WRONG_TENANTS = [
     *("", " ", " a", "a ", "\ta", "a\n", "a\nb"),

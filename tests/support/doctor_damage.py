@@ -16,8 +16,8 @@ import pytest
 
 from tenantfair import policy
 from tenantfair.doctor import Report
-from tests.support.domains import scratch_domain
-from tests.support.rows import (
+from tests.support.db.domains import scratch_domain
+from tests.support.db.rows import (
     FINISH_ALL,
     Session,
     connect,

@@ -20,7 +20,7 @@ from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.sessions import WorkerConnections
 from tenantfair.worker.threads import ThreadPool
-from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
 # Long enough that whatever a test sees happen was asked for, and not the timer's doing.
 # Seconds. A pause is a random part of its interval: of an hour, one in 3,600 would end within a second.

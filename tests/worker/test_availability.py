@@ -11,10 +11,10 @@ from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.availability import DISPATCHER, HEARTBEAT, Availability
 from tenantfair.worker.sessions import WorkerConnections
-from tests.support import worker_tasks
+from tests.support.db.rows import connect
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.rows import connect
 from tests.support.worker_parts import GATES, run_until_idle, running, until
+from tests.worker import worker_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -30,7 +30,7 @@ def domain(caplog):
 
 
 def queue(*statements, **kwargs):
-    path = "tests.support.worker_tasks.execute_sql"
+    path = "tests.worker.worker_tasks.execute_sql"
     return run_in("queued", task_path=path, args=[list(statements)], kwargs=kwargs, retry_limit=0)
 
 

@@ -20,8 +20,8 @@ from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.services import completer, dispatcher
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.worker_parts import NEVER, Bench, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -17,9 +17,9 @@ from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
 from tenantfair.worker.calls import Calls
+from tests.support.db.rows import Session, sessions
+from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force, run_in
-from tests.support.rows import Session, sessions
-from tests.support.threads import until_someone_waits_for
 from tests.support.worker_parts import NEVER, Bench, logging_that_raises, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

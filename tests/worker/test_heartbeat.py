@@ -23,9 +23,9 @@ from tenantfair.worker.process.watchdog_process import cpu_time
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.rows import sessions
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
-from tests.support.rows import sessions
-from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.worker_parts import logging_that_raises, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

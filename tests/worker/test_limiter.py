@@ -13,8 +13,8 @@ from tenantfair.execution.connections import cancel_queries
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import EXIT_DRAINED, Worker
-from tests.support import slow_tasks
 from tests.support.worker_parts import GATES, run_until_idle, running, until
+from tests.worker import slow_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

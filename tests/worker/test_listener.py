@@ -30,10 +30,10 @@ from tenantfair.worker import Worker
 from tenantfair.worker.services.listener import Listener
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support import tasks
-from tests.support.domains import scratch_domain
+from tests.support.db.domains import scratch_domain
+from tests.support.db.rows import Session, connect, in_background, sessions
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force, run_in
-from tests.support.rows import Session, connect, in_background, sessions
-from tests.support.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import NEVER, logging_that_raises, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -15,10 +15,10 @@ from tenantfair.exceptions import DatabasesUnavailable, SchemaMismatch, UnknownD
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.monitoring import request_drain
 from tenantfair.worker import EXIT_DRAINED, EXIT_UNDRAINED, Worker, runtimes
-from tests.support.many_databases import EAST, east  # noqa: F401
-from tests.support.threads import LONGEST_WAIT_SECONDS
+from tests.support.db.many_databases import EAST, east  # noqa: F401
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES, run_until_idle, running, until
-from tests.support.worker_tasks import meet, thread_name
+from tests.worker.worker_tasks import meet, thread_name
 
 
 @pytest.fixture(autouse=True)

@@ -14,7 +14,7 @@ from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.worker.process.metrics_server import MetricsServer
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force, run_in
-from tests.support.scrapes import samples, scrape
+from tests.support.monitoring.scrapes import samples, scrape
 from tests.support.worker_parts import run_until_idle
 
 HOUR = timedelta(hours=1)

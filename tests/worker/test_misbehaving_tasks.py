@@ -23,7 +23,7 @@ def persistent_connections(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def queue(name: str, *args: Any) -> Run:
-    return run_in("queued", task_path=f"tests.support.misbehaving_tasks.{name}", args=list(args))
+    return run_in("queued", task_path=f"tests.worker.misbehaving_tasks.{name}", args=list(args))
 
 
 def notes() -> set[str | None]:

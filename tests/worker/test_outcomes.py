@@ -15,8 +15,8 @@ from tenantfair.models import Run
 from tenantfair.runs import Completed, Settlement
 from tenantfair.worker import EXIT_DRAINED, Worker
 from tenantfair.worker.services import completer
+from tests.support.db.rows import sessions
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.rows import sessions
 from tests.support.worker_parts import GATES, NEVER, logging_that_raises, running, store, until
 from tests.worker.test_batches import Storing
 
@@ -51,7 +51,7 @@ def states() -> dict[str | None, str]:
 def test_a_held_count_keeps_only_its_own_tenants_outcomes_waiting() -> None:
     """A host's transaction that has folded holds the count of its tenant until it ends."""
     for name in ("held", "neighbour"):
-        run_in("queued", task_path="tests.support.worker_tasks.meet", args=[name], tenant_id=name)
+        run_in("queued", task_path="tests.worker.worker_tasks.meet", args=[name], tenant_id=name)
     with sessions() as connect, running(Worker(interval=0.05, concurrency=2)) as code:
         for name in ("held", "neighbour"):
             GATES.wait(f"{name} started")
@@ -65,7 +65,7 @@ def test_a_held_count_keeps_only_its_own_tenants_outcomes_waiting() -> None:
         GATES["neighbour"].set()
         until(lambda: states()["neighbour"] == "completed", "the neighbour's outcome is stored")
         for tenant in ("a", "b", "c"):
-            run_in("queued", task_path="tests.support.worker_tasks.thread_name", args=[], tenant_id=tenant)
+            run_in("queued", task_path="tests.worker.worker_tasks.thread_name", args=[], tenant_id=tenant)
         until(lambda: {*states().values()} == {"completed", "claimed"}, "other tenants go on")
         assert states()["held"] == "claimed"
         host.execute("ROLLBACK")

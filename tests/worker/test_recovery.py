@@ -13,8 +13,8 @@ from tenantfair.worker import Worker, recovery
 from tenantfair.worker.availability import DISPATCHER, HEARTBEAT, Availability
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.rows import connect
 from tests.support.factories import lease_of, policy_in_force, run_in, snapshot
-from tests.support.rows import connect
 from tests.support.worker_parts import running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -14,13 +14,13 @@ from tenantfair.models import AuditEntry, Run, WorkerStatus
 from tenantfair.monitoring import activity
 from tenantfair.worker import Worker
 from tenantfair.worker.services import reporter
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import policy_in_force, run_in, worker_status
-from tests.support.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-TASKS = "tests.support.worker_tasks"
+TASKS = "tests.worker.worker_tasks"
 
 
 @pytest.fixture(autouse=True)

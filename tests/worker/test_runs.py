@@ -29,9 +29,9 @@ from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.services.listener import Listener
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.rows import Session, sessions
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
-from tests.support.rows import Session, sessions
-from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
 from tests.support.worker_parts import GATES, NEVER, logging_that_raises, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -334,7 +334,7 @@ def test_an_attempt_that_leaves_no_outcome_is_one_failure(monkeypatch: pytest.Mo
         running.launch(HeldLeases(threads=1).take(claimed_lease()))
         lost = outcomes.get(timeout=10)
     running.launch(
-        HeldLeases(threads=1).take(claimed_lease(task_path="tests.support.worker_tasks.thread_name", args=[]))
+        HeldLeases(threads=1).take(claimed_lease(task_path="tests.worker.worker_tasks.thread_name", args=[]))
     )
     after = outcomes.get(timeout=10)
 
@@ -486,7 +486,7 @@ def runtime_of(worker: Worker) -> Runtime:
 def test_what_was_claimed_longer_ago_than_the_domains_lease_is_given_back_unstarted() -> None:
     """As after a stop of the process: the lease may have ended, whatever these settings say."""
     policy_in_force(lease_seconds=1)
-    lease = claimed_lease(task_path="tests.support.worker_tasks.thread_name")
+    lease = claimed_lease(task_path="tests.worker.worker_tasks.thread_name")
     runtime = runtime_of(Worker(listen=False))
     runtime.heartbeat.renew()
 

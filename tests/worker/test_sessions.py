@@ -12,8 +12,8 @@ from tenantfair import runs
 from tenantfair.claim import claim_due, due_work_exists
 from tenantfair.models import Run
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.rows import without_autovacuum
 from tests.support.factories import LONG_AGO, policy_in_force, run_in
-from tests.support.rows import without_autovacuum
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

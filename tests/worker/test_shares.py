@@ -12,8 +12,8 @@ from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Run
 from tenantfair.worker import Worker, calls
+from tests.support.db.threads import in_django_thread
 from tests.support.tasks import echo
-from tests.support.threads import in_django_thread
 from tests.support.worker_parts import NEVER, running, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]

@@ -8,8 +8,8 @@ from tenantfair.models import Run
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force
-from tests.support.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.worker_parts import NEVER, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -14,7 +14,7 @@ from multiprocessing.connection import Connection
 import pytest
 
 from tenantfair.worker.process.signals import StopRequests
-from tests.support.threads import LONGEST_WAIT_SECONDS
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 
 forking = multiprocessing.get_context("fork")
 

@@ -17,7 +17,7 @@ from tenantfair.periodic import RowTicker, SettingsTicker, fire_due, from_settin
 from tenantfair.worker import Worker
 from tenantfair.worker.services import maintenance
 from tests.periodic.support import HERE, at, configure, daily, report, row
-from tests.support.rows import connect
+from tests.support.db.rows import connect
 from tests.support.worker_parts import GATES, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

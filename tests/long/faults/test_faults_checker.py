@@ -8,8 +8,8 @@ import psycopg
 import pytest
 
 from tests.long.faults.soak_checker import Checker
+from tests.support.db.rows import Session, insert_run, script, sessions
 from tests.support.factories import policy_in_force
-from tests.support.rows import Session, insert_run, script, sessions
 
 
 @pytest.fixture

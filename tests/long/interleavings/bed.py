@@ -14,7 +14,7 @@ from django.db.utils import load_backend
 from psycopg import sql
 
 from tests.long.interleavings.gates import GATE, install
-from tests.support.rows import TABLES
+from tests.support.db.rows import TABLES
 
 
 def connect(database: str) -> psycopg.Connection[Any]:

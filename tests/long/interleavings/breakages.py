@@ -17,7 +17,7 @@ from tenantfair.runs import finishing, holder
 from tenantfair.sql import load, manifest
 from tests.long.interleavings import gates
 from tests.long.interleavings.stage import Stage
-from tests.support import markers
+from tests.support.db import markers
 
 Break = Callable[[Stage], AbstractContextManager[object]]
 

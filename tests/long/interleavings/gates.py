@@ -11,7 +11,7 @@ from typing import Any
 import psycopg
 
 from tenantfair.sql import manifest
-from tests.support import markers
+from tests.support.db import markers
 
 # A gate's advisory lock is this class plus the session's number, and the parity of the gate's number. Two
 # locks alternate, so that the stage can open one before the session waits for it.

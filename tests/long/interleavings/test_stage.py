@@ -20,7 +20,7 @@ from tests.long.interleavings.seen import Seen
 from tests.long.interleavings.specs import CASES
 from tests.long.interleavings.stage import Stage
 from tests.long.interleavings.state import State, runs
-from tests.support import markers
+from tests.support.db import markers
 
 # Gates
 

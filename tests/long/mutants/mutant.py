@@ -55,7 +55,8 @@ class SqlFunction(Change):
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        from tests.support import claim_support, markers
+        from tests.support import claims as claim_support
+        from tests.support.db import markers
 
         shipped, body = manifest.functions()[self.target], self.changed_source()
         changed = shipped._replace(body=body, definition=shipped.definition.replace(shipped.body, body))

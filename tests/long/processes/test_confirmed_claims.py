@@ -11,8 +11,8 @@ from tenantfair import claim, policy
 from tenantfair.claim.durability import confirmed
 from tenantfair.exceptions import ClaimUnavailable
 from tests.long.processes.stage import until
-from tests.support.domains import migrate
-from tests.support.rows import enqueue, in_background, result
+from tests.support.db.domains import migrate
+from tests.support.db.rows import enqueue, in_background, result
 
 ALIAS = "durable"
 LOCK = "8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint"

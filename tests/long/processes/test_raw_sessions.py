@@ -8,8 +8,8 @@ from tenantfair.db import wakeups
 from tenantfair.models import Run
 from tenantfair.worker.process.watchdog import Watchdog
 from tenantfair.worker.sessions import WorkerConnections
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force
-from tests.support.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import until
 from tests.worker.test_listener import listening
 

@@ -26,8 +26,8 @@ def name(seeds: range) -> str:
 
 def judge(seeds: range) -> Row:
     """Judge the states of each seed, and count them. The first disagreement ends the unit."""
-    from tests.support.explain_check import check_explanations
-    from tests.support.model_check import model_bench
+    from tests.support.randomized.explain_check import check_explanations
+    from tests.support.randomized.model_check import model_bench
 
     begun = time.monotonic()
     met: Counter[str] = Counter()

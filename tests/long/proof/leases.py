@@ -24,7 +24,7 @@ def name(seeds: range) -> str:
 
 def compare(seeds: range) -> Row:
     """Check each seed of one unit. The first difference ends the unit."""
-    from tests.support.reap_check import check_state
+    from tests.support.randomized.reap_check import check_state
 
     begun = time.monotonic()
     note = ""

@@ -27,7 +27,7 @@ def explore(wanted: tuple[int, int]) -> Row:
     """Run the machines of one seed. The first failing one ends them, and is told by its steps."""
     from hypothesis import Phase
 
-    from tests.support.machine import run_machines
+    from tests.support.state_machine.machine import run_machines
 
     number, machines = wanted
     begun = time.monotonic()

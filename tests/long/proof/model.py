@@ -31,7 +31,7 @@ def name(seeds: range, steps: int) -> str:
 
 def compare(unit: tuple[range, int]) -> Row:
     """Check each seed of one unit, and count the claims. The first difference ends the unit."""
-    from tests.support.model_check import check_history, model_bench
+    from tests.support.randomized.model_check import check_history, model_bench
 
     seeds, steps = unit
     begun = time.monotonic()

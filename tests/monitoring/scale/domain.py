@@ -14,7 +14,7 @@ from tenantfair import policy
 from tenantfair.models import Survey, WorkerStatus
 from tenantfair.monitoring import activity, survey
 from tests.support.factories import policy_in_force
-from tests.support.workers_reported import report_worker
+from tests.support.monitoring.worker_rows import report_worker
 
 RUNS_PER_TENANT = 40
 

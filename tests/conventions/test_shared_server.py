@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.claim_support import Bench, Gate, connect
+from tests.support.claims import Bench, Gate, connect
 
 
 @pytest.mark.django_db

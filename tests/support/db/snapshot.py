@@ -12,7 +12,7 @@ from pathlib import Path
 
 from django.db import connections
 
-SNAPSHOT = Path(__file__).parents[1] / "sql/schema.sql"
+SNAPSHOT = Path(__file__).parents[2] / "sql/schema.sql"
 
 RELATIONS = """
 SELECT
@@ -242,7 +242,7 @@ def _write() -> None:
 
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "tests.settings")
     django.setup()
-    from tests.support.domains import scratch_domain
+    from tests.support.db.domains import scratch_domain
 
     with scratch_domain("tenantfair_snapshot") as alias:
         SNAPSHOT.write_text(dump(alias), encoding="utf-8")

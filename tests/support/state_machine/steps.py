@@ -15,10 +15,10 @@ from tenantfair import runs
 from tenantfair.claim import claim_due, due_work_exists
 from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound, StaleClaim
 from tests.spec import reference
-from tests.support.arena import Arena
-from tests.support.machine_options import Settings
-from tests.support.machine_outcomes import backoff, outcome
-from tests.support.stored_domain import read_domain, read_due_alarms, read_nudges
+from tests.support.randomized.stored_domain import read_domain, read_due_alarms, read_nudges
+from tests.support.state_machine.domain import Arena
+from tests.support.state_machine.options import Settings
+from tests.support.state_machine.outcomes import backoff, outcome
 from tests.support.tasks import add
 
 # What is due at a random time gets this delay instead.

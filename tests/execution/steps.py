@@ -16,7 +16,7 @@ from tenantfair.compat import task
 from tenantfair.runs import Completed, Outcome
 from tenantfair.worker.executor import Executor
 from tenantfair.worker.leases import HeldLeases
-from tests.support.threads import LONGEST_WAIT_SECONDS
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 
 _STEPS: dict[str, Callable[[], Any]] = {}
 

@@ -10,7 +10,7 @@ from typing import Any
 from psycopg.rows import tuple_row
 
 from tests.spec import model
-from tests.support.claim_support import Session
+from tests.support.claims import Session
 
 _POLICY = "SELECT *, rate_micros * interval '1 microsecond' AS token FROM tenantfair_policy"
 _TENANTS = """

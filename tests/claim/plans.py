@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from psycopg import sql
 
-from tests.support.claim_support import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
-from tests.support.rows import ALL_TABLES, without_autovacuum
+from tests.support.claims import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
+from tests.support.db.rows import ALL_TABLES, without_autovacuum
 
 PER_CALL = 100
 PER_OUTCOME = 60

@@ -9,7 +9,7 @@ from typing import Any
 
 from psycopg.types.json import Jsonb
 
-from tests.support.claim_support import LEASE, Bench, clear
+from tests.support.claims import LEASE, Bench, clear
 
 QUEUES = ("default", "mail", "video")
 MAX_ATTEMPTS = 3

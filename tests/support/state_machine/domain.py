@@ -14,7 +14,7 @@ from django.db import OperationalError, connections, transaction
 from django.test import override_settings
 from psycopg.rows import namedtuple_row
 
-from tests.support import claim_support
+from tests.support import claims as claim_support
 
 OTHER = "other"
 QUEUES = ("default", "mail")

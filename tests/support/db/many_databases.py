@@ -6,7 +6,7 @@ import pytest
 from django.db import connections
 
 from tenantfair import databases, policy
-from tests.support.domains import scratch_domain
+from tests.support.db.domains import scratch_domain
 
 EAST = "scratch_east"
 # Exceptions to the rule, by tenant id: an alias, or an error to raise.

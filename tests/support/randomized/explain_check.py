@@ -14,10 +14,10 @@ from django.db import connection
 from psycopg.types.json import Jsonb
 
 from tenantfair.runs import Explanation, explaining
-from tests.support.claim_support import LEASE, Bench
-from tests.support.experiments import Experiment
-from tests.support.random_history import DEMANDS, MAX_ATTEMPTS, History
-from tests.support.workers_reported import report_worker
+from tests.support.claims import LEASE, Bench
+from tests.support.monitoring.worker_rows import report_worker
+from tests.support.randomized.history import DEMANDS, MAX_ATTEMPTS, History
+from tests.support.randomized.trial_claims import Experiment
 
 STATES_PER_SEED = 20
 TICK = timedelta(microseconds=1)

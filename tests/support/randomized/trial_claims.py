@@ -9,8 +9,8 @@ from typing import Any
 
 from psycopg.types.json import Jsonb
 
-from tests.support.claim_support import LEASE, Bench
-from tests.support.random_history import MAX_ATTEMPTS
+from tests.support.claims import LEASE, Bench
+from tests.support.randomized.history import MAX_ATTEMPTS
 
 NO_CAP = 2**31 - 1
 

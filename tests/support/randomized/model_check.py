@@ -10,10 +10,10 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from tests.spec import model
-from tests.support.claim_support import LEASE, Bench, Claimed, bench, connect
-from tests.support.random_history import MAX_ATTEMPTS, QUEUES, History
-from tests.support.rows import without_autovacuum
-from tests.support.stored_domain import read_domain, read_due_alarms, read_nudges
+from tests.support.claims import LEASE, Bench, Claimed, bench, connect
+from tests.support.db.rows import without_autovacuum
+from tests.support.randomized.history import MAX_ATTEMPTS, QUEUES, History
+from tests.support.randomized.stored_domain import read_domain, read_due_alarms, read_nudges
 
 TICK = timedelta(microseconds=1)
 # Parking must hold for these seconds ahead too, because time passes without a write.

@@ -8,7 +8,7 @@ from django.db import connection, transaction
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.execution import TaskInterrupted
-from tests.support.threads import LONGEST_WAIT_SECONDS
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES, until
 
 limited = task_options(timeout=0.05, retry_limit=0)

@@ -18,8 +18,8 @@ from psycopg import sql
 from psycopg.rows import namedtuple_row
 
 from tenantfair.signals import claim_observed
-from tests.support import markers
-from tests.support.rows import LOCKED_HERE, in_background, result
+from tests.support.db import markers
+from tests.support.db.rows import LOCKED_HERE, in_background, result
 
 Session = psycopg.Connection[Any]
 
@@ -333,7 +333,7 @@ class Bench:
     # A claim that stops on its way
 
     def replace(self, *definitions: str) -> None:
-        """Install altered functions (see `tests.support.markers`) until the bench is cleared."""
+        """Install altered functions (see `tests.support.db.markers`) until the bench is cleared."""
         self.db.execute(_BARRIER)
         self.db.execute(_TELLING)
         self._stack.enter_context(markers.replaced(self.db, *definitions))

@@ -22,10 +22,10 @@ from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable, RunNotFound
 from tests.spec.invariants import Watcher
 from tests.spec.reference import LEASE
-from tests.support.arena import OTHER, QUEUES, Arena, arena
 from tests.support.factories import policy_in_force
-from tests.support.machine_options import Options
-from tests.support.machine_steps import New, Step, Steps
+from tests.support.state_machine.domain import OTHER, QUEUES, Arena, arena
+from tests.support.state_machine.options import Options
+from tests.support.state_machine.steps import New, Step, Steps
 
 # Jumps are whole numbers of 6,000 seconds, and no delay or lease is: what is due when does not depend on how
 # long the steps themselves take.

@@ -10,7 +10,7 @@ from typing import Any
 
 from django.db import connections
 
-from tests.support.rows import Session, in_background
+from tests.support.db.rows import Session, in_background
 
 LONGEST_WAIT_SECONDS = 30
 

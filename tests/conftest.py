@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.claims import Bench, bench
+from tests.support.claims import ClaimDomain, open_claim_domain
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 
 pytest.register_assert_rewrite("tests.support.randomized.model_check")
@@ -32,7 +32,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 @pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
+def domain(db: None) -> Iterator[ClaimDomain]:
     """An empty domain in mode tenant_fair with a cap of 10, cleared after the test."""
-    with bench() as found:
+    with open_claim_domain() as found:
         yield found

@@ -53,7 +53,7 @@ TRANSLATED = {"_", "gettext", "gettext_lazy", "ngettext", "ngettext_lazy"}
 
 
 @pytest.fixture(autouse=True)
-def domain() -> None:
+def runs_in_every_state() -> None:
     policy_in_force()
     for name in STATES:
         run_in(name, errors=[{"exception_class_path": "a.B", "traceback": "c"}])

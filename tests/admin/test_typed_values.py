@@ -35,13 +35,13 @@ ADD_URL = "/admin/tenantfair/partition/add/"
 
 
 @pytest.fixture
-def client(db: None) -> Client:
+def operator(db: None) -> Client:
     policy_in_force()
     return person(*EVERYTHING)
 
 
-def listed(client: Client, url: str) -> list[object]:
-    return [row.pk for row in client.get(url).context["cl"].result_list]
+def listed(operator: Client, url: str) -> list[object]:
+    return [row.pk for row in operator.get(url).context["cl"].result_list]
 
 
 @pytest.mark.parametrize(
@@ -75,12 +75,12 @@ def test_any_text_gives_a_value_or_a_form_error(text: str) -> None:
         assert validate_tenant(tenant) == tenant
 
 
-def test_the_browser_sends_a_cap_as_it_was_typed(client: Client) -> None:
+def test_the_browser_sends_a_cap_as_it_was_typed(operator: Client) -> None:
     policy.put_override("acme", 3)
 
     for url in (ADD_URL, partition_url("acme"), POLICY_URL):
-        assert 'type="number"' not in client.get(url).content.decode()
-    response = client.post(partition_url("acme"), {"max_active": "ten", "expected_version": 1})
+        assert 'type="number"' not in operator.get(url).content.decode()
+    response = operator.post(partition_url("acme"), {"max_active": "ten", "expected_version": 1})
 
     assert "Enter a whole number in digits" in page_of(response).text
     assert policy.inspect("acme").cap == 3
@@ -91,13 +91,13 @@ def test_the_browser_sends_a_cap_as_it_was_typed(client: Client) -> None:
     [("acme ", "start or end with a space"), ("a\tb", "such as a tab"), ("é" * 128, "too long")],
     ids=["space", "tab", "long"],
 )
-def test_a_refused_tenant_id_is_explained_in_plain_words(client: Client, tenant: str, message: str) -> None:
-    assert message in page_of(client.post(ADD_URL, {"tenant": tenant, "max_active": 1})).text
+def test_a_refused_tenant_id_is_explained_in_plain_words(operator: Client, tenant: str, message: str) -> None:
+    assert message in page_of(operator.post(ADD_URL, {"tenant": tenant, "max_active": 1})).text
     assert not Partition.objects.exists()
 
 
-def test_a_decomposed_accent_names_the_same_tenant(client: Client) -> None:
-    client.post(ADD_URL, {"tenant": "cafe\u0301", "max_active": 2})
+def test_a_decomposed_accent_names_the_same_tenant(operator: Client) -> None:
+    operator.post(ADD_URL, {"tenant": "cafe\u0301", "max_active": 2})
 
     assert policy.inspect("café").cap == 2
 
@@ -112,47 +112,47 @@ def test_a_decomposed_accent_names_the_same_tenant(client: Client) -> None:
     ],
 )
 def test_an_override_for_an_unknown_tenant_is_saved_with_a_warning(
-    client: Client, typed: str, warning: str | None
+    operator: Client, typed: str, warning: str | None
 ) -> None:
     run_in("queued")
     policy.inspect("acme")  # Counts the run inside the test's transaction.
 
-    response = client.post(ADD_URL, {"tenant": typed, "max_active": 3}, follow=True)
+    response = operator.post(ADD_URL, {"tenant": typed, "max_active": 3}, follow=True)
 
     assert messages_of(response)[1:] == ([f"No run has named the tenant {warning}"] if warning else [])
     assert policy.inspect(typed).cap == 3
 
 
 @pytest.mark.parametrize("term", ["acme ", " ac", "ACME", "acne"])
-def test_a_search_for_a_tenant_forgives_spaces_case_and_typing_errors(client: Client, term: str) -> None:
+def test_a_search_for_a_tenant_forgives_spaces_case_and_typing_errors(operator: Client, term: str) -> None:
     for key in ("acme", "globex"):
         Partition.objects.create(scope_key=key)
 
-    assert listed(client, partitions_url(f"?q={quote(term)}")) == ["acme"]
+    assert listed(operator, partitions_url(f"?q={quote(term)}")) == ["acme"]
 
 
-def test_a_run_is_found_by_what_the_list_shows_of_its_id(client: Client) -> None:
+def test_a_run_is_found_by_what_the_list_shows_of_its_id(operator: Client) -> None:
     created = [run_in(state) for state in ("failed", "failed", "completed", "queued")]
-    shown = [word for word in page_of(client.get(runs_url())).words if word.startswith("…")]
+    shown = [word for word in page_of(operator.get(runs_url())).words if word.startswith("…")]
 
     for run, text in zip(reversed(created), shown, strict=True):
         for term in (text, text[1:].upper()):
-            assert listed(client, runs_url(f"?q={quote(term)}")) == [run.pk]
-    assert listed(client, runs_url(f"?q={quote(shown[-1])}&state=failed&scope=acme")) == [created[0].pk]
-    assert listed(client, runs_url(f"?q={quote(shown[-1])}&state=queued")) == []
+            assert listed(operator, runs_url(f"?q={quote(term)}")) == [run.pk]
+    assert listed(operator, runs_url(f"?q={quote(shown[-1])}&state=failed&scope=acme")) == [created[0].pk]
+    assert listed(operator, runs_url(f"?q={quote(shown[-1])}&state=queued")) == []
 
 
 @pytest.mark.parametrize("character", ["\u200b", "\u202e", "\u2066", "\ufeff", "\u00ad"], ids=ascii)
-def test_invisible_characters_are_shown_escaped(client: Client, character: str) -> None:
+def test_invisible_characters_are_shown_escaped(operator: Client, character: str) -> None:
     text = f"ac{character}me"
     errors = [{"exception_class_path": text, "traceback": text}]
     run = run_in("queued", tenant_id=text, task_path=text, args=[text], errors=errors)
-    client.post(ADD_URL, {"tenant": text, "max_active": 1})
+    operator.post(ADD_URL, {"tenant": text, "max_active": 1})
     urls = (partitions_url(), partition_url(text), partition_url(text, "history"), OVERVIEW_URL, "/admin/")
     responses = [
-        *map(client.get, (*urls, runs_url(), run_url(run.pk))),
-        client.post(runs_url(), {"action": "cancel_runs", "_selected_action": run.pk}),
-        client.post(partitions_url(), {"action": "reset_overrides", "_selected_action": text}),
+        *map(operator.get, (*urls, runs_url(), run_url(run.pk))),
+        operator.post(runs_url(), {"action": "cancel_runs", "_selected_action": run.pk}),
+        operator.post(partitions_url(), {"action": "reset_overrides", "_selected_action": text}),
     ]
 
     for response in responses:
@@ -160,19 +160,19 @@ def test_invisible_characters_are_shown_escaped(client: Client, character: str) 
         assert ascii(text)[1:-1] in page_of(response).text
 
 
-def test_a_tenant_cannot_pass_for_the_tenantless_scope(client: Client) -> None:
+def test_a_tenant_cannot_pass_for_the_tenantless_scope(operator: Client) -> None:
     for key in ("", "(tenantless)"):
         Partition.objects.create(scope_key=key)
 
-    words = page_of(client.get(partitions_url())).words
+    words = page_of(operator.get(partitions_url())).words
 
     assert [word for word in words if "(tenantless)" in word] == ["(tenantless)", '"(tenantless)"']
 
 
-def test_a_runs_page_has_seconds_a_duration_and_a_link_to_its_tenant(client: Client) -> None:
+def test_a_runs_page_has_seconds_a_duration_and_a_link_to_its_tenant(operator: Client) -> None:
     run = run_in("completed", last_attempted_at=LONG_AGO - timedelta(seconds=83))
 
-    page = page_of(client.get(run_url(run.pk)))
+    page = page_of(operator.get(run_url(run.pk)))
 
     assert {"2019-12-31 23:58:37+00:00", "1 min 23 s"} <= set(page.words)
     assert partition_url("acme") in page.links

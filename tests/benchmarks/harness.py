@@ -79,7 +79,7 @@ class Client:
                 os.killpg(self._process.pid, signal.SIGKILL)
 
 
-class Bench:
+class WorkloadEnvironment:
     """What a workload works with. Its clients and databases last until the enclosing `scope()` ends."""
 
     def __init__(self, server, folder, scale):
@@ -171,4 +171,4 @@ class Bench:
 @contextmanager
 def start(scale):
     with PrivateServer(options=SERVER_OPTIONS) as server, tempfile.TemporaryDirectory() as folder:
-        yield Bench(server, Path(folder), scale)
+        yield WorkloadEnvironment(server, Path(folder), scale)

@@ -28,7 +28,7 @@ def test_a_ratio_pairs_the_samples_of_each_round():
 
 def test_sides_alternate_and_the_warm_up_is_dropped():
     clock = iter(range(6)).__next__
-    assert harness.Bench(None, None, 1).alternate(clock, clock, rounds=2) == [[3, 4], [2, 5]]
+    assert harness.WorkloadEnvironment(None, None, 1).alternate(clock, clock, rounds=2) == [[3, 4], [2, 5]]
 
 
 def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):

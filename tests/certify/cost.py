@@ -24,10 +24,10 @@ def main() -> None:
 
     django.setup()
     from tenantfair.certify import clean, triggers
-    from tests.support.claims import bench
+    from tests.support.claims import open_claim_domain
 
     figures: dict[tuple[str, bool], list[tuple[float, float, float]]] = {}
-    with bench() as domain:
+    with open_claim_domain() as domain:
         domain.policy(1000)
         for number in range(20):
             domain.queued(f"scope-{number:02}", 2000)

@@ -7,7 +7,7 @@ from tests.certify.scene import certified
 from tests.spec import oracle
 from tests.spec.scenarios import random_history
 from tests.spec.witness import DatabaseWitness, ModelWitness
-from tests.support.claims import bench
+from tests.support.claims import open_claim_domain
 
 CALLS = 60
 
@@ -21,7 +21,7 @@ def judge_model(seed):
 def judge_database(seed):
     """Both judges accept the claim, and the certificate has each served wait with the oracle's counts."""
     locks = bool(seed % 2)
-    with bench() as domain:
+    with open_claim_domain() as domain:
         witness = DatabaseWitness(domain)
         certificate = certified(
             lambda: random_history(witness, seed, calls=CALLS, locks=locks), failures=1000 * locks

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tenantfair.certify import Certificate, certify
-from tests.support.claims import Bench, Claimed
+from tests.support.claims import ClaimDomain, Claimed
 
 
 class Scene:
@@ -26,6 +26,6 @@ def certified(play: Callable[[], Any], **options: Any) -> Certificate:
     return certify(stop=Scene(play), **options)
 
 
-def claim(domain: Bench, demand: int = 1, **options: Any) -> Claimed:
+def claim(domain: ClaimDomain, demand: int = 1, **options: Any) -> Claimed:
     """A call as a worker makes it: without a trace, and committed at once."""
     return domain.claim(demand, trace=False, **options)

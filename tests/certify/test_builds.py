@@ -7,14 +7,14 @@ from tests.certify.builds import BUILDS
 from tests.certify.scene import certified
 from tests.spec import oracle, scenarios
 from tests.spec.witness import DatabaseWitness
-from tests.support.claims import bench
+from tests.support.claims import open_claim_domain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.mark.parametrize("history", scenarios.SHORT)
 def test_the_shipped_claim_is_accepted(history):
-    with bench() as domain:
+    with open_claim_domain() as domain:
         witness = DatabaseWitness(domain)
         certificate = certified(lambda: history(witness))
     assert certificate.violations == []
@@ -24,7 +24,7 @@ def test_the_shipped_claim_is_accepted(history):
 
 @pytest.mark.parametrize("build", BUILDS.values(), ids=BUILDS)
 def test_a_broken_build_is_refused_by_the_rule_it_breaks(build):
-    with bench() as domain:
+    with open_claim_domain() as domain:
         domain.replace(build.definition)
         witness = DatabaseWitness(domain)
         certificate = certified(lambda: build.history(witness))
@@ -36,7 +36,7 @@ def test_a_broken_build_is_refused_by_the_rule_it_breaks(build):
 
 
 def test_a_wait_that_is_still_open_can_break_the_bound():
-    with bench() as domain:
+    with open_claim_domain() as domain:
         domain.replace(BUILDS["the cursor does not move"].definition)
         certificate = certified(lambda: scenarios.backlog(DatabaseWitness(domain)))
     breaches = {each.scope: each.detail for each in certificate.violations if each.rule is Rule.BOUND}

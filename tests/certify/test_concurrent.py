@@ -10,7 +10,7 @@ from django.db import connections
 from tenantfair import policy
 from tenantfair.exceptions import TenantFairError
 from tests.certify.scene import certified
-from tests.support.claims import bench
+from tests.support.claims import open_claim_domain
 from tests.support.db.rows import in_background
 
 pytestmark = pytest.mark.slow
@@ -73,7 +73,7 @@ def test_races_break_no_rule_and_leave_few_waits_unjudged(share):
             done.set()
             editor.result()
 
-    with bench() as domain:
+    with open_claim_domain() as domain:
         domain.options(share=share)
         sessions = [domain.session() for _ in range(4)]
         certificate = certified(play)

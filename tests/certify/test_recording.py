@@ -27,7 +27,7 @@ from tenantfair.certify import (
 from tenantfair.certify.triggers import Unstoppable
 from tenantfair.claim import claim_due
 from tests.certify.scene import Scene, certified, claim
-from tests.support.claims import Bench, Session, bench
+from tests.support.claims import ClaimDomain, Session, open_claim_domain
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.rows import in_background, result
 
@@ -42,8 +42,8 @@ UNION ALL SELECT tgname FROM pg_trigger WHERE starts_with(tgname, 'tenantfair_ce
 
 
 @pytest.fixture
-def domain() -> Iterator[Bench]:
-    with bench() as found:
+def backlogged_domain() -> Iterator[ClaimDomain]:
+    with open_claim_domain() as found:
         found.policy(50)
         found.ready("hot", 20)
         found.queued("target", 20)
@@ -51,17 +51,17 @@ def domain() -> Iterator[Bench]:
         clean()
 
 
-def left(domain: Bench) -> list[str]:
-    return [name for (name,) in domain.db.execute(LEFT).fetchall()]
+def left(backlogged_domain: ClaimDomain) -> list[str]:
+    return [name for (name,) in backlogged_domain.db.execute(LEFT).fetchall()]
 
 
-def rows(domain: Bench) -> int:
-    (number,) = domain.db.execute(f"SELECT count(*) FROM {JOURNAL}").fetchone()
+def rows(backlogged_domain: ClaimDomain) -> int:
+    (number,) = backlogged_domain.db.execute(f"SELECT count(*) FROM {JOURNAL}").fetchone()
     return int(number)
 
 
-def lost(domain: Bench) -> bool:
-    (found,) = domain.db.execute("SELECT is_called FROM tenantfair_certify_lost").fetchone()
+def lost(backlogged_domain: ClaimDomain) -> bool:
+    (found,) = backlogged_domain.db.execute("SELECT is_called FROM tenantfair_certify_lost").fetchone()
     return bool(found)
 
 
@@ -72,26 +72,28 @@ def a_recording(seconds: float = 60.0, most: int = 1000) -> None:
     triggers.put_on("default", Unstoppable(), until=until, most=most)
 
 
-def test_nothing_is_left_of_a_recording(domain: Bench) -> None:
-    assert certified(lambda: claim(domain)).calls == 1
-    assert left(domain) == []
+def test_nothing_is_left_of_a_recording(backlogged_domain: ClaimDomain) -> None:
+    assert certified(lambda: claim(backlogged_domain)).calls == 1
+    assert left(backlogged_domain) == []
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt, ValueError, SystemExit])
-def test_nothing_is_left_when_it_is_broken_off(domain: Bench, error: type[BaseException]) -> None:
+def test_nothing_is_left_when_it_is_broken_off(
+    backlogged_domain: ClaimDomain, error: type[BaseException]
+) -> None:
     def play() -> None:
-        claim(domain)
+        claim(backlogged_domain)
         raise error
 
     with pytest.raises(error):
         certified(play)
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
-def test_nothing_is_left_when_its_connection_dies(domain: Bench) -> None:
+def test_nothing_is_left_when_its_connection_dies(backlogged_domain: ClaimDomain) -> None:
     def play() -> None:
         (pid,) = recorder.execute("default", "SELECT pg_backend_pid()")[0]
-        domain.db.execute("SELECT pg_terminate_backend(%s, 5000)", [pid])
+        backlogged_domain.db.execute("SELECT pg_terminate_backend(%s, 5000)", [pid])
 
     class Dying(Scene):
         def wait(self, seconds: float) -> None:
@@ -99,7 +101,7 @@ def test_nothing_is_left_when_its_connection_dies(domain: Bench) -> None:
 
     with pytest.raises(Exception, match=r"terminat|closed"):
         certify(stop=Dying(play))
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
 @pytest.mark.parametrize(
@@ -110,10 +112,12 @@ def test_nothing_is_left_when_its_connection_dies(domain: Bench) -> None:
         (Limits(rows=6), "rows"),
     ],
 )
-def test_it_ends_by_the_limit_that_comes_first(domain: Bench, limits: Limits, ended_by: str) -> None:
+def test_it_ends_by_the_limit_that_comes_first(
+    backlogged_domain: ClaimDomain, limits: Limits, ended_by: str
+) -> None:
     class Busy(Unstoppable):
         def wait(self, seconds: float) -> None:
-            claim(domain)
+            claim(backlogged_domain)
             super().wait(seconds)
 
     certificate = certify(limits=limits, stop=Busy())
@@ -121,18 +125,18 @@ def test_it_ends_by_the_limit_that_comes_first(domain: Bench, limits: Limits, en
     assert certificate.seconds < 10
 
 
-def test_claims_go_on_when_the_recorder_breaks(domain: Bench) -> None:
+def test_claims_go_on_when_the_recorder_breaks(backlogged_domain: ClaimDomain) -> None:
     served = []
 
     def play() -> None:
-        domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN data TO other")
-        served.extend(claim(domain).scopes + claim(domain).scopes)
-        domain.queued("third")
+        backlogged_domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN data TO other")
+        served.extend(claim(backlogged_domain).scopes + claim(backlogged_domain).scopes)
+        backlogged_domain.queued("third")
 
     with pytest.raises(RecordingFailed, match="could not write"):
         certify(stop=Playing(play))
     assert served == ["hot", "target"]
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
 class Playing(Scene):
@@ -144,51 +148,51 @@ class Playing(Scene):
 
 
 @pytest.mark.parametrize("what", ["TABLE tenantfair_certify_journal", "SEQUENCE tenantfair_certify_calls"])
-def test_claims_go_on_when_the_journal_is_gone(domain: Bench, what: str) -> None:
+def test_claims_go_on_when_the_journal_is_gone(backlogged_domain: ClaimDomain, what: str) -> None:
     served = []
 
     def play() -> None:
-        domain.db.execute(f"DROP {what} CASCADE")
-        served.extend(claim(domain).scopes + claim(domain).scopes)
+        backlogged_domain.db.execute(f"DROP {what} CASCADE")
+        served.extend(claim(backlogged_domain).scopes + claim(backlogged_domain).scopes)
 
     with pytest.raises(RecordingFailed):
         certify(stop=Playing(play))
     assert served == ["hot", "target"]
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
-def test_what_passed_by_the_triggers_makes_the_recording_void(domain: Bench) -> None:
+def test_what_passed_by_the_triggers_makes_the_recording_void(backlogged_domain: ClaimDomain) -> None:
     def play() -> None:
-        domain.db.execute("ALTER TABLE tenantfair_run DISABLE TRIGGER tenantfair_certify_deleted")
-        domain.db.execute("DELETE FROM tenantfair_run WHERE scope_key = 'hot'")
+        backlogged_domain.db.execute("ALTER TABLE tenantfair_run DISABLE TRIGGER tenantfair_certify_deleted")
+        backlogged_domain.db.execute("DELETE FROM tenantfair_run WHERE scope_key = 'hot'")
 
     with pytest.raises(RecordingFailed, match="missing"):
         certified(play)
 
 
-def test_schema_and_doctor_do_not_mind_a_recording(domain: Bench) -> None:
+def test_schema_and_doctor_do_not_mind_a_recording(backlogged_domain: ClaimDomain) -> None:
     found: list[Any] = []
 
     def look() -> None:
         found.extend([schema.problems(), doctor.examine().findings])
         schema.verify()
 
-    with bench() as own:
+    with open_claim_domain() as own:
         own.policy(50)
         certified(look)
     assert found == [[], ()]
 
 
-def test_two_recordings_do_not_go_on_at_the_same_time(domain: Bench) -> None:
+def test_two_recordings_do_not_go_on_at_the_same_time(backlogged_domain: ClaimDomain) -> None:
     with pytest.raises(RecordingFailed, match="goes on until"):
         certified(lambda: certified(lambda: None))
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
-def test_recording_that_somebody_ends_proves_nothing(domain: Bench) -> None:
+def test_recording_that_somebody_ends_proves_nothing(backlogged_domain: ClaimDomain) -> None:
     with pytest.raises(RecordingFailed, match="removed"):
         certify(stop=Playing(lambda: result(in_background(ended))))
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
 def ended() -> None:
@@ -196,55 +200,61 @@ def ended() -> None:
     connections.close_all()
 
 
-def test_what_a_killed_recorder_leaves_stops_by_itself(domain: Bench) -> None:
+def test_what_a_killed_recorder_leaves_stops_by_itself(backlogged_domain: ClaimDomain) -> None:
     a_recording(seconds=1.0)
-    claim(domain)
-    written = rows(domain)
+    claim(backlogged_domain)
+    written = rows(backlogged_domain)
     assert written
-    domain.db.execute("SELECT pg_sleep(1)")
-    assert claim(domain).scopes == ["target"]
-    domain.queued("third")
-    assert rows(domain) == written
+    backlogged_domain.db.execute("SELECT pg_sleep(1)")
+    assert claim(backlogged_domain).scopes == ["target"]
+    backlogged_domain.queued("third")
+    assert rows(backlogged_domain) == written
 
     (finding,) = [found for found in doctor.examine().findings if found.id == "recording_left"]
     assert f"table {JOURNAL}" in finding.examples
     assert clean() is not None
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
     assert clean() is None
 
 
-def test_what_a_killed_recorder_leaves_is_removed_by_the_next(domain: Bench) -> None:
+def test_what_a_killed_recorder_leaves_is_removed_by_the_next(backlogged_domain: ClaimDomain) -> None:
     a_recording(seconds=0.0)
-    assert certified(lambda: claim(domain)).calls == 1
-    assert left(domain) == []
+    assert certified(lambda: claim(backlogged_domain)).calls == 1
+    assert left(backlogged_domain) == []
 
 
-def test_what_a_killed_recorder_leaves_stops_after_so_many_rows(domain: Bench) -> None:
+def test_what_a_killed_recorder_leaves_stops_after_so_many_rows(backlogged_domain: ClaimDomain) -> None:
     a_recording(most=4)
     for _ in range(6):
-        assert len(claim(domain).scopes) == 1
-    assert lost(domain)
+        assert len(claim(backlogged_domain).scopes) == 1
+    assert lost(backlogged_domain)
 
 
-def test_table_that_stays_locked_is_not_waited_for(domain: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_table_that_stays_locked_is_not_waited_for(
+    backlogged_domain: ClaimDomain, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(triggers, "PATIENCE_SECONDS", 0.0)
-    writer = domain.holding("INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())")
+    writer = backlogged_domain.holding(
+        "INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())"
+    )
     with pytest.raises(RecordingFailed, match="tenantfair_run stays locked"):
-        certified(lambda: claim(domain))
+        certified(lambda: claim(backlogged_domain))
     writer.rollback()
-    assert clean() is None or left(domain) == []
+    assert clean() is None or left(backlogged_domain) == []
 
 
-def test_claims_do_not_fail_while_a_recording_waits_for_a_table(domain: Bench) -> None:
+def test_claims_do_not_fail_while_a_recording_waits_for_a_table(backlogged_domain: ClaimDomain) -> None:
     """A host's long transaction holds the run table; claims wait behind the try, and get through."""
-    writer = domain.holding("INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())")
+    writer = backlogged_domain.holding(
+        "INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())"
+    )
     served: list[str] = []
     done = threading.Event()
 
     def claims() -> None:
-        session = domain.session()
+        session = backlogged_domain.session()
         while not done.is_set() and len(served) < 20:
-            served.extend(claim(domain, by=session).scopes)
+            served.extend(claim(backlogged_domain, by=session).scopes)
         writer.rollback()
 
     background = in_background(claims)
@@ -256,90 +266,96 @@ def test_claims_do_not_fail_while_a_recording_waits_for_a_table(domain: Bench) -
 
 
 def test_triggers_that_cannot_be_taken_off_are_named_and_can_be_later(
-    domain: Bench, monkeypatch: pytest.MonkeyPatch
+    backlogged_domain: ClaimDomain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writers = []
 
     def play() -> None:
         writers.append(
-            domain.holding("INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())")
+            backlogged_domain.holding(
+                "INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())"
+            )
         )
-        claim(domain)
+        claim(backlogged_domain)
         monkeypatch.setattr(triggers, "PATIENCE_AT_THE_END_SECONDS", 0.0)
 
     with pytest.raises(RecordingLeft, match=r"tenantfair_run stayed locked.*--clean"):
         certified(play)
-    assert rows(domain) == 0
-    assert len(claim(domain).scopes) == 1
+    assert rows(backlogged_domain) == 0
+    assert len(claim(backlogged_domain).scopes) == 1
     writers[0].rollback()
     clean()
-    assert left(domain) == []
+    assert left(backlogged_domain) == []
 
 
-def test_only_the_owner_may_record(domain: Bench) -> None:
-    domain.db.execute("CREATE ROLE tf_recorder")
+def test_only_the_owner_may_record(backlogged_domain: ClaimDomain) -> None:
+    backlogged_domain.db.execute("CREATE ROLE tf_recorder")
     try:
-        domain.db.execute("GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_recorder")
+        backlogged_domain.db.execute("GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_recorder")
         recorder.execute("default", "SET ROLE tf_recorder")
         with pytest.raises(RecordingNotAllowed, match="owns"):
             certified(lambda: None)
     finally:
         recorder.execute("default", "RESET ROLE")
-        domain.db.execute("DROP OWNED BY tf_recorder")
-        domain.db.execute("DROP ROLE tf_recorder")
-    assert left(domain) == []
+        backlogged_domain.db.execute("DROP OWNED BY tf_recorder")
+        backlogged_domain.db.execute("DROP ROLE tf_recorder")
+    assert left(backlogged_domain) == []
 
 
-def test_role_that_owns_nothing_is_recorded(domain: Bench) -> None:
+def test_role_that_owns_nothing_is_recorded(backlogged_domain: ClaimDomain) -> None:
     """Workers and web processes need no rights on the journal."""
-    domain.db.execute("CREATE ROLE tf_worker")
+    backlogged_domain.db.execute("CREATE ROLE tf_worker")
     for table in ("policy", "partition", "run"):
-        domain.db.execute(f"GRANT SELECT, INSERT, UPDATE ON tenantfair_{table} TO tf_worker")
-    domain.db.execute("GRANT SELECT ON tenantfair_schedule TO tf_worker")
-    domain.db.execute("GRANT ALL ON tenantfair_nudge, tenantfair_alarm, tenantfair_cursor TO tf_worker")
-    worker = domain.session()
+        backlogged_domain.db.execute(f"GRANT SELECT, INSERT, UPDATE ON tenantfair_{table} TO tf_worker")
+    backlogged_domain.db.execute("GRANT SELECT ON tenantfair_schedule TO tf_worker")
+    backlogged_domain.db.execute(
+        "GRANT ALL ON tenantfair_nudge, tenantfair_alarm, tenantfair_cursor TO tf_worker"
+    )
+    worker = backlogged_domain.session()
     worker.execute("SET ROLE tf_worker")
     try:
-        assert certified(lambda: [claim(domain, by=worker) for _ in range(2)]).calls == 2
+        assert certified(lambda: [claim(backlogged_domain, by=worker) for _ in range(2)]).calls == 2
     finally:
         worker.execute("RESET ROLE")
-        domain.db.execute("DROP OWNED BY tf_worker")
-        domain.db.execute("DROP ROLE tf_worker")
+        backlogged_domain.db.execute("DROP OWNED BY tf_worker")
+        backlogged_domain.db.execute("DROP ROLE tf_worker")
 
 
 @pytest.mark.parametrize("broken", [False, True], ids=["whole", "broken"])
-def test_role_that_may_only_enqueue_is_recorded_and_harmed_by_no_fault(domain: Bench, broken: bool) -> None:
-    domain.db.execute("CREATE ROLE tf_web; GRANT INSERT ON tenantfair_run TO tf_web")
-    web = domain.session()
+def test_role_that_may_only_enqueue_is_recorded_and_harmed_by_no_fault(
+    backlogged_domain: ClaimDomain, broken: bool
+) -> None:
+    backlogged_domain.db.execute("CREATE ROLE tf_web; GRANT INSERT ON tenantfair_run TO tf_web")
+    web = backlogged_domain.session()
     web.execute("SET ROLE tf_web")
     try:
         a_recording()
         if broken:
-            domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN data TO other")
+            backlogged_domain.db.execute(f"ALTER TABLE {JOURNAL} RENAME COLUMN data TO other")
         web.execute(
             "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('web', 'tests.task', now())"
         )
-        assert (rows(domain) > 0) is not broken
-        assert lost(domain) is broken
+        assert (rows(backlogged_domain) > 0) is not broken
+        assert lost(backlogged_domain) is broken
     finally:
         web.execute("RESET ROLE")
-        domain.db.execute("DROP OWNED BY tf_web; DROP ROLE tf_web")
+        backlogged_domain.db.execute("DROP OWNED BY tf_web; DROP ROLE tf_web")
 
 
 @pytest.fixture
-def outsider(domain: Bench) -> Iterator[Session]:
+def outsider(backlogged_domain: ClaimDomain) -> Iterator[Session]:
     """A session of a role with no rights on any table of ours."""
-    domain.db.execute("CREATE ROLE tf_outsider")
-    session = domain.session()
+    backlogged_domain.db.execute("CREATE ROLE tf_outsider")
+    session = backlogged_domain.session()
     session.execute("SET SESSION AUTHORIZATION tf_outsider")
     yield session
     session.close()
-    domain.db.execute("DROP OWNED BY tf_outsider; DROP ROLE tf_outsider")
+    backlogged_domain.db.execute("DROP OWNED BY tf_outsider; DROP ROLE tf_outsider")
 
 
 @pytest.mark.parametrize("table", ["decoy", "tenantfair_nudge"])
 def test_nothing_is_recorded_for_the_table_of_another_role(
-    domain: Bench, outsider: Session, table: str
+    backlogged_domain: ClaimDomain, outsider: Session, table: str
 ) -> None:
     """The trigger function runs as the owner, and any role can create a trigger that calls it."""
     a_recording()
@@ -349,15 +365,15 @@ def test_nothing_is_recorded_for_the_table_of_another_role(
     )
     with pytest.raises(errors.IntegrityConstraintViolation, match="decoy fires for the tables of tenantfair"):
         outsider.execute(f"INSERT INTO {table} VALUES (1)")
-    assert rows(domain) == 0
-    assert not lost(domain)
+    assert rows(backlogged_domain) == 0
+    assert not lost(backlogged_domain)
 
 
-def test_nobody_else_can_make_a_recording_void(domain: Bench, outsider: Session) -> None:
+def test_nobody_else_can_make_a_recording_void(backlogged_domain: ClaimDomain, outsider: Session) -> None:
     a_recording()
     with pytest.raises(errors.InsufficientPrivilege):
         outsider.execute("SELECT nextval('tenantfair_certify_lost')")
-    assert not lost(domain)
+    assert not lost(backlogged_domain)
 
 
 # Each fits a call better than PostgreSQL's own form, and would be taken though its schema comes later.
@@ -421,29 +437,35 @@ def test_parameters_bound_by_the_server_and_pools_are_fine(options: dict[str, bo
 
 
 @pytest.mark.parametrize(
-    "prepare", [Bench.pristine, lambda domain: domain.db.execute("DELETE FROM tenantfair_policy")]
+    "prepare",
+    [
+        ClaimDomain.pristine,
+        lambda backlogged_domain: backlogged_domain.db.execute("DELETE FROM tenantfair_policy"),
+    ],
 )
-def test_domain_without_turns_has_nothing_to_record(prepare: Callable[[Bench], Any]) -> None:
-    with bench() as domain:
-        prepare(domain)
+def test_domain_without_turns_has_nothing_to_record(prepare: Callable[[ClaimDomain], Any]) -> None:
+    with open_claim_domain() as backlogged_domain:
+        prepare(backlogged_domain)
         with pytest.raises(RecordingFailed, match="mode tenant_fair"):
             certified(lambda: None)
-        assert left(domain) == []
-        domain.db.execute("INSERT INTO tenantfair_policy (id) VALUES (1) ON CONFLICT DO NOTHING")
+        assert left(backlogged_domain) == []
+        backlogged_domain.db.execute("INSERT INTO tenantfair_policy (id) VALUES (1) ON CONFLICT DO NOTHING")
 
 
-def test_bulk_work_is_one_row_and_what_rolls_back_none(domain: Bench) -> None:
+def test_bulk_work_is_one_row_and_what_rolls_back_none(backlogged_domain: ClaimDomain) -> None:
     a_recording()
-    domain.queued("bulk", 5000)
-    found = domain.db.execute(f"SELECT data ->> 0, data ->> 4 AS n FROM {JOURNAL} WHERE kind = 'runs'")
+    backlogged_domain.queued("bulk", 5000)
+    found = backlogged_domain.db.execute(
+        f"SELECT data ->> 0, data ->> 4 AS n FROM {JOURNAL} WHERE kind = 'runs'"
+    )
     assert [tuple(row) for row in found] == [("bulk", "5000")]
-    written = rows(domain)
-    domain.holding("DELETE FROM tenantfair_run WHERE scope_key = 'bulk'").rollback()
-    domain.db.execute("DELETE FROM tenantfair_run WHERE finished_at IS NOT NULL")
-    assert rows(domain) == written
+    written = rows(backlogged_domain)
+    backlogged_domain.holding("DELETE FROM tenantfair_run WHERE scope_key = 'bulk'").rollback()
+    backlogged_domain.db.execute("DELETE FROM tenantfair_run WHERE finished_at IS NOT NULL")
+    assert rows(backlogged_domain) == written
 
 
-def test_flush_is_possible_while_it_records(domain: Bench) -> None:
+def test_flush_is_possible_while_it_records(backlogged_domain: ClaimDomain) -> None:
     with pytest.raises(RecordingFailed):
         certified(lambda: call_command("flush", interactive=False, verbosity=0))
-    assert left(domain) == []
+    assert left(backlogged_domain) == []

@@ -7,7 +7,7 @@ from tenantfair.certify import Counts, Reason, Rule
 from tenantfair.certify.verdict import Peak
 from tenantfair.sql import manifest
 from tests.certify.scene import certified, claim
-from tests.support.claims import Gate, at, bench
+from tests.support.claims import Gate, at, open_claim_domain
 from tests.support.db import markers
 from tests.support.db.rows import in_background, result
 
@@ -15,15 +15,15 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def domain():
-    with bench() as found:
+def backlogged_domain():
+    with open_claim_domain() as found:
         found.policy(50)
         found.queued("hot", 40)
         yield found
 
 
-def claims(domain, number):
-    return [scope for _ in range(number) for scope in claim(domain).scopes]
+def claims(backlogged_domain, number):
+    return [scope for _ in range(number) for scope in claim(backlogged_domain).scopes]
 
 
 def waits_of(certificate, scope):
@@ -35,84 +35,90 @@ def rules(certificate):
     return [violation.rule for violation in certificate.violations]
 
 
-def test_a_wait_behind_a_weighted_tenant_reaches_its_bound(domain):
+def test_a_wait_behind_a_weighted_tenant_reaches_its_bound(backlogged_domain):
     def play():
-        domain.options("hot", weight=3)
-        domain.queued("target")
-        assert claims(domain, 4) == ["hot", "hot", "hot", "target"]
+        backlogged_domain.options("hot", weight=3)
+        backlogged_domain.queued("target")
+        assert claims(backlogged_domain, 4) == ["hot", "hot", "hot", "target"]
 
     (wait,) = waits_of(certified(play), "target")
     assert (wait.seen, wait.limit) == (Counts(1, 3, 4), Counts(1, 24, 4))
 
 
 CHANGES = {
-    "a join": lambda domain: domain.queued("new"),
-    "a leave": lambda domain: domain.db.execute("DELETE FROM tenantfair_run WHERE scope_key = 'hot'"),
-    "an override": lambda domain: domain.override("target", 3),
-    "a weight": lambda domain: domain.options("other", weight=2),
-    "the policy": lambda domain: domain.options(max_active=7, scan_budget=40),
-    "a rollback": lambda domain: domain.holding(
+    "a join": lambda backlogged_domain: backlogged_domain.queued("new"),
+    "a leave": lambda backlogged_domain: backlogged_domain.db.execute(
+        "DELETE FROM tenantfair_run WHERE scope_key = 'hot'"
+    ),
+    "an override": lambda backlogged_domain: backlogged_domain.override("target", 3),
+    "a weight": lambda backlogged_domain: backlogged_domain.options("other", weight=2),
+    "the policy": lambda backlogged_domain: backlogged_domain.options(max_active=7, scan_budget=40),
+    "a rollback": lambda backlogged_domain: backlogged_domain.holding(
         "SELECT tenantfair_claim(now(), now(), 1, 5, NULL, false)"
     ).rollback(),
 }
 
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
-def test_a_wait_with_a_change_in_it_is_judged_whole(domain, change):
+def test_a_wait_with_a_change_in_it_is_judged_whole(backlogged_domain, change):
     def play():
-        domain.queued("other")
-        domain.queued("target")
-        claims(domain, 1)
-        change(domain)
-        assert claims(domain, 2) == ["other", "target"]
+        backlogged_domain.queued("other")
+        backlogged_domain.queued("target")
+        claims(backlogged_domain, 1)
+        change(backlogged_domain)
+        assert claims(backlogged_domain, 2) == ["other", "target"]
 
     (wait,) = waits_of(certified(play), "target")
     assert wait.seen == Counts(2, 2, 3)
 
 
-def test_waits_that_the_recording_cuts_are_counted_and_not_passed(domain):
-    domain.queued("target", 5)
-    certificate = certified(lambda: claims(domain, 3))
+def test_waits_that_the_recording_cuts_are_counted_and_not_passed(backlogged_domain):
+    backlogged_domain.queued("target", 5)
+    certificate = certified(lambda: claims(backlogged_domain, 3))
     assert certificate.ineligible == {Reason.BEGAN: 2, Reason.OPEN: 1}
     assert (certificate.judged, certificate.waits) == (1, 4)
 
 
-def test_a_cursor_that_is_set_by_hand_passes_no_wait_across_it(domain):
+def test_a_cursor_that_is_set_by_hand_passes_no_wait_across_it(backlogged_domain):
     def play():
-        domain.queued("target")
-        claims(domain, 1)
-        domain.options(scan_ring_position=0)
-        claims(domain, 1)
+        backlogged_domain.queued("target")
+        claims(backlogged_domain, 1)
+        backlogged_domain.options(scan_ring_position=0)
+        claims(backlogged_domain, 1)
 
     certificate = certified(play)
     assert certificate.ineligible[Reason.MISSING] == 1
     assert waits_of(certificate, "target") == []
 
 
-def test_no_wait_passes_if_any_function_is_replaced(domain):
+def test_no_wait_passes_if_any_function_is_replaced(backlogged_domain):
     def play():
-        domain.queued("target", 5)
-        claims(domain, 4)
-        markers.define(domain.db, manifest.functions()["tenantfair_lanes"].definition)
+        backlogged_domain.queued("target", 5)
+        claims(backlogged_domain, 4)
+        markers.define(backlogged_domain.db, manifest.functions()["tenantfair_lanes"].definition)
 
     certificate = certified(play)
     assert (certificate.judged, certificate.ineligible[Reason.FUNCTION], certificate.holds) == (0, 3, False)
 
 
-def test_a_tenant_alone_proves_nothing(domain):
-    certificate = certified(lambda: claims(domain, 3))
+def test_a_tenant_alone_proves_nothing(backlogged_domain):
+    certificate = certified(lambda: claims(backlogged_domain, 3))
     assert (certificate.judged, certificate.violations, certificate.holds) == (2, [], False)
 
 
 @pytest.mark.parametrize(("failures", "broken"), [(1, [Rule.FAILURES]), (2, [])])
 @pytest.mark.parametrize("lock", ["run", "partition"])
-def test_locks_that_leave_no_trace_must_be_allowed(domain, lock, failures, broken):
+def test_locks_that_leave_no_trace_must_be_allowed(backlogged_domain, lock, failures, broken):
     def play():
-        runs = domain.queued("target")
-        holder = domain.locking_runs(*runs) if lock == "run" else domain.locking_partition("target")
-        assert claims(domain, 3) == ["hot"] * 3
+        runs = backlogged_domain.queued("target")
+        holder = (
+            backlogged_domain.locking_runs(*runs)
+            if lock == "run"
+            else backlogged_domain.locking_partition("target")
+        )
+        assert claims(backlogged_domain, 3) == ["hot"] * 3
         holder.rollback()
-        assert claims(domain, 1) == ["target"]
+        assert claims(backlogged_domain, 1) == ["target"]
 
     certificate = certified(play, failures=failures)
     assert rules(certificate) == broken
@@ -130,83 +136,85 @@ def test_locks_that_leave_no_trace_must_be_allowed(domain, lock, failures, broke
         ),
     ],
 )
-def test_a_committed_write_explains_a_miss_if_it_held_what_the_claim_wanted(domain, write, broken):
+def test_a_committed_write_explains_a_miss_if_it_held_what_the_claim_wanted(backlogged_domain, write, broken):
     def play():
-        domain.claimed("target")
-        (run,) = domain.queued("target")
-        holder = domain.holding(write)
+        backlogged_domain.claimed("target")
+        (run,) = backlogged_domain.queued("target")
+        holder = backlogged_domain.holding(write)
         holder.execute("SELECT FROM tenantfair_run WHERE id = %s FOR UPDATE", [run])
-        assert claims(domain, 2) == ["hot"] * 2
+        assert claims(backlogged_domain, 2) == ["hot"] * 2
         holder.commit()
-        assert claims(domain, 1) == ["target"]
+        assert claims(backlogged_domain, 1) == ["target"]
 
     assert rules(certified(play)) == broken
 
 
-def test_a_tenant_that_arrives_during_a_call_waits_from_the_next(domain):
-    claims(domain, 1)
+def test_a_tenant_that_arrives_during_a_call_waits_from_the_next(backlogged_domain):
+    claims(backlogged_domain, 1)
     # Installed before the recording, because a function that is replaced during it voids every wait.
-    domain.replace(markers.with_statement("pick", "PERFORM tests_barrier();"))
+    backlogged_domain.replace(markers.with_statement("pick", "PERFORM tests_barrier();"))
 
     def play():
-        gate, caller = Gate(domain), domain.session()
-        call = in_background(lambda: claim(domain, by=caller))
+        gate, caller = Gate(backlogged_domain), backlogged_domain.session()
+        call = in_background(lambda: claim(backlogged_domain, by=caller))
         gate.await_arrival()
-        domain.queued("target")
+        backlogged_domain.queued("target")
         gate.open()
         assert result(call).scopes == ["hot"]
-        assert claims(domain, 1) == ["target"]
+        assert claims(backlogged_domain, 1) == ["target"]
 
     (wait,) = waits_of(certified(play), "target")
     assert wait.seen == Counts(0, 0, 1)
 
 
-def test_a_run_that_is_cancelled_during_a_call_is_no_miss(domain):
-    claims(domain, 1)
+def test_a_run_that_is_cancelled_during_a_call_is_no_miss(backlogged_domain):
+    claims(backlogged_domain, 1)
 
     def play():
-        runs = domain.queued("target")
-        assert domain.while_stopped(lambda: domain.finish(*runs), "pick").scopes == ["hot"]
+        runs = backlogged_domain.queued("target")
+        assert backlogged_domain.while_stopped(lambda: backlogged_domain.finish(*runs), "pick").scopes == [
+            "hot"
+        ]
 
     assert certified(play).violations == []
 
 
-def test_a_timers_wait_begins_when_its_alarm_is_taken(domain):
+def test_a_timers_wait_begins_when_its_alarm_is_taken(backlogged_domain):
     def play():
         for n in range(40):
-            domain.queued(f"timer{n:02}", wake=5 + n / 100)
-        while len(domain.awake()) > 1:
-            claim(domain)
+            backlogged_domain.queued(f"timer{n:02}", wake=5 + n / 100)
+        while len(backlogged_domain.awake()) > 1:
+            claim(backlogged_domain)
         for _ in range(2):
-            claim(domain, 30, now=at(10))
+            claim(backlogged_domain, 30, now=at(10))
 
     (wait,) = waits_of(certified(play), "timer39")
     assert wait.seen.calls == 1
 
 
-def test_debt_is_no_overshoot_and_the_peak_has_the_cap_of_its_time(domain):
+def test_debt_is_no_overshoot_and_the_peak_has_the_cap_of_its_time(backlogged_domain):
     def play():
-        domain.override("hot", 4)
-        claim(domain, 8)
-        domain.override("hot", 1)
-        claim(domain, 8)
+        backlogged_domain.override("hot", 4)
+        claim(backlogged_domain, 8)
+        backlogged_domain.override("hot", 1)
+        claim(backlogged_domain, 8)
 
     certificate = certified(play)
     assert (certificate.violations, certificate.peaks) == ([], {"hot": Peak(4, 4)})
 
 
 @pytest.mark.parametrize("parent", [None, "group"])
-def test_removing_a_tenant_and_creating_it_again_breaks_no_rule(domain, parent):
+def test_removing_a_tenant_and_creating_it_again_breaks_no_rule(backlogged_domain, parent):
     policy.configure("gone", parent=parent)
-    domain.queued("gone", 5)
-    domain.queued("target", 5)
+    backlogged_domain.queued("gone", 5)
+    backlogged_domain.queued("target", 5)
 
     def play():
-        claims(domain, 2)
+        claims(backlogged_domain, 2)
         runs.cancel_many(tenant_id="gone")
         assert runs.remove_tenant("gone").removed
-        assert set(claims(domain, 3)) == {"hot", "target"}
-        domain.queued("gone", 2)
-        assert "gone" in claims(domain, 4)
+        assert set(claims(backlogged_domain, 3)) == {"hot", "target"}
+        backlogged_domain.queued("gone", 2)
+        assert "gone" in claims(backlogged_domain, 4)
 
     assert waits_of(certified(play), "target")

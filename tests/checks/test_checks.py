@@ -42,7 +42,7 @@ def execute(alias: str, statement: str) -> None:
 
 
 @pytest.fixture
-def domain(settings: Any) -> Iterator[str]:
+def routed_alias(settings: Any) -> Iterator[str]:
     """A fresh install of its own, and settings that point there; its router follows."""
     with scratch_domain("tf_check") as alias:
         settings.TENANTFAIR = {**FAIR, "DATABASE": alias}
@@ -71,8 +71,8 @@ def test_the_settings_of_this_suite_pass() -> None:
 
 
 @database
-def test_a_fresh_install_passes(domain: str) -> None:
-    assert found([domain]) == {}
+def test_a_fresh_install_passes(routed_alias: str) -> None:
+    assert found([routed_alias]) == {}
 
 
 def test_ids_are_keys_and_each_says_what_and_how() -> None:
@@ -143,10 +143,12 @@ def test_read_committed_in_the_options_passes(settings: Any) -> None:
 
 
 @database
-def test_w003_an_isolation_level_set_in_the_database(domain: str) -> None:
-    execute(domain, "SET default_transaction_isolation = 'serializable'")
+def test_w003_an_isolation_level_set_in_the_database(routed_alias: str) -> None:
+    execute(routed_alias, "SET default_transaction_isolation = 'serializable'")
 
-    assert found([domain]) == {"tenantfair.W003": f"transactions on {domain!r} start at serializable"}
+    assert found([routed_alias]) == {
+        "tenantfair.W003": f"transactions on {routed_alias!r} start at serializable"
+    }
     assert found() == {}
 
 
@@ -222,11 +224,11 @@ def test_e006_a_router_that_keeps_the_tables_away(settings: Any) -> None:
 
 
 @database
-def test_e007_an_old_server(domain: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e007_an_old_server(routed_alias: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(schema, "MIN_SERVER_VERSION", 990_000)
 
-    assert list(found([domain])) == ["tenantfair.E007"]
-    assert schema.problems(domain)[0].endswith("need 99 or newer")
+    assert list(found([routed_alias])) == ["tenantfair.E007"]
+    assert schema.problems(routed_alias)[0].endswith("need 99 or newer")
 
 
 @database
@@ -251,10 +253,12 @@ def test_e008_another_encoding(settings: Any) -> None:
 
 
 @database
-def test_e009_missing_triggers(domain: str) -> None:
-    execute(domain, "DROP TRIGGER tenantfair_run_updated ON tenantfair_run")
+def test_e009_missing_triggers(routed_alias: str) -> None:
+    execute(routed_alias, "DROP TRIGGER tenantfair_run_updated ON tenantfair_run")
 
-    assert found([domain]) == {"tenantfair.E009": "trigger tenantfair_run.tenantfair_run_updated is missing"}
+    assert found([routed_alias]) == {
+        "tenantfair.E009": "trigger tenantfair_run.tenantfair_run_updated is missing"
+    }
 
 
 def beside(settings: Any, alias: str) -> None:
@@ -329,12 +333,12 @@ def test_pending_migrations_are_no_finding_so_that_migrate_can_apply_them(settin
 
 
 @database
-def test_the_database_is_asked_only_where_the_caller_names_it(domain: str) -> None:
-    execute(domain, "DROP TRIGGER tenantfair_run_updated ON tenantfair_run")
+def test_the_database_is_asked_only_where_the_caller_names_it(routed_alias: str) -> None:
+    execute(routed_alias, "DROP TRIGGER tenantfair_run_updated ON tenantfair_run")
 
     assert found(None) == {}
     assert found(["default"]) == {}
-    with connection.execute_wrapper(refuse), connections[domain].execute_wrapper(refuse):
+    with connection.execute_wrapper(refuse), connections[routed_alias].execute_wrapper(refuse):
         assert found() == {}
 
 

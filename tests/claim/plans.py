@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from psycopg import sql
 
-from tests.support.claims import MAX_ATTEMPTS, NOW, Bench, Session, at, bench
+from tests.support.claims import MAX_ATTEMPTS, NOW, ClaimDomain, Session, at, open_claim_domain
 from tests.support.db.rows import ALL_TABLES, without_autovacuum
 
 PER_CALL = 100
@@ -42,98 +42,98 @@ SPENT = {"claim_attempts": "CASE WHEN n % 3 = 0 THEN 5 ELSE 1 END"}
 class Shape:
     """How to fill the tables, and the outcomes of calls with a demand of 1, 8 and 50."""
 
-    fill: Callable[[Bench, int], None]
+    fill: Callable[[ClaimDomain, int], None]
     cap: int = 10
     outcomes: tuple[int, int, int] = (1, 8, 50)
     per_tenant: int = PER_TENANT
     queues: list[str] | None = None
 
 
-def fill(bench: Bench, tenant: str, columns: dict[str, str], rows: int) -> None:
+def fill(claim_domain: ClaimDomain, tenant: str, columns: dict[str, str], rows: int) -> None:
     values = {"tenant_id": tenant, "task_path": "'t'", **columns}
-    bench.db.execute(
+    claim_domain.db.execute(
         f"INSERT INTO tenantfair_run ({', '.join(values)})"
         f" SELECT {', '.join(values.values())} FROM generate_series(1, {rows}) AS n"
     )
 
 
-def finished_and_ten_due(bench: Bench, rows: int) -> None:
-    fill(bench, "'t' || n % 10", FINISHED, rows)
-    fill(bench, "'t' || n % 10", QUEUED, 10)
+def finished_and_ten_due(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'t' || n % 10", FINISHED, rows)
+    fill(claim_domain, "'t' || n % 10", QUEUED, 10)
 
 
-def future_and_one_due(bench: Bench, rows: int) -> None:
-    fill(bench, "'future'", FUTURE, rows)
-    fill(bench, "'due'", QUEUED, 1)
+def future_and_one_due(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'future'", FUTURE, rows)
+    fill(claim_domain, "'due'", QUEUED, 1)
 
 
-def many_tenants(bench: Bench, rows: int) -> None:
-    fill(bench, "'t' || n % 2000", QUEUED, rows)
+def many_tenants(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'t' || n % 2000", QUEUED, rows)
 
 
-def deep_queue_at_the_cap(bench: Bench, rows: int) -> None:
-    bench.claimed("a", 10)
-    fill(bench, "'a'", QUEUED, rows)
+def deep_queue_at_the_cap(claim_domain: ClaimDomain, rows: int) -> None:
+    claim_domain.claimed("a", 10)
+    fill(claim_domain, "'a'", QUEUED, rows)
 
 
-def idle_scopes(bench: Bench, rows: int) -> None:
-    bench.db.execute(
+def idle_scopes(claim_domain: ClaimDomain, rows: int) -> None:
+    claim_domain.db.execute(
         "INSERT INTO tenantfair_partition (scope_key) SELECT 't' || n FROM generate_series(1, %s) AS n",
         [rows // 10],
     )
     for number in range(10):
-        bench.queued(f"t{rows // 10 - number}", 9)
+        claim_domain.queued(f"t{rows // 10 - number}", 9)
 
 
-def deep_queue(bench: Bench, rows: int) -> None:
-    fill(bench, "'a'", QUEUED, rows)
+def deep_queue(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'a'", QUEUED, rows)
 
 
-def deep_debt(bench: Bench, rows: int) -> None:
-    fill(bench, "'a'", READY, rows)
-    fill(bench, "'a'", QUEUED, 100)
+def deep_debt(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'a'", READY, rows)
+    fill(claim_domain, "'a'", QUEUED, 100)
 
 
-def deep_expiry(bench: Bench, rows: int) -> None:
-    fill(bench, "'t' || n % 10", EXPIRED | SPENT, rows // 2)
-    fill(bench, "'t' || n % 10", QUEUED, 1000)
+def deep_expiry(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'t' || n % 10", EXPIRED | SPENT, rows // 2)
+    fill(claim_domain, "'t' || n % 10", QUEUED, 1000)
 
 
-def deep_poison(bench: Bench, rows: int) -> None:
-    fill(bench, "'t' || n % 10", QUEUED | SPENT, rows // 2)
+def deep_poison(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'t' || n % 10", QUEUED | SPENT, rows // 2)
 
 
-def live_claims_and_full_queues(bench: Bench, rows: int) -> None:
-    fill(bench, "'t' || n % 50", LIVE, rows // 5)
-    fill(bench, "'t' || n % 50", QUEUED, rows)
+def live_claims_and_full_queues(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'t' || n % 50", LIVE, rows // 5)
+    fill(claim_domain, "'t' || n % 50", QUEUED, rows)
 
 
-def future_runs_of_a_higher_priority(bench: Bench, rows: int) -> None:
-    fill(bench, "'a'", FUTURE | {"priority": "10"}, rows)
-    fill(bench, "'a'", QUEUED, 100)
+def future_runs_of_a_higher_priority(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'a'", FUTURE | {"priority": "10"}, rows)
+    fill(claim_domain, "'a'", QUEUED, 100)
 
 
-def backlog_of_another_queue(bench: Bench, rows: int) -> None:
-    fill(bench, "'a'", QUEUED | {"queue_name": "'bulk'"}, rows)
-    bench.queued("a", 100, wake=0, queue_name="mail")
+def backlog_of_another_queue(claim_domain: ClaimDomain, rows: int) -> None:
+    fill(claim_domain, "'a'", QUEUED | {"queue_name": "'bulk'"}, rows)
+    claim_domain.queued("a", 100, wake=0, queue_name="mail")
 
 
-def parked_tenants(bench: Bench, rows: int) -> None:
+def parked_tenants(claim_domain: ClaimDomain, rows: int) -> None:
     """A tenth as many tenants as rows: most have only future runs, the others are at their cap."""
-    fill(bench, "'dormant' || n", {"wake_at": "'2999-01-01'"}, rows // 10)
-    fill(bench, "'full' || n / 10", LIVE, rows // 10 - 1)
-    fill(bench, "'full' || 1 + n % 9", QUEUED, rows // 2)
-    while bench.claim(trace=False).call.disposition != "exhausted":
+    fill(claim_domain, "'dormant' || n", {"wake_at": "'2999-01-01'"}, rows // 10)
+    fill(claim_domain, "'full' || n / 10", LIVE, rows // 10 - 1)
+    fill(claim_domain, "'full' || 1 + n % 9", QUEUED, rows // 2)
+    while claim_domain.claim(trace=False).call.disposition != "exhausted":
         pass
     # Otherwise the first claim after the parking pays once for the index entries of the deleted nudges.
-    bench.db.execute("VACUUM tenantfair_nudge")
-    fill(bench, "'t' || n % 10", QUEUED, 100)
+    claim_domain.db.execute("VACUUM tenantfair_nudge")
+    fill(claim_domain, "'t' || n % 10", QUEUED, 100)
 
 
-def many_nudges(bench: Bench, rows: int) -> None:
+def many_nudges(claim_domain: ClaimDomain, rows: int) -> None:
     """What single enqueues leave while no worker runs."""
-    fill(bench, "'t' || n % 10", QUEUED, 1000)
-    bench.db.execute(
+    fill(claim_domain, "'t' || n % 10", QUEUED, 1000)
+    claim_domain.db.execute(
         "INSERT INTO tenantfair_nudge (ring_position, scope_key)"
         " SELECT ring_position, scope_key FROM generate_series(1, %s), tenantfair_schedule",
         [rows * 2 // 10],
@@ -160,14 +160,14 @@ SHAPES = {
 
 
 @contextmanager
-def measured_bench() -> Iterator[Bench]:
-    """Yield a bench without autovacuum, and without the dead rows of earlier tests."""
+def open_measured_domain() -> Iterator[ClaimDomain]:
+    """Yield a domain without autovacuum, and without the dead rows of earlier tests."""
 
-    def empty(found: Bench) -> None:
+    def empty(found: ClaimDomain) -> None:
         found.db.execute("TRUNCATE tenantfair_run, tenantfair_schedule, tenantfair_partition")
         analyze(found)
 
-    with without_autovacuum(), bench() as found:
+    with without_autovacuum(), open_claim_domain() as found:
         empty(found)
         try:
             yield found
@@ -175,37 +175,37 @@ def measured_bench() -> Iterator[Bench]:
             empty(found)
 
 
-def analyze(bench: Bench) -> None:
+def analyze(claim_domain: ClaimDomain) -> None:
     for table in ALL_TABLES:
-        bench.db.execute(f"VACUUM ANALYZE tenantfair_{table}")
+        claim_domain.db.execute(f"VACUUM ANALYZE tenantfair_{table}")
 
 
-def assert_bounded_with_any_statistics(bench: Bench, shape: Shape, rows: int) -> None:
+def assert_bounded_with_any_statistics(claim_domain: ClaimDomain, shape: Shape, rows: int) -> None:
     """In a session that planned on tiny tables, in a new one with their statistics, in one with true ones."""
-    bench.policy(cap=shape.cap)
-    old_plans = bench.session()
-    _plan_on_tiny_tables(bench, old_plans, shape)
-    shape.fill(bench, rows)
+    claim_domain.policy(cap=shape.cap)
+    old_plans = claim_domain.session()
+    _plan_on_tiny_tables(claim_domain, old_plans, shape)
+    shape.fill(claim_domain, rows)
     _assert_bounded(old_plans, shape, "plans of tiny tables")
-    _assert_bounded(bench.session(), shape, "statistics of tiny tables")
-    analyze(bench)
-    _assert_bounded(bench.session(), shape, "true statistics")
+    _assert_bounded(claim_domain.session(), shape, "statistics of tiny tables")
+    analyze(claim_domain)
+    _assert_bounded(claim_domain.session(), shape, "true statistics")
 
 
-def _plan_on_tiny_tables(bench: Bench, caller: Session, shape: Shape) -> None:
-    bench.queued("a")
-    analyze(bench)
+def _plan_on_tiny_tables(claim_domain: ClaimDomain, caller: Session, shape: Shape) -> None:
+    claim_domain.queued("a")
+    analyze(claim_domain)
     for scope in ("a", "b", "c"):
-        bench.queued(scope, 2)
-        bench.ready(scope)
-    bench.queued("b", claim_attempts=MAX_ATTEMPTS)
-    bench.expired("c")
+        claim_domain.queued(scope, 2)
+        claim_domain.ready(scope)
+    claim_domain.queued("b", claim_attempts=MAX_ATTEMPTS)
+    claim_domain.expired("c")
     for demand in (1, 50):
         with caller.transaction(force_rollback=True):
             caller.execute(claim_statement(demand, shape.queues))
     _pages_beside_the_claim(caller, shape)
     for table in ("run", "partition", "nudge", "alarm"):
-        bench.db.execute(f"DELETE FROM tenantfair_{table}")
+        claim_domain.db.execute(f"DELETE FROM tenantfair_{table}")
 
 
 def _assert_bounded(caller: Session, shape: Shape, session: str) -> None:

@@ -12,7 +12,7 @@ from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
 from tests.support.claims import (
     NOW,
-    Bench,
+    ClaimDomain,
     Gate,
     Session,
     at,
@@ -41,7 +41,7 @@ LAWFUL = {"now": NOW, "cutoff": at(-60), "demand": 1, "attempts": 5, "preference
     ],
     ids=str,
 )
-def test_bad_argument_is_22023(domain: Bench, wrong: dict[str, Any]) -> None:
+def test_bad_argument_is_22023(domain: ClaimDomain, wrong: dict[str, Any]) -> None:
     domain.queued("a")
     before = domain.everything()
     with pytest.raises(errors.InvalidParameterValue):
@@ -50,25 +50,25 @@ def test_bad_argument_is_22023(domain: Bench, wrong: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("now", ["infinity", "-infinity"])
-def test_infinite_now_is_22023(domain: Bench, now: str) -> None:
+def test_infinite_now_is_22023(domain: ClaimDomain, now: str) -> None:
     with pytest.raises(errors.InvalidParameterValue):
         domain.db.execute(CALL, [now, "-infinity", 1, 5, None, False])
 
 
-def test_arguments_are_judged_before_the_transaction_is(domain: Bench) -> None:
+def test_arguments_are_judged_before_the_transaction_is(domain: ClaimDomain) -> None:
     domain.db.execute("BEGIN READ ONLY")
     with pytest.raises(errors.InvalidParameterValue):
         domain.db.execute(CALL, list({**LAWFUL, "demand": 0}.values()))
 
 
-def test_cutoff_may_be_now(domain: Bench) -> None:
+def test_cutoff_may_be_now(domain: ClaimDomain) -> None:
     at_now, before = domain.claimed("a", since=0)[0], domain.claimed("a", since=-1)[0]
     found = domain.claim(5, cutoff=NOW)
     assert domain.ids(found.outcomes) == [before]
     assert domain.run(at_now).claim_attempts == 1
 
 
-def test_there_is_one_overload_of_six_arguments(domain: Bench) -> None:
+def test_there_is_one_overload_of_six_arguments(domain: ClaimDomain) -> None:
     found = domain.db.execute(
         "SELECT pg_get_function_identity_arguments(oid) AS arguments, prokind FROM pg_proc"
         " WHERE proname = 'tenantfair_claim' AND pronamespace = current_schema()::regnamespace"
@@ -84,7 +84,7 @@ def test_there_is_one_overload_of_six_arguments(domain: Bench) -> None:
         domain.db.execute("SELECT tenantfair_claim(now(), now(), 1, 5, NULL, false, 10)")
 
 
-def test_hostile_search_path_and_shadow_tables_change_nothing(domain: Bench) -> None:
+def test_hostile_search_path_and_shadow_tables_change_nothing(domain: ClaimDomain) -> None:
     run = domain.queued("a")[0]
     schema = domain.db.execute("SELECT current_schema()").fetchone()[0]
     assert (
@@ -109,7 +109,7 @@ def test_hostile_search_path_and_shadow_tables_change_nothing(domain: Bench) -> 
 @pytest.mark.parametrize(
     "isolation", ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 )
-def test_read_only_transaction_gets_an_error_row_and_no_xid(domain: Bench, isolation: str) -> None:
+def test_read_only_transaction_gets_an_error_row_and_no_xid(domain: ClaimDomain, isolation: str) -> None:
     domain.queued("a")
     before = domain.everything()
     caller = domain.session()
@@ -126,7 +126,7 @@ def test_read_only_transaction_gets_an_error_row_and_no_xid(domain: Bench, isola
 
 
 @pytest.mark.parametrize("isolation", ["READ UNCOMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
-def test_only_read_committed_may_claim(domain: Bench, isolation: str) -> None:
+def test_only_read_committed_may_claim(domain: ClaimDomain, isolation: str) -> None:
     domain.queued("a")
     before = domain.everything()
     caller = domain.session()
@@ -142,7 +142,7 @@ def test_only_read_committed_may_claim(domain: Bench, isolation: str) -> None:
     assert domain.everything() == before
 
 
-def test_pristine_policy_is_not_initialized(domain: Bench) -> None:
+def test_pristine_policy_is_not_initialized(domain: ClaimDomain) -> None:
     domain.queued("a")
     domain.pristine()
     before = domain.everything()
@@ -150,7 +150,7 @@ def test_pristine_policy_is_not_initialized(domain: Bench) -> None:
     assert domain.everything() == before
 
 
-def test_policy_that_is_not_ready(domain: Bench) -> None:
+def test_policy_that_is_not_ready(domain: ClaimDomain) -> None:
     domain.queued("a")
     domain.db.execute("UPDATE tenantfair_policy SET admission_mode = 'legacy'")
     assert [row.error_reason for row in domain.claim().rows] == ["inactive_engine"]
@@ -164,7 +164,7 @@ def test_policy_that_is_not_ready(domain: Bench) -> None:
 
 
 @pytest.mark.parametrize("timeout", ["0", "10ms", "5s"])
-def test_locked_policy_is_contention_and_changes_nothing(domain: Bench, timeout: str) -> None:
+def test_locked_policy_is_contention_and_changes_nothing(domain: ClaimDomain, timeout: str) -> None:
     """Whatever the caller would have waited: the statement timeout proves that 0 is not for ever."""
     domain.queued("a")
     before = domain.everything()
@@ -178,7 +178,7 @@ def test_locked_policy_is_contention_and_changes_nothing(domain: Bench, timeout:
     assert domain.claim(by=caller).error is None
 
 
-def test_claim_in_flight_is_contention(domain: Bench) -> None:
+def test_claim_in_flight_is_contention(domain: ClaimDomain) -> None:
     domain.queued("a", 2)
     first, second = domain.session(), domain.session()
     first.execute("BEGIN")
@@ -196,7 +196,7 @@ TAKE_THE_DOOR = """
 """
 
 
-def holding_the_door(domain: Bench) -> Session:
+def holding_the_door(domain: ClaimDomain) -> Session:
     """Return a session that stands in the door of claims; `pg_advisory_unlock_all()` lets the next one in."""
     holder = domain.session()
     holder.execute("BEGIN")
@@ -206,7 +206,7 @@ def holding_the_door(domain: Bench) -> Session:
     return holder
 
 
-def test_claims_queue_at_one_door_before_the_policy_row(domain: Bench) -> None:
+def test_claims_queue_at_one_door_before_the_policy_row(domain: ClaimDomain) -> None:
     """An advisory lock lets its waiters in by turns; those of a row that is updated overtake each other."""
     domain.queued("a", 3)
     holder = holding_the_door(domain)
@@ -226,7 +226,7 @@ PATIENCE = [
 ]
 
 
-def waits_told(domain: Bench, timeout: str, first: str = "") -> tuple[Session, list[str]]:
+def waits_told(domain: ClaimDomain, timeout: str, first: str = "") -> tuple[Session, list[str]]:
     """Return a session with that lock_timeout, and a list that gets the timeout of each wait of its claims.
 
     `first` is a statement that runs before the wait for other claims.
@@ -243,7 +243,7 @@ def waits_told(domain: Bench, timeout: str, first: str = "") -> tuple[Session, l
 
 @pytest.mark.parametrize(("asked", "in_force"), PATIENCE)
 def test_the_policy_row_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most(
-    domain: Bench, asked: str, in_force: str
+    domain: ClaimDomain, asked: str, in_force: str
 ) -> None:
     domain.locking_policy()
     caller, told = waits_told(domain, asked)
@@ -253,7 +253,7 @@ def test_the_policy_row_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_
 
 @pytest.mark.parametrize(("asked", "in_force"), PATIENCE)
 def test_the_door_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most(
-    domain: Bench, asked: str, in_force: str
+    domain: ClaimDomain, asked: str, in_force: str
 ) -> None:
     holding_the_door(domain)
     caller, told = waits_told(domain, asked)
@@ -261,7 +261,7 @@ def test_the_door_is_waited_for_as_long_as_the_caller_would_and_250_ms_at_most(
     assert told == [in_force]
 
 
-def test_the_wait_for_other_claims_is_taken_off_the_wait_for_the_policy_row(domain: Bench) -> None:
+def test_the_wait_for_other_claims_is_taken_off_the_wait_for_the_policy_row(domain: ClaimDomain) -> None:
     """The advisory lock comes free when 240 of the 250 ms are over; the row is still locked."""
     door = holding_the_door(domain)
     domain.locking_policy()
@@ -281,14 +281,14 @@ def test_the_wait_for_other_claims_is_taken_off_the_wait_for_the_policy_row(doma
     assert for_the_row in {f"{left}ms" for left in range(1, 11)}
 
 
-def test_key_share_on_the_policy_row_disturbs_nobody(domain: Bench) -> None:
+def test_key_share_on_the_policy_row_disturbs_nobody(domain: ClaimDomain) -> None:
     domain.queued("a")
     domain.holding("SELECT FROM tenantfair_policy FOR KEY SHARE")
     assert len(domain.claim().outcomes) == 1
 
 
 @pytest.mark.parametrize("timeout", ["0", "100ms", "250ms", "251ms", "5s", "2min"])
-def test_lock_timeout_is_as_before(domain: Bench, timeout: str) -> None:
+def test_lock_timeout_is_as_before(domain: ClaimDomain, timeout: str) -> None:
     caller = domain.session()
     caller.execute(f"SET lock_timeout = '{timeout}'")
     domain.queued("a")
@@ -309,7 +309,7 @@ def test_lock_timeout_is_as_before(domain: Bench, timeout: str) -> None:
     assert caller.execute("SHOW lock_timeout").fetchone()[0] == timeout
 
 
-def test_savepoint_takes_the_whole_claim_back(domain: Bench) -> None:
+def test_savepoint_takes_the_whole_claim_back(domain: ClaimDomain) -> None:
     run = domain.queued("a")[0]
     before = domain.everything()
     caller = domain.session()
@@ -327,7 +327,7 @@ def test_savepoint_takes_the_whole_claim_back(domain: Bench) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_later_lock_wait_is_contention_without_a_phase(domain: Bench) -> None:
+def test_later_lock_wait_is_contention_without_a_phase(domain: ClaimDomain) -> None:
     domain.queued("a")
     domain.holding("LOCK TABLE tenantfair_schedule IN ACCESS EXCLUSIVE MODE")
     with claims_observed() as seen, pytest.raises(ClaimUnavailable) as refusal:
@@ -336,7 +336,7 @@ def test_later_lock_wait_is_contention_without_a_phase(domain: Bench) -> None:
     assert [(sent["result"], sent["phase"]) for sent in seen] == [("lock_contention", None)]
 
 
-def test_error_row_carries_nothing_but_the_error(domain: Bench) -> None:
+def test_error_row_carries_nothing_but_the_error(domain: ClaimDomain) -> None:
     domain.queued("a")
     domain.pristine()
     found = domain.claim(7, trace=True)

@@ -9,28 +9,28 @@ import pytest
 from tests.support.claims import (
     MAX_ATTEMPTS,
     NOW,
-    Bench,
+    ClaimDomain,
     at,
 )
 
 pytestmark = pytest.mark.django_db
 
 
-def claimed_ids(domain: Bench, demand: int = 1, **options: Any) -> list[int]:
+def claimed_ids(domain: ClaimDomain, demand: int = 1, **options: Any) -> list[int]:
     return domain.ids(domain.claim(demand, **options).outcomes)
 
 
 # The cap
 
 
-def test_exactly_the_oldest_up_to_the_cap_are_admitted(domain: Bench) -> None:
+def test_exactly_the_oldest_up_to_the_cap_are_admitted(domain: ClaimDomain) -> None:
     rows = [domain.queued("a", wake=-1000 + place)[0] for place in range(30)]
     assert claimed_ids(domain, 50) == rows[:10]
     assert claimed_ids(domain, 50) == []
     assert domain.admitted("a") == rows[:10]
 
 
-def test_cap_rests_on_the_rows_whatever_the_schedule_counts(domain: Bench) -> None:
+def test_cap_rests_on_the_rows_whatever_the_schedule_counts(domain: ClaimDomain) -> None:
     """The count decides who is on the ring. A superuser can falsify it past the triggers."""
     domain.policy(cap=3)
     rows = domain.queued("a", 6)
@@ -43,13 +43,13 @@ def test_cap_rests_on_the_rows_whatever_the_schedule_counts(domain: Bench) -> No
         falsify_count(domain, len(rows))
 
 
-def falsify_count(domain: Bench, unfinished: int) -> None:
+def falsify_count(domain: ClaimDomain, unfinished: int) -> None:
     with domain.db.transaction():
         domain.db.execute("SET LOCAL session_replication_role = replica")
         domain.db.execute("UPDATE tenantfair_schedule SET unfinished_count = %s", [unfinished])
 
 
-def test_released_run_keeps_its_slot(domain: Bench) -> None:
+def test_released_run_keeps_its_slot(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     first, second = domain.queued("a", 2)
     assert claimed_ids(domain) == [first]
@@ -59,7 +59,7 @@ def test_released_run_keeps_its_slot(domain: Bench) -> None:
     assert domain.run(second).claim_token is None
 
 
-def test_run_that_is_scheduled_for_later_gives_its_slot_to_the_next(domain: Bench) -> None:
+def test_run_that_is_scheduled_for_later_gives_its_slot_to_the_next(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     first, second = domain.queued("a", 2)
     assert claimed_ids(domain) == [first]
@@ -67,7 +67,7 @@ def test_run_that_is_scheduled_for_later_gives_its_slot_to_the_next(domain: Benc
     assert claimed_ids(domain, 5) == [second]
 
 
-def test_cohort_stays_while_it_yields(domain: Bench) -> None:
+def test_cohort_stays_while_it_yields(domain: ClaimDomain) -> None:
     domain.policy(cap=2)
     rows = domain.queued("a", 100)
     pollers = [domain.session(), domain.session()]
@@ -79,7 +79,7 @@ def test_cohort_stays_while_it_yields(domain: Bench) -> None:
     assert claimed_ids(domain, 5, attempts=100) == [rows[1], rows[2]]
 
 
-def test_debt_is_worked_off_before_anything_is_promoted(domain: Bench) -> None:
+def test_debt_is_worked_off_before_anything_is_promoted(domain: ClaimDomain) -> None:
     domain.policy(cap=3)
     rows = domain.queued("a", 5)
     assert claimed_ids(domain, 5) == rows[:3]
@@ -92,7 +92,7 @@ def test_debt_is_worked_off_before_anything_is_promoted(domain: Bench) -> None:
     assert claimed_ids(domain, 5) == [rows[3]]
 
 
-def test_raised_cap_promotes_the_oldest_and_keeps_the_member(domain: Bench) -> None:
+def test_raised_cap_promotes_the_oldest_and_keeps_the_member(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     rows = domain.queued("a", 3)
     assert claimed_ids(domain, 5) == rows[:1]
@@ -102,7 +102,7 @@ def test_raised_cap_promotes_the_oldest_and_keeps_the_member(domain: Bench) -> N
 
 
 @pytest.mark.parametrize("cap", [1, 2])
-def test_admitted_work_is_granted_at_or_above_the_cap(domain: Bench, cap: int) -> None:
+def test_admitted_work_is_granted_at_or_above_the_cap(domain: ClaimDomain, cap: int) -> None:
     domain.policy(cap=cap)
     ready, expired = domain.ready("a", claim_attempts=1)[0], domain.expired("a")[0]
     queued = domain.queued("a")[0]
@@ -115,14 +115,14 @@ def test_admitted_work_is_granted_at_or_above_the_cap(domain: Bench, cap: int) -
     assert domain.run(queued) == before
 
 
-def test_admitted_row_that_is_not_due_holds_its_slot_too(domain: Bench) -> None:
+def test_admitted_row_that_is_not_due_holds_its_slot_too(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     domain.ready("a", wake=1)
     domain.queued("a")
     assert set(domain.claim().dispositions) == {"cap_debt_denial"}
 
 
-def test_debt_is_counted_to_its_end_however_much_of_it_is_poisoned(domain: Bench) -> None:
+def test_debt_is_counted_to_its_end_however_much_of_it_is_poisoned(domain: ClaimDomain) -> None:
     """Slots that poison frees belong to the debt, lap after lap of a call, also where some is locked."""
     domain.policy(cap=1)
     domain.ready("a", 24, wake=-1000, claim_attempts=MAX_ATTEMPTS)
@@ -134,7 +134,7 @@ def test_debt_is_counted_to_its_end_however_much_of_it_is_poisoned(domain: Bench
     assert domain.admitted("a") == ordinary
 
 
-def test_cohort_that_is_always_due_keeps_the_queue_out(domain: Bench) -> None:
+def test_cohort_that_is_always_due_keeps_the_queue_out(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     first, second = domain.queued("a", 2)
     for _ in range(20):
@@ -143,7 +143,7 @@ def test_cohort_that_is_always_due_keeps_the_queue_out(domain: Bench) -> None:
     assert domain.run(second).claim_attempts == 0
 
 
-def test_promotion_marks_with_now_and_later_claims_keep_the_mark(domain: Bench) -> None:
+def test_promotion_marks_with_now_and_later_claims_keep_the_mark(domain: ClaimDomain) -> None:
     run = domain.queued("a")[0]
     assert claimed_ids(domain) == [run]
     assert (domain.run(run).tenant_admitted_at, domain.run(run).claimed_at) == (NOW, NOW)
@@ -157,14 +157,14 @@ def test_promotion_marks_with_now_and_later_claims_keep_the_mark(domain: Bench) 
 # FIFO
 
 
-def test_queue_is_promoted_by_due_time_then_id(domain: Bench) -> None:
+def test_queue_is_promoted_by_due_time_then_id(domain: ClaimDomain) -> None:
     late, early, twin = (domain.queued("a", wake=wake)[0] for wake in (-10, -30, -30))
     middle = domain.queued("a", wake=-20)[0]
     assert claimed_ids(domain, 8) == [early, twin, middle, late]
 
 
 @pytest.mark.parametrize("demand", [1, 2, 8])
-def test_locked_head_is_never_bypassed(domain: Bench, demand: int) -> None:
+def test_locked_head_is_never_bypassed(domain: ClaimDomain, demand: int) -> None:
     rows = domain.queued("a", 4)
     holder = domain.locking_runs(rows[0])
     found = domain.claim(demand)
@@ -174,7 +174,7 @@ def test_locked_head_is_never_bypassed(domain: Bench, demand: int) -> None:
     assert claimed_ids(domain, demand) == rows[:demand]
 
 
-def test_locked_head_stops_its_own_scope_only(domain: Bench) -> None:
+def test_locked_head_stops_its_own_scope_only(domain: ClaimDomain) -> None:
     """Also where other visits of the same plan lock nothing at all."""
     heads = [domain.queued(scope, 2)[0] for scope in ("a", "b", "c")]
     free = domain.queued("d", 2)
@@ -183,7 +183,7 @@ def test_locked_head_stops_its_own_scope_only(domain: Bench) -> None:
         assert set(claimed_ids(domain, demand)) <= set(free)
 
 
-def test_locked_second_lets_only_the_head_through(domain: Bench) -> None:
+def test_locked_second_lets_only_the_head_through(domain: ClaimDomain) -> None:
     rows = domain.queued("a", 4)
     domain.locking_runs(rows[1])
     assert claimed_ids(domain, 8) == rows[:1]
@@ -191,7 +191,7 @@ def test_locked_second_lets_only_the_head_through(domain: Bench) -> None:
 
 @pytest.mark.parametrize("step", ["pick", "lock_run"])
 def test_older_run_that_is_enqueued_during_a_visit_is_first_from_the_next_read(
-    domain: Bench, step: str
+    domain: ClaimDomain, step: str
 ) -> None:
     """An enqueue that commits after the queue was read is ordered after that visit."""
     rows = domain.queued("a", 2)
@@ -202,7 +202,7 @@ def test_older_run_that_is_enqueued_during_a_visit_is_first_from_the_next_read(
 
 
 @pytest.mark.parametrize("poison", [False, True])
-def test_head_that_moves_back_under_the_visit_is_stale(domain: Bench, poison: bool) -> None:
+def test_head_that_moves_back_under_the_visit_is_stale(domain: ClaimDomain, poison: bool) -> None:
     head, second = domain.queued("a")[0], domain.queued("a")[0]
     domain.queued("a", wake=-50, claim_attempts=MAX_ATTEMPTS * poison)
     found = domain.while_stopped(lambda: domain.change(head, wake_at=at(-20)), "lock_run")
@@ -210,7 +210,7 @@ def test_head_that_moves_back_under_the_visit_is_stale(domain: Bench, poison: bo
     assert domain.ids(found.outcomes) == [second]
 
 
-def test_what_the_call_has_granted_counts_when_more_work_arrives_during_it(domain: Bench) -> None:
+def test_what_the_call_has_granted_counts_when_more_work_arrives_during_it(domain: ClaimDomain) -> None:
     """One scope alone on the ring, served over laps at once; the next plan sees more work than slots."""
     domain.policy(cap=25)
     rows = domain.queued("a", 20)

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tenantfair.claim import due_work_exists
-from tests.support.claims import MAX_ATTEMPTS, NOW, Bench, Session, at
+from tests.support.claims import MAX_ATTEMPTS, NOW, ClaimDomain, Session, at
 
 pytestmark = pytest.mark.django_db
 
@@ -16,7 +16,7 @@ def worth_a_claim(session: Session) -> bool:
     return bool(session.execute("SELECT tenantfair_next_claim_at(%s, NULL) <= %s", [NOW, NOW]).fetchone()[0])
 
 
-def test_no_is_never_wrong(domain: Bench) -> None:
+def test_no_is_never_wrong(domain: ClaimDomain) -> None:
     """After random writes, whenever a claim gets anything, the check said yes; and both answers occur."""
     chance = random.Random(1)
     domain.policy(cap=2)
@@ -43,12 +43,12 @@ def test_no_is_never_wrong(domain: Bench) -> None:
     assert answers.count((True, True)) > 10
 
 
-def park_everybody(domain: Bench) -> None:
+def park_everybody(domain: ClaimDomain) -> None:
     while (found := domain.claim()).call.disposition != "exhausted":
         assert found.outcomes == []
 
 
-def test_no_where_nothing_can_be_granted(domain: Bench) -> None:
+def test_no_where_nothing_can_be_granted(domain: ClaimDomain) -> None:
     assert not worth_a_claim(domain.db)
     domain.policy(cap=1)
     domain.waiting("waiting")
@@ -76,7 +76,7 @@ def test_no_where_nothing_can_be_granted(domain: Bench) -> None:
     ],
     ids=["queued", "due right now", "tenantless", "admitted", "expired", "poison", "a raised cap"],
 )
-def test_yes_to_the_one_thing_that_can_be_granted(domain: Bench, work: object) -> None:
+def test_yes_to_the_one_thing_that_can_be_granted(domain: ClaimDomain, work: object) -> None:
     domain.policy(cap=1)
     for number in range(40):
         domain.claimed(f"full{number}")
@@ -88,21 +88,21 @@ def test_yes_to_the_one_thing_that_can_be_granted(domain: Bench, work: object) -
 
 
 @pytest.mark.parametrize("column", ["wake_at", "claimed_at"])
-def test_yes_once_the_alarm_of_a_parked_tenant_is_due(domain: Bench, column: str) -> None:
+def test_yes_once_the_alarm_of_a_parked_tenant_is_due(domain: ClaimDomain, column: str) -> None:
     domain.insert("a", tenant_admitted_at=at(-1), **{column: at(1)})
     park_everybody(domain)
     assert not worth_a_claim(domain.db)
     assert domain.db.execute("SELECT tenantfair_next_claim_at(%s, NULL) <= %s", [at(99)] * 2).fetchone()[0]
 
 
-def test_a_missing_policy_row_is_yes(domain: Bench) -> None:
+def test_a_missing_policy_row_is_yes(domain: ClaimDomain) -> None:
     """The claim then says malformed_policy, and the worker puts the row back."""
     domain.db.execute("DELETE FROM tenantfair_policy")
 
     assert worth_a_claim(domain.db)
 
 
-def test_too_many_scopes_to_look_at_is_yes(domain: Bench) -> None:
+def test_too_many_scopes_to_look_at_is_yes(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     for number in range(70):
         domain.claimed(f"full{number:02}")
@@ -111,7 +111,7 @@ def test_too_many_scopes_to_look_at_is_yes(domain: Bench) -> None:
     assert worth_a_claim(domain.db)
 
 
-def test_any_number_of_tenants_with_future_runs_is_no(domain: Bench) -> None:
+def test_any_number_of_tenants_with_future_runs_is_no(domain: ClaimDomain) -> None:
     for number in range(70):
         domain.queued(f"timer{number:02}", wake=1)
     park_everybody(domain)
@@ -120,7 +120,7 @@ def test_any_number_of_tenants_with_future_runs_is_no(domain: Bench) -> None:
     assert worth_a_claim(domain.db)
 
 
-def test_a_free_slot_for_a_timer_is_no_beside_due_work_without_one(domain: Bench) -> None:
+def test_a_free_slot_for_a_timer_is_no_beside_due_work_without_one(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     domain.queued("timer", wake=1)
     domain.claimed("full")
@@ -128,7 +128,7 @@ def test_a_free_slot_for_a_timer_is_no_beside_due_work_without_one(domain: Bench
     assert not worth_a_claim(domain.db)
 
 
-def test_check_reads_only_and_needs_no_lock(domain: Bench) -> None:
+def test_check_reads_only_and_needs_no_lock(domain: ClaimDomain) -> None:
     run = domain.queued("a")[0]
     domain.locking_policy()
     domain.locking_partition("a")
@@ -145,7 +145,7 @@ def test_check_reads_only_and_needs_no_lock(domain: Bench) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_check_uses_the_databases_clock_and_lease(domain: Bench) -> None:
+def test_check_uses_the_databases_clock_and_lease(domain: ClaimDomain) -> None:
     assert not due_work_exists()
     domain.insert("a", wake_at=at(3600 * 24 * 365 * 50))
     assert not due_work_exists()

@@ -11,23 +11,23 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.claims import Bench
-from tests.support.randomized.model_check import check_history, model_bench
+from tests.support.claims import ClaimDomain
+from tests.support.randomized.model_check import check_history, open_model_domain
 
 SEED = int(os.environ.get("TENANTFAIR_MODEL_SEED", "0"))
 
 
 @pytest.fixture
-def domain(db: None) -> Iterator[Bench]:
-    with model_bench() as found:
+def model_domain(db: None) -> Iterator[ClaimDomain]:
+    with open_model_domain() as found:
         yield found
 
 
-def test_claims_on_random_states_are_those_of_the_model(domain: Bench) -> None:
+def test_claims_on_random_states_are_those_of_the_model(model_domain: ClaimDomain) -> None:
     for seed in range(SEED, SEED + 40):
-        check_history(domain, seed, steps=0)
+        check_history(model_domain, seed, steps=0)
 
 
-def test_every_step_of_random_histories_is_that_of_the_model(domain: Bench) -> None:
-    met = sum((check_history(domain, seed, steps=40) for seed in range(SEED, SEED + 7)), Counter())
+def test_every_step_of_random_histories_is_that_of_the_model(model_domain: ClaimDomain) -> None:
+    met = sum((check_history(model_domain, seed, steps=40) for seed in range(SEED, SEED + 7)), Counter())
     assert met.keys() >= {"filled", "exhausted", "grant", "queued_ready", "expired"}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.claim.plans import SHAPES, assert_bounded_with_any_statistics, measured_bench
+from tests.claim.plans import SHAPES, assert_bounded_with_any_statistics, open_measured_domain
 
 pytestmark = pytest.mark.slow
 
@@ -12,5 +12,5 @@ LARGE = ("higher priority", "another queue", "parked tenants", "many nudges")
 @pytest.mark.django_db
 @pytest.mark.parametrize("shape", SHAPES)
 def test_pages_are_bounded_by_tenants_and_outcomes(shape):
-    with measured_bench() as domain:
+    with open_measured_domain() as domain:
         assert_bounded_with_any_statistics(domain, SHAPES[shape], 100_000 if shape in LARGE else 50_000)

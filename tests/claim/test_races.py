@@ -9,13 +9,13 @@ from threading import Barrier
 import pytest
 from psycopg import errors
 
-from tests.support.claims import NOW, Bench, Session, at
+from tests.support.claims import NOW, ClaimDomain, Session, at
 from tests.support.db.rows import in_background, result
 
 pytestmark = pytest.mark.django_db
 
 
-def claim_together(domain: Bench, session: Session, together: Barrier) -> tuple[int, set[str]]:
+def claim_together(domain: ClaimDomain, session: Session, together: Barrier) -> tuple[int, set[str]]:
     together.wait(timeout=20)
     # On a slow machine those ahead can take longer than a claim waits.
     for _ in range(20):
@@ -27,7 +27,7 @@ def claim_together(domain: Bench, session: Session, together: Barrier) -> tuple[
 
 
 @pytest.mark.parametrize("connections", [2, 4])
-def test_last_slot_goes_to_one_of_several_connections(domain: Bench, connections: int) -> None:
+def test_last_slot_goes_to_one_of_several_connections(domain: ClaimDomain, connections: int) -> None:
     domain.policy(cap=1)
     for _ in range(10):
         rows = domain.queued("a", 5)
@@ -43,7 +43,7 @@ def test_last_slot_goes_to_one_of_several_connections(domain: Bench, connections
         domain.finish(*rows)
 
 
-def test_random_claims_and_finishes_never_pass_a_cap_nor_claim_twice(domain: Bench) -> None:
+def test_random_claims_and_finishes_never_pass_a_cap_nor_claim_twice(domain: ClaimDomain) -> None:
     domain.policy(cap=3)
     for scope in "abcdef":
         domain.queued(scope, 30)
@@ -75,7 +75,7 @@ def test_random_claims_and_finishes_never_pass_a_cap_nor_claim_twice(domain: Ben
 
 @pytest.mark.parametrize("others", [0, 1], ids=["queue alone", "beside admitted work"])
 def test_override_that_commits_before_the_partition_is_locked_holds_for_the_visit(
-    domain: Bench, others: int
+    domain: ClaimDomain, others: int
 ) -> None:
     rows = domain.ready("a", others) + domain.queued("a", 5 - others)
     found = domain.while_stopped(lambda: domain.override("a", 4), "plan", demand=5)
@@ -83,7 +83,7 @@ def test_override_that_commits_before_the_partition_is_locked_holds_for_the_visi
     assert domain.admitted("a") == rows[:4]
 
 
-def test_queued_poison_waits_for_a_slot_that_was_taken_under_the_visit(domain: Bench) -> None:
+def test_queued_poison_waits_for_a_slot_that_was_taken_under_the_visit(domain: ClaimDomain) -> None:
     domain.claimed("a")
     poison = domain.queued("a", claim_attempts=5)[0]
     found = domain.while_stopped(lambda: domain.override("a", 1), "plan", demand=2)
@@ -91,7 +91,7 @@ def test_queued_poison_waits_for_a_slot_that_was_taken_under_the_visit(domain: B
     assert domain.run(poison).poisoned_at is None
 
 
-def test_a_run_admitted_just_before_the_partition_is_locked_is_counted(domain: Bench) -> None:
+def test_a_run_admitted_just_before_the_partition_is_locked_is_counted(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     _, second = domain.queued("a", 2)
 
@@ -104,7 +104,7 @@ def test_a_run_admitted_just_before_the_partition_is_locked_is_counted(domain: B
     assert (domain.admitted("a"), found.dispositions) == ([second], ["cap_debt_denial"])
 
 
-def test_the_partition_is_locked_before_its_runs_are_counted(domain: Bench) -> None:
+def test_the_partition_is_locked_before_its_runs_are_counted(domain: ClaimDomain) -> None:
     domain.queued("a")
 
     def try_the_lock() -> None:
@@ -114,7 +114,7 @@ def test_the_partition_is_locked_before_its_runs_are_counted(domain: Bench) -> N
     assert domain.while_stopped(try_the_lock, "pick").scopes == ["a"]
 
 
-def test_the_policy_cannot_change_while_a_claim_uses_it(domain: Bench) -> None:
+def test_the_policy_cannot_change_while_a_claim_uses_it(domain: ClaimDomain) -> None:
     domain.queued("a")
     free: list[object] = []
     try_the_lock = "SELECT FROM tenantfair_policy FOR NO KEY UPDATE SKIP LOCKED"

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.support.claims import NOW, Bench, at
+from tests.support.claims import NOW, ClaimDomain, at
 
 pytestmark = pytest.mark.django_db
 
@@ -15,7 +15,7 @@ def scopes(number: int) -> list[str]:
     return [f"t{place:02}" for place in range(number)]
 
 
-def test_empty_ring_inspects_nothing_and_keeps_the_cursor(domain: Bench) -> None:
+def test_empty_ring_inspects_nothing_and_keeps_the_cursor(domain: ClaimDomain) -> None:
     domain.override("a", 5)
     domain.policy(cursor=42, laps=3)
     found = domain.claim(5, trace=True)
@@ -26,7 +26,7 @@ def test_empty_ring_inspects_nothing_and_keeps_the_cursor(domain: Bench) -> None
     assert domain.cursor() == (3, 42)
 
 
-def test_call_without_a_grant_inspects_a_whole_budget_of_distinct_scopes(domain: Bench) -> None:
+def test_call_without_a_grant_inspects_a_whole_budget_of_distinct_scopes(domain: ClaimDomain) -> None:
     names = scopes(40)
     for name in names:
         domain.waiting(name)
@@ -36,7 +36,7 @@ def test_call_without_a_grant_inspects_a_whole_budget_of_distinct_scopes(domain:
     assert (found.call.laps_after, found.call.cursor_after) == (1, domain.position(names[30]))
 
 
-def test_finished_scope_leaves_the_walk_and_keeps_its_position(domain: Bench) -> None:
+def test_finished_scope_leaves_the_walk_and_keeps_its_position(domain: ClaimDomain) -> None:
     run, position = domain.queued("a")[0], domain.position("a")
     domain.finish(run)
     assert domain.claim().outcomes == []
@@ -47,7 +47,7 @@ def test_finished_scope_leaves_the_walk_and_keeps_its_position(domain: Bench) ->
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_call_ends_after_one_round_of_a_short_ring_without_a_grant(domain: Bench, size: int) -> None:
+def test_call_ends_after_one_round_of_a_short_ring_without_a_grant(domain: ClaimDomain, size: int) -> None:
     """The tenants cannot be parked, because their runs are only locked."""
     names = scopes(size)
     domain.locking_runs(*(domain.queued(name)[0] for name in names))
@@ -59,7 +59,7 @@ def test_call_ends_after_one_round_of_a_short_ring_without_a_grant(domain: Bench
 
 
 @pytest.mark.parametrize("budget", [32, 100, 1000])
-def test_budget_is_the_policys(domain: Bench, budget: int) -> None:
+def test_budget_is_the_policys(domain: ClaimDomain, budget: int) -> None:
     domain.policy(budget=budget)
     domain.db.execute(
         "INSERT INTO tenantfair_run (tenant_id, task_path, status)"
@@ -71,7 +71,7 @@ def test_budget_is_the_policys(domain: Bench, budget: int) -> None:
     assert len(domain.claim(2).inspections) == budget
 
 
-def test_inspections_follow_each_other_from_the_stored_cursor(domain: Bench) -> None:
+def test_inspections_follow_each_other_from_the_stored_cursor(domain: ClaimDomain) -> None:
     for name in scopes(6):
         domain.queued(name, 2 if name == "t04" else 10)
     start = domain.position("t02")
@@ -87,7 +87,7 @@ def test_inspections_follow_each_other_from_the_stored_cursor(domain: Bench) -> 
 
 
 @pytest.mark.parametrize(("demand", "laps"), [(1, 0), (2, 0), (4, 0), (5, 0), (8, 1)])
-def test_filled_demand_stops_the_walk_at_once(domain: Bench, demand: int, laps: int) -> None:
+def test_filled_demand_stops_the_walk_at_once(domain: ClaimDomain, demand: int, laps: int) -> None:
     names = scopes(5)
     for name in names:
         domain.queued(name, 9)
@@ -97,7 +97,7 @@ def test_filled_demand_stops_the_walk_at_once(domain: Bench, demand: int, laps: 
     assert domain.cursor() == (laps, domain.position(found.visited[-1]))
 
 
-def test_cursor_stops_at_the_last_visit_however_many_were_planned(domain: Bench) -> None:
+def test_cursor_stops_at_the_last_visit_however_many_were_planned(domain: ClaimDomain) -> None:
     names = scopes(14)
     for name in names[:4]:
         domain.waiting(name)
@@ -109,7 +109,7 @@ def test_cursor_stops_at_the_last_visit_however_many_were_planned(domain: Bench)
 
 
 @pytest.mark.parametrize("ahead", [1, 2])
-def test_walk_wraps_after_the_last_position(domain: Bench, ahead: int) -> None:
+def test_walk_wraps_after_the_last_position(domain: ClaimDomain, ahead: int) -> None:
     names = scopes(5)
     for name in names:
         domain.waiting(name)
@@ -120,7 +120,7 @@ def test_walk_wraps_after_the_last_position(domain: Bench, ahead: int) -> None:
     assert domain.cursor() == (1, domain.position(names[0]))
 
 
-def test_work_that_arrives_behind_the_walk_waits_for_the_next_lap(domain: Bench) -> None:
+def test_work_that_arrives_behind_the_walk_waits_for_the_next_lap(domain: ClaimDomain) -> None:
     for name in ("a", "b"):
         domain.waiting(name)
     domain.queued("c", 5)
@@ -130,7 +130,7 @@ def test_work_that_arrives_behind_the_walk_waits_for_the_next_lap(domain: Bench)
     assert domain.claim(1).visited == ["a", "b"]
 
 
-def test_any_cursor_is_a_place_to_go_on_from(domain: Bench) -> None:
+def test_any_cursor_is_a_place_to_go_on_from(domain: ClaimDomain) -> None:
     """Beyond every position, at a deleted one, and between sparse ones."""
     for name in scopes(5):
         domain.queued(name, 9)
@@ -145,7 +145,7 @@ def test_any_cursor_is_a_place_to_go_on_from(domain: Bench) -> None:
     assert domain.cursor()[0] == 7
 
 
-def test_scope_that_joins_under_a_plan_waits_for_the_next(domain: Bench) -> None:
+def test_scope_that_joins_under_a_plan_waits_for_the_next(domain: ClaimDomain) -> None:
     domain.queued("a", 5)
     found = domain.while_stopped(lambda: domain.queued("b", 5), "pick", 2)
     assert found.visited == ["a"]
@@ -158,7 +158,7 @@ def test_scope_that_joins_under_a_plan_waits_for_the_next(domain: Bench) -> None
     ids=["at its place", "at a new place"],
 )
 def test_scope_that_joins_ahead_under_a_plan_is_visited_when_the_call_plans_again(
-    domain: Bench, joining: str, visited: list[str]
+    domain: ClaimDomain, joining: str, visited: list[str]
 ) -> None:
     """The first plan is for `a`, where a lock then leaves the demand open."""
     for name in ("a", "b"):
@@ -176,7 +176,7 @@ def test_scope_that_joins_ahead_under_a_plan_is_visited_when_the_call_plans_agai
     assert found.call.laps_after == 0
 
 
-def test_calls_of_one_transaction_continue_each_other_and_roll_back_together(domain: Bench) -> None:
+def test_calls_of_one_transaction_continue_each_other_and_roll_back_together(domain: ClaimDomain) -> None:
     for name in scopes(3):
         domain.queued(name, 5)
     before = domain.everything()
@@ -189,7 +189,7 @@ def test_calls_of_one_transaction_continue_each_other_and_roll_back_together(dom
     assert domain.everything() == before
 
 
-def test_claim_sees_what_its_own_transaction_enqueued_and_finished(domain: Bench) -> None:
+def test_claim_sees_what_its_own_transaction_enqueued_and_finished(domain: ClaimDomain) -> None:
     old = domain.queued("a")[0]
     caller = domain.session()
     caller.execute("BEGIN")
@@ -205,7 +205,7 @@ def test_claim_sees_what_its_own_transaction_enqueued_and_finished(domain: Bench
     caller.execute("COMMIT")
 
 
-def test_scopes_with_nothing_due_are_inspected_once_and_empty(domain: Bench) -> None:
+def test_scopes_with_nothing_due_are_inspected_once_and_empty(domain: ClaimDomain) -> None:
     domain.waiting("waiting")
     domain.poisoned("poisoned")
     domain.queued("timer", wake=3600)

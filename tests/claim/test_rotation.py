@@ -9,14 +9,14 @@ from math import ceil
 import pytest
 
 from tenantfair.sql import load
-from tests.support.claims import NOW, Bench, at
+from tests.support.claims import NOW, ClaimDomain, at
 
 pytestmark = pytest.mark.django_db
 
 BUDGET, QUANTUM = 32, 8
 
 
-def served_until(domain: Bench, target: str, demand: int, ring: int) -> None:
+def served_until(domain: ClaimDomain, target: str, demand: int, ring: int) -> None:
     """Claim until the target gets a grant, and hold what went before against the bound with L = 0.
 
     Nothing is locked, so no complete inspection of the target may fail: grants of others <= A - 1, their
@@ -42,7 +42,7 @@ def served_until(domain: Bench, target: str, demand: int, ring: int) -> None:
 
 
 @pytest.fixture
-def legacy(domain: Bench) -> Callable[[int], list[int]]:
+def legacy(domain: ClaimDomain) -> Callable[[int], list[int]]:
     """Claim through the statement of the legacy engine; return ids in the order of the outcomes."""
     domain.pristine()
 
@@ -55,13 +55,13 @@ def legacy(domain: Bench) -> Callable[[int], list[int]]:
     return claim
 
 
-def hot_and_target(domain: Bench, hot: int) -> tuple[list[int], int]:
+def hot_and_target(domain: ClaimDomain, hot: int) -> tuple[list[int], int]:
     return domain.queued("hot", hot, wake=-1000), domain.queued("target", wake=-1)[0]
 
 
 @pytest.mark.parametrize("hot", [2, 10, 1000])
 def test_legacy_serves_all_older_work_first(
-    domain: Bench, legacy: Callable[[int], list[int]], hot: int
+    domain: ClaimDomain, legacy: Callable[[int], list[int]], hot: int
 ) -> None:
     rows, target = hot_and_target(domain, hot)
     served = []
@@ -72,7 +72,7 @@ def test_legacy_serves_all_older_work_first(
 
 
 @pytest.mark.parametrize("hot", [2, 10, 1000])
-def test_target_is_served_second_however_much_stands_before_it(domain: Bench, hot: int) -> None:
+def test_target_is_served_second_however_much_stands_before_it(domain: ClaimDomain, hot: int) -> None:
     rows, target = hot_and_target(domain, hot)
     first = domain.ids(domain.claim().outcomes)
     domain.finish(*first)
@@ -80,7 +80,7 @@ def test_target_is_served_second_however_much_stands_before_it(domain: Bench, ho
     assert domain.ids(domain.claim().outcomes) == [target]
 
 
-def test_one_hot_among_twelve_light_tenants_is_served_once_a_lap(domain: Bench) -> None:
+def test_one_hot_among_twelve_light_tenants_is_served_once_a_lap(domain: ClaimDomain) -> None:
     domain.policy(cap=10_000)
     domain.queued("hot", 5000, wake=-10_000)
     for number in range(12):
@@ -93,7 +93,7 @@ def test_one_hot_among_twelve_light_tenants_is_served_once_a_lap(domain: Bench) 
 @pytest.mark.parametrize("demand", range(2, 11))
 @pytest.mark.parametrize("deep", ["one", "all"])
 def test_small_ring_serves_everybody_within_the_bound(
-    domain: Bench, ring: int, demand: int, deep: str
+    domain: ClaimDomain, ring: int, demand: int, deep: str
 ) -> None:
     domain.policy(cap=10_000)
     names = [f"t{place}" for place in range(ring)]
@@ -104,7 +104,7 @@ def test_small_ring_serves_everybody_within_the_bound(
 
 
 @pytest.mark.parametrize("tenants", [4, 8])
-def test_call_serves_every_deep_tenant(domain: Bench, tenants: int) -> None:
+def test_call_serves_every_deep_tenant(domain: ClaimDomain, tenants: int) -> None:
     domain.policy(cap=10_000)
     names = [f"t{place}" for place in range(tenants)]
     for name in names:
@@ -116,7 +116,7 @@ def test_call_serves_every_deep_tenant(domain: Bench, tenants: int) -> None:
 
 
 @pytest.mark.parametrize("demand", [32, 50, 256])
-def test_lap_of_a_hundred_tenants_serves_every_one(domain: Bench, demand: int) -> None:
+def test_lap_of_a_hundred_tenants_serves_every_one(domain: ClaimDomain, demand: int) -> None:
     """At most 32 grants a call, of one start each while others wait: a lap takes four calls."""
     domain.policy(cap=10_000)
     domain.insert("t000", 1, wake_at=at(-1))
@@ -135,7 +135,7 @@ def test_lap_of_a_hundred_tenants_serves_every_one(domain: Bench, demand: int) -
     served_until(domain, "t099", 32, 100)
 
 
-def test_full_tenants_cost_the_free_one_nothing(domain: Bench) -> None:
+def test_full_tenants_cost_the_free_one_nothing(domain: ClaimDomain) -> None:
     domain.policy(cap=1)
     for scope in ("a", "b"):
         domain.claimed(scope)
@@ -146,7 +146,7 @@ def test_full_tenants_cost_the_free_one_nothing(domain: Bench) -> None:
     assert found.denials == {"cap_debt_denial": 2}
 
 
-def test_what_a_tenant_without_work_leaves_goes_to_the_next_in_turn(domain: Bench) -> None:
+def test_what_a_tenant_without_work_leaves_goes_to_the_next_in_turn(domain: ClaimDomain) -> None:
     domain.policy(budget=64)
     names = [f"t{place:02}" for place in range(32)]
     for name in names:
@@ -157,7 +157,7 @@ def test_what_a_tenant_without_work_leaves_goes_to_the_next_in_turn(domain: Benc
     assert found.scopes == [*(name for name in names if name != "t05"), "t00"]
 
 
-def test_ring_shorter_than_the_demand_is_seen_in_depth(domain: Bench) -> None:
+def test_ring_shorter_than_the_demand_is_seen_in_depth(domain: ClaimDomain) -> None:
     for name in ("a", "b", "c"):
         domain.queued(name, 4)
     found = domain.claim(9)

@@ -15,7 +15,7 @@ from tenantfair.claim.tenant_fair import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch, TenantFairError
 from tenantfair.models import Run
 from tenantfair.sql import load
-from tests.support.claims import MAX_ATTEMPTS, NOW, Bench, at, claims_observed
+from tests.support.claims import MAX_ATTEMPTS, NOW, ClaimDomain, at, claims_observed
 
 pytestmark = pytest.mark.django_db
 
@@ -28,7 +28,7 @@ def observed() -> Iterator[list[dict[str, Any]]]:
         yield seen
 
 
-def a_little_of_everything(domain: Bench) -> None:
+def a_little_of_everything(domain: ClaimDomain) -> None:
     domain.policy(cap=3)
     domain.queued("a", 9)
     domain.waiting("b")
@@ -43,13 +43,13 @@ def a_little_of_everything(domain: Bench) -> None:
 
 
 @pytest.mark.parametrize("rows", [1, 8])
-def test_grant_of_any_size_is_one_step_of_the_epoch(domain: Bench, rows: int) -> None:
+def test_grant_of_any_size_is_one_step_of_the_epoch(domain: ClaimDomain, rows: int) -> None:
     domain.queued("a", rows)
     assert len(domain.claim(8).outcomes) == rows
     assert domain.epoch("a") == 1
 
 
-def test_every_grant_of_a_call_is_a_step_and_nothing_else_is(domain: Bench) -> None:
+def test_every_grant_of_a_call_is_a_step_and_nothing_else_is(domain: ClaimDomain) -> None:
     domain.policy(cap=12)
     domain.queued("a", 13)
     head = domain.queued("b")[0]
@@ -68,7 +68,7 @@ def test_every_grant_of_a_call_is_a_step_and_nothing_else_is(domain: Bench) -> N
     assert sum(row.epoch_delta for row in found.inspections) == 2
 
 
-def test_trace_adds_inspections_and_changes_nothing(domain: Bench) -> None:
+def test_trace_adds_inspections_and_changes_nothing(domain: ClaimDomain) -> None:
     def happened(trace: bool) -> tuple[list[Any], list[Any]]:
         with domain.db.transaction(force_rollback=True):
             found = domain.claim(12, trace=trace)
@@ -89,7 +89,7 @@ def test_trace_adds_inspections_and_changes_nothing(domain: Bench) -> None:
     assert happened(True) == happened(False)
 
 
-def test_rows_of_a_call_agree_with_each_other(domain: Bench) -> None:
+def test_rows_of_a_call_agree_with_each_other(domain: ClaimDomain) -> None:
     a_little_of_everything(domain)
     found = domain.claim(12)
     xid = domain.db.execute("SELECT xmin::text::bigint FROM tenantfair_policy").fetchone()[0]
@@ -119,7 +119,7 @@ def test_rows_of_a_call_agree_with_each_other(domain: Bench) -> None:
     )
 
 
-def test_every_grant_has_a_token_of_its_own(domain: Bench) -> None:
+def test_every_grant_has_a_token_of_its_own(domain: ClaimDomain) -> None:
     """Also in calls that plan more than once, and from one call to the next."""
     for scope in "abc":
         domain.queued(scope, 20)
@@ -131,7 +131,7 @@ def test_every_grant_has_a_token_of_its_own(domain: Bench) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_lease_carries_all_that_a_start_needs(domain: Bench) -> None:
+def test_lease_carries_all_that_a_start_needs(domain: ClaimDomain) -> None:
     run = Run.objects.get(
         id=domain.queued(
             "acme",
@@ -187,7 +187,7 @@ def test_lease_carries_all_that_a_start_needs(domain: Bench) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_tenantless_run_has_no_tenant_and_poison_has_no_token(domain: Bench) -> None:
+def test_tenantless_run_has_no_tenant_and_poison_has_no_token(domain: ClaimDomain) -> None:
     domain.queued("")
     domain.queued("", **POISONED)
     batch = claim_due(5, now=NOW)
@@ -200,7 +200,7 @@ def test_tenantless_run_has_no_tenant_and_poison_has_no_token(domain: Bench) -> 
 
 
 @pytest.mark.django_db(transaction=True)
-def test_only_the_last_32_workers_of_a_run_are_kept(domain: Bench) -> None:
+def test_only_the_last_32_workers_of_a_run_are_kept(domain: ClaimDomain) -> None:
     run = Run.objects.get(id=domain.queued("a")[0])
     Run.objects.filter(id=run.id).update(worker_ids=[str(number) for number in range(32)])
     (lease,) = claim_due(1, now=NOW).leases
@@ -209,7 +209,7 @@ def test_only_the_last_32_workers_of_a_run_are_kept(domain: Bench) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_nothing_due_is_an_empty_batch(domain: Bench) -> None:
+def test_nothing_due_is_an_empty_batch(domain: ClaimDomain) -> None:
     batch = claim_due(5)
     assert (batch.leases, batch.poisoned, batch.call.inspections, batch.call.outcomes) == ([], [], 0, 0)
     domain.waiting("a")
@@ -234,7 +234,7 @@ def test_rows_of_another_shape_are_never_an_empty_batch(columns: list[str], rows
 
 
 @pytest.mark.django_db(transaction=True)
-def test_unavailable_policy_is_one_error_with_a_reason(domain: Bench) -> None:
+def test_unavailable_policy_is_one_error_with_a_reason(domain: ClaimDomain) -> None:
     domain.pristine()
     with pytest.raises(ClaimUnavailable) as refusal:
         claim_due(1)
@@ -243,7 +243,7 @@ def test_unavailable_policy_is_one_error_with_a_reason(domain: Bench) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_contention_is_told_with_its_phase(domain: Bench, observed: list[dict[str, Any]]) -> None:
+def test_contention_is_told_with_its_phase(domain: ClaimDomain, observed: list[dict[str, Any]]) -> None:
     domain.queued("a")
     holder = domain.locking_policy()
     with pytest.raises(ClaimUnavailable) as refusal:
@@ -258,7 +258,9 @@ def test_contention_is_told_with_its_phase(domain: Bench, observed: list[dict[st
 
 
 @pytest.mark.django_db(transaction=True)
-def test_outcomes_are_told_apart_and_nobody_is_named(domain: Bench, observed: list[dict[str, Any]]) -> None:
+def test_outcomes_are_told_apart_and_nobody_is_named(
+    domain: ClaimDomain, observed: list[dict[str, Any]]
+) -> None:
     domain.policy(cap=100)
     for make, shape in [
         (domain.queued, {}),
@@ -288,7 +290,7 @@ def test_outcomes_are_told_apart_and_nobody_is_named(domain: Bench, observed: li
 
 @pytest.mark.django_db(transaction=True)
 def test_function_without_a_column_that_is_read_is_another_version(
-    domain: Bench, monkeypatch: pytest.MonkeyPatch
+    domain: ClaimDomain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = load("claim").replace("claimed.eligible_at", "claimed.no_such_column")
     monkeypatch.setattr("tenantfair.claim.tenant_fair.load", lambda name: text)

@@ -1,4 +1,4 @@
-"""The bench of the claim tests keeps to its own database, whoever runs tests beside it on the same server."""
+"""Tests keep to their own database, whoever runs tests beside them on the same server."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.claims import Bench, Gate, connect
+from tests.support.claims import ClaimDomain, Gate, connect
 
 
 @pytest.mark.django_db
-def test_a_gate_is_not_reached_by_somebody_in_another_database(domain: Bench) -> None:
+def test_a_gate_is_not_reached_by_somebody_in_another_database(domain: ClaimDomain) -> None:
     gate = Gate(domain)
     with connect(dbname="postgres") as elsewhere:
         elsewhere.execute("SELECT pg_advisory_lock_shared(7301)")

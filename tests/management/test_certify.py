@@ -15,14 +15,14 @@ from django.db import connections
 from tenantfair.certify import recorder
 from tests.certify.builds import FORGETFUL
 from tests.certify.scene import claim
-from tests.support.claims import Bench, bench
+from tests.support.claims import ClaimDomain, open_claim_domain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def domain() -> Iterator[Bench]:
-    with bench() as found:
+def backlogged_domain() -> Iterator[ClaimDomain]:
+    with open_claim_domain() as found:
         found.policy(50)
         found.queued("hot", 40)
         found.queued("target", 40)
@@ -41,22 +41,22 @@ def run(*arguments: str, expected: int = 0) -> str:
     return out.getvalue()
 
 
-def beside(domain: Bench, *arguments: str, calls: int = 30, expected: int = 0) -> str:
+def beside(backlogged_domain: ClaimDomain, *arguments: str, calls: int = 30, expected: int = 0) -> str:
     """The command while somebody claims."""
     wait = recorder._wait
 
     def claim_and_wait(*given: Any) -> str:
-        session = domain.session()
+        session = backlogged_domain.session()
         for _ in range(calls):
-            claim(domain, by=session)
+            claim(backlogged_domain, by=session)
         return wait(*given)
 
     with patch.object(recorder, "_wait", claim_and_wait):
         return run("--seconds=0.2", *arguments, expected=expected)
 
 
-def test_a_sound_domain_is_certified_and_exits_0(domain: Bench) -> None:
-    lines = beside(domain).splitlines()
+def test_a_sound_domain_is_certified_and_exits_0(backlogged_domain: ClaimDomain) -> None:
+    lines = beside(backlogged_domain).splitlines()
     assert lines[0].startswith("recorded ")
     assert lines[1].split() == [
         "SCOPE",
@@ -77,8 +77,8 @@ def test_a_sound_domain_is_certified_and_exits_0(domain: Bench) -> None:
     assert "grants 1.00, outcomes 0.12, calls 1.00" in lines[-1]
 
 
-def test_the_json_document_carries_every_figure(domain: Bench) -> None:
-    found: dict[str, Any] = json.loads(beside(domain, "--format=json"))
+def test_the_json_document_carries_every_figure(backlogged_domain: ClaimDomain) -> None:
+    found: dict[str, Any] = json.loads(beside(backlogged_domain, "--format=json"))
     assert found["database"] == "default"
     assert found["certified"] is True
     assert found["ratio"] == 1
@@ -95,9 +95,9 @@ def test_the_json_document_carries_every_figure(domain: Bench) -> None:
     assert len(found["claim_function"]) == 64
 
 
-def test_a_build_that_breaks_a_rule_exits_1(domain: Bench) -> None:
-    domain.replace(FORGETFUL)
-    printed = beside(domain, calls=5, expected=1)
+def test_a_build_that_breaks_a_rule_exits_1(backlogged_domain: ClaimDomain) -> None:
+    backlogged_domain.replace(FORGETFUL)
+    printed = beside(backlogged_domain, calls=5, expected=1)
     assert (
         "BROKEN: a claim moves the cursor in the transaction of its grants: 1 runs leased without it, hot"
         in printed
@@ -105,43 +105,43 @@ def test_a_build_that_breaks_a_rule_exits_1(domain: Bench) -> None:
     assert printed.splitlines()[-1].startswith("NOT certified: ")
 
 
-def test_where_nothing_is_claimed_nothing_is_certified_and_it_exits_2(domain: Bench) -> None:
+def test_where_nothing_is_claimed_nothing_is_certified_and_it_exits_2(backlogged_domain: ClaimDomain) -> None:
     printed = run("--seconds=0.2", expected=2)
     assert printed.splitlines()[-1].startswith("nothing to certify")
 
 
-def test_scopes_can_be_hidden_and_left_out(domain: Bench) -> None:
-    printed = beside(domain, "--anonymous", "--limit=1")
+def test_scopes_can_be_hidden_and_left_out(backlogged_domain: ClaimDomain) -> None:
+    printed = beside(backlogged_domain, "--anonymous", "--limit=1")
     assert "hot" not in printed
     assert "target" not in printed
     assert "and 1 more scopes, each further from its bound" in printed
 
 
 def test_a_domain_without_turns_exits_2() -> None:
-    with bench() as domain:
-        domain.pristine()
+    with open_claim_domain() as backlogged_domain:
+        backlogged_domain.pristine()
         run("--seconds=0.2", expected=2)
 
 
-def test_clean_says_what_it_did(domain: Bench) -> None:
+def test_clean_says_what_it_did(backlogged_domain: ClaimDomain) -> None:
     assert run("--clean") == "nothing to remove\n"
-    domain.db.execute("CREATE TABLE tenantfair_certify_journal ()")
+    backlogged_domain.db.execute("CREATE TABLE tenantfair_certify_journal ()")
     assert run("--clean") == "the recording was removed\n"
     assert run("--clean") == "nothing to remove\n"
 
 
-def test_a_role_without_rights_exits_78(domain: Bench) -> None:
-    domain.db.execute("CREATE ROLE tf_certify")
+def test_a_role_without_rights_exits_78(backlogged_domain: ClaimDomain) -> None:
+    backlogged_domain.db.execute("CREATE ROLE tf_certify")
     try:
-        domain.db.execute("GRANT SELECT ON ALL TABLES IN SCHEMA public TO tf_certify")
+        backlogged_domain.db.execute("GRANT SELECT ON ALL TABLES IN SCHEMA public TO tf_certify")
         with connections["default"].cursor() as cursor:
             cursor.execute("SET ROLE tf_certify")
         run("--seconds=0.2", expected=78)
     finally:
         with connections["default"].cursor() as cursor:
             cursor.execute("RESET ROLE")
-        domain.db.execute("DROP OWNED BY tf_certify")
-        domain.db.execute("DROP ROLE tf_certify")
+        backlogged_domain.db.execute("DROP OWNED BY tf_certify")
+        backlogged_domain.db.execute("DROP ROLE tf_certify")
 
 
 @pytest.mark.parametrize(

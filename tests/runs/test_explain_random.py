@@ -13,7 +13,7 @@ import pytest
 from tenantfair.runs import explaining
 from tenantfair.runs.reasons import REASONS
 from tests.support.randomized.explain_check import check_explanations
-from tests.support.randomized.model_check import model_bench
+from tests.support.randomized.model_check import open_model_domain
 
 pytestmark = pytest.mark.slow
 
@@ -22,13 +22,13 @@ TICK = timedelta(microseconds=1)
 
 
 @pytest.fixture
-def domain(transactional_db):
-    with model_bench() as found:
+def model_domain(transactional_db):
+    with open_model_domain() as found:
         yield found
 
 
-def test_explanations_agree_with_the_next_claims(domain):
-    met = sum((check_explanations(domain, seed) for seed in range(SEED, SEED + 25)), Counter())
+def test_explanations_agree_with_the_next_claims(model_domain):
+    met = sum((check_explanations(model_domain, seed) for seed in range(SEED, SEED + 25)), Counter())
     assert SEED or met.keys() >= {*REASONS, "bounded"}
 
 
@@ -52,7 +52,7 @@ def test_explanations_agree_with_the_next_claims(domain):
         ),
     ],
 )
-def test_the_judge_notices_a_wrong_explanation(domain, monkeypatch, applies, lie):
+def test_the_judge_notices_a_wrong_explanation(model_domain, monkeypatch, applies, lie):
     honest = explaining.explain_run_at
 
     def lying(*arguments):
@@ -63,4 +63,4 @@ def test_the_judge_notices_a_wrong_explanation(domain, monkeypatch, applies, lie
     # The comparison with the tenant's explanation must not be what notices it.
     monkeypatch.setattr("tests.support.randomized.explain_check.Trial.check_tenant", lambda _: None)
     with pytest.raises(AssertionError):
-        sum((check_explanations(domain, seed) for seed in range(25)), Counter())
+        sum((check_explanations(model_domain, seed) for seed in range(25)), Counter())

@@ -16,7 +16,7 @@ from psycopg.types.json import Jsonb
 
 from tests.spec import model
 from tests.spec.oracle import Call, Visit
-from tests.support.claims import LEASE, Bench, at
+from tests.support.claims import LEASE, ClaimDomain, at
 from tests.support.randomized.stored_domain import read_domain, read_due_alarms, read_nudges
 
 
@@ -105,20 +105,20 @@ class ModelWitness:
 
 
 class DatabaseWitness:
-    def __init__(self, bench: Bench) -> None:
+    def __init__(self, claim_domain: ClaimDomain) -> None:
         self.trace: list[Call] = []
-        self._bench, self._locker = bench, bench.session()
+        self._claim_domain, self._locker = claim_domain, claim_domain.session()
 
     def rows(self) -> list[model.Row]:
-        return [row for row in read_domain(self._bench.db).rows if not row.inactive]
+        return [row for row in read_domain(self._claim_domain.db).rows if not row.inactive]
 
     def enqueue(
         self, scope: str, n: int = 1, *, wake: float = -100, queue: str = "default", attempts: int = 0
     ):
-        self._bench.queued(scope, n, wake=wake, queue_name=queue, claim_attempts=attempts)
+        self._claim_domain.queued(scope, n, wake=wake, queue_name=queue, claim_attempts=attempts)
         if wake > 0:
             # The enqueue compared the time with the real clock. Give it the alarm that a future run gets.
-            self._bench.db.execute(
+            self._claim_domain.db.execute(
                 "WITH nudge AS (DELETE FROM tenantfair_nudge WHERE xmin = ("
                 " SELECT xmin FROM tenantfair_run ORDER BY id DESC LIMIT 1) RETURNING *)"
                 " INSERT INTO tenantfair_alarm SELECT ring_position, scope_key, %s FROM nudge",
@@ -126,10 +126,10 @@ class DatabaseWitness:
             )
 
     def remove(self, *ids: int) -> None:
-        self._bench.db.execute("DELETE FROM tenantfair_run WHERE id = ANY (%s)", [list(ids)])
+        self._claim_domain.db.execute("DELETE FROM tenantfair_run WHERE id = ANY (%s)", [list(ids)])
 
     def release(self, run: int) -> None:
-        self._bench.release(run)
+        self._claim_domain.release(run)
 
     def configure(self, scope: str | None, **options: Any) -> None:
         columns = {}
@@ -143,14 +143,16 @@ class DatabaseWitness:
                 columns[name] = Jsonb(value)
             else:
                 columns[{"cap": "max_active", "budget": "scan_budget"}.get(name, name)] = value
-        self._bench.options(scope, **columns)
+        self._claim_domain.options(scope, **columns)
 
     def regroup(self, scope: str, parent: str | None) -> None:
         turn = 0
         if parent is not None:
-            self._bench.options(parent, group_key=parent)
-            (turn,) = self._bench.db.execute("SELECT tenantfair_next_turn(%s)", [parent]).fetchone()
-        self._bench.options(scope, group_key=parent, member_turn=turn, joined_turn=turn, queue_turns=None)
+            self._claim_domain.options(parent, group_key=parent)
+            (turn,) = self._claim_domain.db.execute("SELECT tenantfair_next_turn(%s)", [parent]).fetchone()
+        self._claim_domain.options(
+            scope, group_key=parent, member_turn=turn, joined_turn=turn, queue_turns=None
+        )
 
     def claim(
         self,
@@ -162,7 +164,7 @@ class DatabaseWitness:
         locked_runs: Collection[int] = (),
         locked_scopes: Collection[str] = (),
     ) -> None:
-        db, request = self._bench.db, _request(seconds, demand, queues, reserve)
+        db, request = self._claim_domain.db, _request(seconds, demand, queues, reserve)
         before = read_domain(db, locked_runs, locked_scopes)
         nudges = read_nudges(db)
         due = read_due_alarms(db, request["now"], request["expired_before"])
@@ -173,10 +175,10 @@ class DatabaseWitness:
             lock = "SELECT FROM tenantfair_{} = ANY (%s) FOR UPDATE"
             self._locker.execute(lock.format("run WHERE id"), [list(locked_runs)])
             self._locker.execute(lock.format("partition WHERE scope_key"), [list(locked_scopes)])
-            found = self._bench.claim(
+            found = self._claim_domain.claim(
                 demand, now=at(seconds), queues=queues and list(queues), reserve=reserve
             )
-        ids = list(zip(found.outcomes, self._bench.ids(found.outcomes), strict=True))
+        ids = list(zip(found.outcomes, self._claim_domain.ids(found.outcomes), strict=True))
         visits = [
             Visit(
                 seen.scope_key,

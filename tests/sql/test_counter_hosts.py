@@ -33,39 +33,39 @@ def other(session: Callable[..., Session]) -> Session:
 
 
 @pytest.fixture
-def db(session: Callable[..., Session]) -> Session:
+def conn(session: Callable[..., Session]) -> Session:
     return session()
 
 
 @pytest.mark.parametrize("ending", ["COMMIT AND CHAIN", "ROLLBACK AND CHAIN"])
-def test_chained_transactions_count_each_for_itself(db: Session, ending: str) -> None:
-    script(db, "BEGIN", ENQUEUE)
-    db.execute(ending)
-    enqueue(db, "a", 10)
-    db.execute("COMMIT AND CHAIN")
-    enqueue(db, "a", 100)
-    db.execute("COMMIT")
-    assert counts(db) == {"a": 111 if ending.startswith("COMMIT") else 110}
-    assert_exact(db)
+def test_chained_transactions_count_each_for_itself(conn: Session, ending: str) -> None:
+    script(conn, "BEGIN", ENQUEUE)
+    conn.execute(ending)
+    enqueue(conn, "a", 10)
+    conn.execute("COMMIT AND CHAIN")
+    enqueue(conn, "a", 100)
+    conn.execute("COMMIT")
+    assert counts(conn) == {"a": 111 if ending.startswith("COMMIT") else 110}
+    assert_exact(conn)
 
 
 @pytest.mark.parametrize(
     "reset", ["RESET ALL", "SET SESSION AUTHORIZATION DEFAULT", "DEALLOCATE ALL", "SET search_path = ''"]
 )
-def test_session_resets_in_the_middle_lose_nothing(db: Session, reset: str) -> None:
-    script(db, "BEGIN", ENQUEUE)
-    db.execute(reset)
-    db.execute(
+def test_session_resets_in_the_middle_lose_nothing(conn: Session, reset: str) -> None:
+    script(conn, "BEGIN", ENQUEUE)
+    conn.execute(reset)
+    conn.execute(
         "INSERT INTO public.tenantfair_run (tenant_id, task_path, wake_at) VALUES ('a', 'tests.task', now())"
     )
-    db.execute(reset)
-    script(db, "COMMIT", "RESET ALL")
-    assert counts(db) == {"a": 2}
-    assert_exact(db)
+    conn.execute(reset)
+    script(conn, "COMMIT", "RESET ALL")
+    assert counts(conn) == {"a": 2}
+    assert_exact(conn)
 
 
-def test_error_caught_in_a_procedure_takes_its_notes_with_it(db: Session) -> None:
-    db.execute("""
+def test_error_caught_in_a_procedure_takes_its_notes_with_it(conn: Session) -> None:
+    conn.execute("""
         DO $$
         BEGIN
             INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('a', 'tests.task', now());
@@ -79,17 +79,17 @@ def test_error_caught_in_a_procedure_takes_its_notes_with_it(db: Session) -> Non
         END
         $$
     """)
-    assert counts(db) == {"a": 1, "c": 1}
-    assert_exact(db)
+    assert counts(conn) == {"a": 1, "c": 1}
+    assert_exact(conn)
 
 
 @pytest.mark.parametrize(
     "ending", ["COMMIT PREPARED 'tenantfair-test'", "ROLLBACK PREPARED 'tenantfair-test'"]
 )
-def test_prepared_transaction_counts_when_it_ends(db: Session, other: Session, ending: str) -> None:
+def test_prepared_transaction_counts_when_it_ends(conn: Session, other: Session, ending: str) -> None:
     """Until then it holds the counters it moved: commits for the same tenant wait, other tenants do not."""
-    enqueue(db, "a")
-    script(db, "BEGIN", ENQUEUE, "PREPARE TRANSACTION 'tenantfair-test'")
+    enqueue(conn, "a")
+    script(conn, "BEGIN", ENQUEUE, "PREPARE TRANSACTION 'tenantfair-test'")
     try:
         other.execute("SET lock_timeout = '2s'")
         enqueue(other, "b")
@@ -97,14 +97,14 @@ def test_prepared_transaction_counts_when_it_ends(db: Session, other: Session, e
             other.execute("SELECT FROM tenantfair_schedule WHERE scope_key = 'a' FOR NO KEY UPDATE NOWAIT")
         assert counts(other) == {"a": 1, "b": 1}
     finally:
-        db.execute(ending)
-    assert counts(db) == {"a": 2 if ending.startswith("COMMIT") else 1, "b": 1}
-    assert_exact(db)
+        conn.execute(ending)
+    assert counts(conn) == {"a": 2 if ending.startswith("COMMIT") else 1, "b": 1}
+    assert_exact(conn)
 
 
-def test_table_can_be_altered_after_an_enqueue_in_the_same_transaction(db: Session) -> None:
+def test_table_can_be_altered_after_an_enqueue_in_the_same_transaction(conn: Session) -> None:
     script(
-        db,
+        conn,
         "BEGIN",
         ENQUEUE,
         "ALTER TABLE tenantfair_run ADD COLUMN of_the_host integer",
@@ -113,14 +113,14 @@ def test_table_can_be_altered_after_an_enqueue_in_the_same_transaction(db: Sessi
         "ALTER TABLE tenantfair_run DROP COLUMN of_the_host",
         "COMMIT",
     )
-    assert counts(db) == {"a": 2}
-    assert_exact(db)
+    assert counts(conn) == {"a": 2}
+    assert_exact(conn)
 
 
 @pytest.fixture
-def orders(db: Session) -> Iterator[None]:
+def orders(conn: Session) -> Iterator[None]:
     """A host's table whose own deferred trigger enqueues, and deletes its order, which enqueues once more."""
-    db.execute("""
+    conn.execute("""
         CREATE TABLE host_order (tenant text, last boolean);
         CREATE FUNCTION host_order_placed() RETURNS trigger LANGUAGE plpgsql AS $$
         BEGIN
@@ -136,7 +136,7 @@ def orders(db: Session) -> Iterator[None]:
             DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION host_order_placed();
     """)
     yield
-    db.execute("DROP TABLE host_order; DROP FUNCTION host_order_placed()")
+    conn.execute("DROP TABLE host_order; DROP FUNCTION host_order_placed()")
 
 
 @pytest.mark.usefixtures("orders")
@@ -151,31 +151,31 @@ def orders(db: Session) -> Iterator[None]:
     ],
 )
 def test_runs_enqueued_by_a_deferred_trigger_of_the_host_are_counted(
-    db: Session, statements: list[str]
+    conn: Session, statements: list[str]
 ) -> None:
-    db.execute("BEGIN")
+    conn.execute("BEGIN")
     for statement in statements:
-        db.execute(statement)
-    db.execute("COMMIT")
-    assert_exact(db)
-    assert sum(counts(db).values()) == db.execute("SELECT count(*) FROM tenantfair_run").fetchone()[0]
+        conn.execute(statement)
+    conn.execute("COMMIT")
+    assert_exact(conn)
+    assert sum(counts(conn).values()) == conn.execute("SELECT count(*) FROM tenantfair_run").fetchone()[0]
 
 
 @pytest.mark.usefixtures("orders")
-def test_fold_runs_behind_the_deferred_triggers_of_the_host(db: Session) -> None:
+def test_fold_runs_behind_the_deferred_triggers_of_the_host(conn: Session) -> None:
     """The counter still moves once, so that commits cannot deadlock over it."""
-    enqueue(db, "a")
-    script(db, "BEGIN", ENQUEUE, "INSERT INTO host_order VALUES ('a', true)", "COMMIT")
-    db.execute("SELECT pg_stat_force_next_flush()")
-    moved = db.execute("SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'tenantfair_schedule'")
+    enqueue(conn, "a")
+    script(conn, "BEGIN", ENQUEUE, "INSERT INTO host_order VALUES ('a', true)", "COMMIT")
+    conn.execute("SELECT pg_stat_force_next_flush()")
+    moved = conn.execute("SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'tenantfair_schedule'")
     before = moved.fetchone()[0]
-    script(db, "BEGIN", ENQUEUE, "INSERT INTO host_order VALUES ('a', true)", "COMMIT")
-    db.execute("SELECT pg_stat_force_next_flush()")
-    after = db.execute(
+    script(conn, "BEGIN", ENQUEUE, "INSERT INTO host_order VALUES ('a', true)", "COMMIT")
+    conn.execute("SELECT pg_stat_force_next_flush()")
+    after = conn.execute(
         "SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'tenantfair_schedule'"
     ).fetchone()[0]
     assert after - before == 1
-    assert counts(db) == {"a": 5}
+    assert counts(conn) == {"a": 5}
 
 
 def test_hostile_search_path_and_shadow_tables_change_no_count(session: Callable[..., Session]) -> None:
@@ -214,32 +214,34 @@ def test_hostile_search_path_and_shadow_tables_change_no_count(session: Callable
 
 
 @pytest.fixture
-def domains(db: Session) -> Iterator[tuple[str, str]]:
+def domains(conn: Session) -> Iterator[tuple[str, str]]:
     """The schemas of two domains."""
-    (here,) = db.execute("SELECT current_schema()").fetchone()
+    (here,) = conn.execute("SELECT current_schema()").fetchone()
     with scratch_domain("tf_hosts"):
         yield here, "tf_hosts"
 
 
 @pytest.mark.parametrize("constraints", ["SET CONSTRAINTS ALL DEFERRED", "SET CONSTRAINTS ALL IMMEDIATE"])
 def test_each_domain_of_one_transaction_counts_for_itself(
-    db: Session, domains: tuple[str, str], constraints: str
+    conn: Session, domains: tuple[str, str], constraints: str
 ) -> None:
     """As where a host keeps a schema for each of its customers and goes from one to the next."""
 
     def in_each(*statements: LiteralString) -> None:
-        db.execute("BEGIN")
-        db.execute(constraints)
+        conn.execute("BEGIN")
+        conn.execute(constraints)
         for statement in statements:
             for schema in domains:
-                db.execute(f"SET LOCAL search_path = {schema}")
-                db.execute(statement)
-        db.execute("COMMIT")
+                conn.execute(f"SET LOCAL search_path = {schema}")
+                conn.execute(statement)
+        conn.execute("COMMIT")
 
     def found() -> list[dict[str, int]]:
         return [
             dict(
-                db.execute(f"SELECT scope_key, unfinished_count FROM {schema}.tenantfair_schedule").fetchall()
+                conn.execute(
+                    f"SELECT scope_key, unfinished_count FROM {schema}.tenantfair_schedule"
+                ).fetchall()
             )
             for schema in domains
         ]
@@ -253,20 +255,20 @@ def test_each_domain_of_one_transaction_counts_for_itself(
 
 
 def test_what_one_domain_has_not_noted_yet_is_not_noted_in_another(
-    db: Session, domains: tuple[str, str]
+    conn: Session, domains: tuple[str, str]
 ) -> None:
     """Of two UPDATEs in a statement only one is told its end; what the other added up waits for the fold."""
     for schema in domains:
-        db.execute(f"SET search_path = {schema}")
-        enqueue(db, "a", 3)
-    db.execute("BEGIN")
+        conn.execute(f"SET search_path = {schema}")
+        enqueue(conn, "a", 3)
+    conn.execute("BEGIN")
     for schema in domains:
-        db.execute(f"SET LOCAL search_path = {schema}")
-        db.execute(
+        conn.execute(f"SET LOCAL search_path = {schema}")
+        conn.execute(
             "WITH others AS (UPDATE tenantfair_run SET claim_abandons = 0 WHERE tenant_id = 'b')"
             f" UPDATE {FINISHED} AND tenant_id = 'a'"
         )
-    db.execute("COMMIT")
+    conn.execute("COMMIT")
     for schema in domains:
-        db.execute(f"SET search_path = {schema}")
-        assert counts(db) == {"a": 0}
+        conn.execute(f"SET search_path = {schema}")
+        assert counts(conn) == {"a": 0}

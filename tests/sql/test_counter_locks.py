@@ -36,7 +36,7 @@ def session(transactional_db: None) -> Iterator[Another]:
 
 
 @pytest.fixture
-def db(session: Another) -> Session:
+def conn(session: Another) -> Session:
     return session()
 
 
@@ -48,15 +48,15 @@ def other(session: Another) -> Session:
 
 @pytest.mark.parametrize("known", [True, False], ids=["existing tenant", "brand-new tenant"])
 @pytest.mark.parametrize("opened", ["enqueue", "finish", "delete"])
-def test_open_transaction_delays_nobody(db: Session, other: Session, known: bool, opened: str) -> None:
-    theirs = [insert_run(db, "a" if known else "elsewhere", "claimed") for _ in range(3)]
-    mine = insert_run(db, "a" if known else "elsewhere")
-    db.execute("BEGIN")
-    enqueue(db, "a", 2)
+def test_open_transaction_delays_nobody(conn: Session, other: Session, known: bool, opened: str) -> None:
+    theirs = [insert_run(conn, "a" if known else "elsewhere", "claimed") for _ in range(3)]
+    mine = insert_run(conn, "a" if known else "elsewhere")
+    conn.execute("BEGIN")
+    enqueue(conn, "a", 2)
     if opened == "finish":
-        put_into(db, mine, "completed")
+        put_into(conn, mine, "completed")
     if opened == "delete":
-        db.execute("DELETE FROM tenantfair_run WHERE id = %s", [mine])
+        conn.execute("DELETE FROM tenantfair_run WHERE id = %s", [mine])
 
     enqueue(other, "a", 5)
     put_into(other, theirs[0], "completed")
@@ -68,53 +68,53 @@ def test_open_transaction_delays_nobody(db: Session, other: Session, known: bool
     other.execute("SELECT FROM tenantfair_policy FOR NO KEY UPDATE NOWAIT")
     enqueue(other, "b", 1)
 
-    db.execute("COMMIT")
-    assert_exact(db)
+    conn.execute("COMMIT")
+    assert_exact(conn)
 
 
-def test_forced_fold_holds_its_counters_to_the_end_of_its_transaction(db: Session, other: Session) -> None:
+def test_forced_fold_holds_its_counters_to_the_end_of_its_transaction(conn: Session, other: Session) -> None:
     """What remains of the wait: documented for claims and inspections inside a transaction."""
-    enqueue(db, "a")
-    db.execute("BEGIN")
-    enqueue(db, "a")
-    db.execute("SELECT tenantfair_fold()")
+    enqueue(conn, "a")
+    conn.execute("BEGIN")
+    enqueue(conn, "a")
+    conn.execute("SELECT tenantfair_fold()")
     other.execute("SET lock_timeout = '50ms'")
     with pytest.raises(errors.LockNotAvailable):
         enqueue(other, "a")
     enqueue(other, "b")
-    db.execute("COMMIT")
-    assert counts(db) == {"a": 2, "b": 1}
+    conn.execute("COMMIT")
+    assert counts(conn) == {"a": 2, "b": 1}
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["existing tenants", "brand-new tenants"])
-def test_opposite_orders_do_not_meet(db: Session, other: Session, known: bool) -> None:
+def test_opposite_orders_do_not_meet(conn: Session, other: Session, known: bool) -> None:
     if known:
-        enqueue(db, "a")
-        enqueue(db, "b")
-    script(db, "BEGIN")
+        enqueue(conn, "a")
+        enqueue(conn, "b")
+    script(conn, "BEGIN")
     script(other, "BEGIN")
-    enqueue(db, "a")
+    enqueue(conn, "a")
     enqueue(other, "b")
-    enqueue(db, "b")
+    enqueue(conn, "b")
     enqueue(other, "a")
-    first = in_background(db.execute, "COMMIT")
+    first = in_background(conn.execute, "COMMIT")
     second = in_background(other.execute, "COMMIT")
     result(first)
     result(second)
-    assert_exact(db)
+    assert_exact(conn)
 
 
-def test_counters_are_taken_in_scope_order(session: Another, db: Session, other: Session) -> None:
+def test_counters_are_taken_in_scope_order(session: Another, conn: Session, other: Session) -> None:
     """A commit that waits for the first of its scopes holds none of the later ones yet."""
     for scope in ("b", "a", "B", "é"):
-        enqueue(db, scope)
+        enqueue(conn, scope)
     holder = session()
     script(holder, "BEGIN", "SELECT FROM tenantfair_schedule WHERE scope_key = 'B' FOR NO KEY UPDATE")
-    db.execute("BEGIN")
+    conn.execute("BEGIN")
     for scope in ("é", "b", "a", "B"):
-        enqueue(db, scope)
-    commit = in_background(db.execute, "COMMIT")
-    until_blocked(other, db)
+        enqueue(conn, scope)
+    commit = in_background(conn.execute, "COMMIT")
+    until_blocked(other, conn)
     free = other.execute("SELECT FROM tenantfair_schedule FOR NO KEY UPDATE SKIP LOCKED").rowcount
     holder.execute("ROLLBACK")
     result(commit)
@@ -123,16 +123,16 @@ def test_counters_are_taken_in_scope_order(session: Another, db: Session, other:
 
 
 def test_commit_that_waits_for_a_new_partition_holds_no_counter(
-    session: Another, db: Session, other: Session
+    session: Another, conn: Session, other: Session
 ) -> None:
-    enqueue(db, "a")
+    enqueue(conn, "a")
     holder = session()
     script(holder, "BEGIN", "INSERT INTO tenantfair_partition (scope_key) VALUES ('b')")
-    db.execute("BEGIN")
-    enqueue(db, "a")
-    enqueue(db, "b")
-    commit = in_background(db.execute, "COMMIT")
-    until_blocked(other, db)
+    conn.execute("BEGIN")
+    enqueue(conn, "a")
+    enqueue(conn, "b")
+    commit = in_background(conn.execute, "COMMIT")
+    until_blocked(other, conn)
     enqueue(other, "a")
     holder.execute("ROLLBACK")
     result(commit)
@@ -141,22 +141,22 @@ def test_commit_that_waits_for_a_new_partition_holds_no_counter(
 
 @pytest.mark.parametrize("scopes", [("a",), ("a", "b")], ids=["one scope", "two scopes"])
 def test_commit_waits_for_nobody_who_changes_a_partition_that_is_there(
-    session: Another, db: Session, other: Session, scopes: tuple[str, ...]
+    session: Another, conn: Session, other: Session, scopes: tuple[str, ...]
 ) -> None:
     """An administrator who edits a cap, and a claim that bumps an epoch, hold the partition's row."""
     for scope in scopes:
-        enqueue(db, scope)
+        enqueue(conn, scope)
     holder = session()
     script(holder, "BEGIN", "UPDATE tenantfair_partition SET max_active = 5, admission_epoch = 1")
     other.execute("BEGIN")
     for scope in scopes:
         enqueue(other, scope)
     other.execute("COMMIT")
-    assert counts(db) == dict.fromkeys(scopes, 2)
+    assert counts(conn) == dict.fromkeys(scopes, 2)
 
 
 def test_uncommitted_partition_of_an_administrator_delays_only_the_commit(
-    db: Session, other: Session, session: Another
+    conn: Session, other: Session, session: Another
 ) -> None:
     admin = session()
     script(
@@ -164,12 +164,12 @@ def test_uncommitted_partition_of_an_administrator_delays_only_the_commit(
         "BEGIN",
         "INSERT INTO tenantfair_partition (scope_key, max_active, partition_version) VALUES ('a', 9, 12)",
     )
-    db.execute("BEGIN")
-    db.execute("SET LOCAL lock_timeout = '2s'")
-    enqueue(db, "a")
-    db.execute("SET LOCAL lock_timeout = 0")
-    commit = in_background(db.execute, "COMMIT")
-    until_blocked(other, db)
+    conn.execute("BEGIN")
+    conn.execute("SET LOCAL lock_timeout = '2s'")
+    enqueue(conn, "a")
+    conn.execute("SET LOCAL lock_timeout = 0")
+    commit = in_background(conn.execute, "COMMIT")
+    until_blocked(other, conn)
     admin.execute("COMMIT")
     result(commit)
     assert other.execute("SELECT max_active, partition_version FROM tenantfair_partition").fetchall() == [
@@ -179,8 +179,8 @@ def test_uncommitted_partition_of_an_administrator_delays_only_the_commit(
     assert_exact(other)
 
 
-def test_eight_first_enqueues_at_once_make_one_partition(session: Another, db: Session) -> None:
-    enqueue(db, "earlier")
+def test_eight_first_enqueues_at_once_make_one_partition(session: Another, conn: Session) -> None:
+    enqueue(conn, "earlier")
     barrier = threading.Barrier(8)
 
     def first_enqueue(mine: Session) -> None:
@@ -191,24 +191,24 @@ def test_eight_first_enqueues_at_once_make_one_partition(session: Another, db: S
 
     for work in [in_background(first_enqueue, session()) for _ in range(8)]:
         result(work)
-    assert counts(db) == {"earlier": 1, "a": 8}
-    assert positions(db)["a"] == positions(db)["earlier"] + 1
-    assert_exact(db)
+    assert counts(conn) == {"earlier": 1, "a": 8}
+    assert positions(conn)["a"] == positions(conn)["earlier"] + 1
+    assert_exact(conn)
 
 
 @pytest.mark.parametrize("others", [[], ["b", "Z"]], ids=["alone", "among others"])
 def test_idle_partition_deleted_while_a_commit_needs_it_is_made_anew(
-    session: Another, db: Session, other: Session, others: list[str]
+    session: Another, conn: Session, other: Session, others: list[str]
 ) -> None:
-    db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a')")
-    before = positions(db)["a"]
+    conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a')")
+    before = positions(conn)["a"]
     admin = session()
     script(admin, "BEGIN", "DELETE FROM tenantfair_partition")
-    db.execute("BEGIN")
+    conn.execute("BEGIN")
     for scope in ["a", *others]:
-        enqueue(db, scope)
-    commit = in_background(db.execute, "COMMIT")
-    until_blocked(other, db)
+        enqueue(conn, scope)
+    commit = in_background(conn.execute, "COMMIT")
+    until_blocked(other, conn)
     admin.execute("COMMIT")
     result(commit)
     assert counts(other) == dict.fromkeys(["a", *others], 1)
@@ -217,16 +217,16 @@ def test_idle_partition_deleted_while_a_commit_needs_it_is_made_anew(
 
 
 def test_partition_is_not_deleted_under_a_commit_that_counts_into_it(
-    session: Another, db: Session, other: Session
+    session: Another, conn: Session, other: Session
 ) -> None:
-    db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a')")
-    script(db, "BEGIN")
-    enqueue(db, "a")
-    db.execute("SELECT tenantfair_fold()")
+    conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a')")
+    script(conn, "BEGIN")
+    enqueue(conn, "a")
+    conn.execute("SELECT tenantfair_fold()")
     admin = session()
     deletion = in_background(admin.execute, "DELETE FROM tenantfair_partition")
     until_blocked(other, admin)
-    db.execute("COMMIT")
+    conn.execute("COMMIT")
     with pytest.raises(errors.ForeignKeyViolation):
         result(deletion)
     assert counts(other) == {"a": 1}
@@ -234,22 +234,24 @@ def test_partition_is_not_deleted_under_a_commit_that_counts_into_it(
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["existing tenant", "brand-new tenant"])
-def test_repeatable_read_host_gets_40001_at_commit_at_worst(db: Session, other: Session, known: bool) -> None:
+def test_repeatable_read_host_gets_40001_at_commit_at_worst(
+    conn: Session, other: Session, known: bool
+) -> None:
     if known:
         enqueue(other, "a")
-    script(db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM tenantfair_run")
+    script(conn, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM tenantfair_run")
     enqueue(other, "a")
-    enqueue(db, "a")
+    enqueue(conn, "a")
     with pytest.raises(errors.SerializationFailure):
-        db.execute("COMMIT")
-    script(db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM tenantfair_run")
+        conn.execute("COMMIT")
+    script(conn, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM tenantfair_run")
     enqueue(other, "b")
-    enqueue(db, "a")
-    db.execute("COMMIT")
+    enqueue(conn, "a")
+    conn.execute("COMMIT")
     assert_exact(other)
 
 
-def test_rivals_over_a_few_tenants_never_deadlock_and_count_exactly(session: Another, db: Session) -> None:
+def test_rivals_over_a_few_tenants_never_deadlock_and_count_exactly(session: Another, conn: Session) -> None:
     """8 sessions, 200 transactions each, over 5 random tenants of 12 that change all the time."""
 
     def rival(mine: Session, seed: int) -> list[str]:
@@ -284,5 +286,5 @@ def test_rivals_over_a_few_tenants_never_deadlock_and_count_exactly(session: Ano
 
     rivals = [in_background(rival, session(), seed) for seed in range(8)]
     assert [work.result(timeout=300) for work in rivals] == [[]] * 8
-    assert_exact(db)
-    assert len(set(positions(db).values())) == len(positions(db))
+    assert_exact(conn)
+    assert len(set(positions(conn).values())) == len(positions(conn))

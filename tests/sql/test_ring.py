@@ -26,63 +26,65 @@ FOLDING = "'tenantfair.folding_' || 'tenantfair_run'::regclass::oid::text"
 
 
 @pytest.fixture
-def db(transactional_db: None) -> Iterator[Session]:
+def conn(transactional_db: None) -> Iterator[Session]:
     with sessions() as another:
         yield another()
 
 
-def test_new_partition_gets_one_place_behind_all_earlier_ones(db: Session) -> None:
+def test_new_partition_gets_one_place_behind_all_earlier_ones(conn: Session) -> None:
     for scope in ("b", "a", ""):
-        db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES (%s)", [scope])
-    assert counts(db) == {"b": 0, "a": 0, "": 0}
-    found = positions(db)
+        conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES (%s)", [scope])
+    assert counts(conn) == {"b": 0, "a": 0, "": 0}
+    found = positions(conn)
     assert 0 < found["b"] < found["a"] < found[""]
 
 
-def test_scopes_of_one_transaction_are_placed_in_scope_order(db: Session) -> None:
-    script(db, "BEGIN")
+def test_scopes_of_one_transaction_are_placed_in_scope_order(conn: Session) -> None:
+    script(conn, "BEGIN")
     for tenant in ("c", "Z", "é", "a"):
-        enqueue(db, tenant)
-    db.execute("COMMIT")
-    assert sorted(positions(db), key=positions(db).get) == ["Z", "a", "c", "é"]
+        enqueue(conn, tenant)
+    conn.execute("COMMIT")
+    assert sorted(positions(conn), key=positions(conn).get) == ["Z", "a", "c", "é"]
 
 
-def test_no_position_is_burnt(db: Session) -> None:
+def test_no_position_is_burnt(conn: Session) -> None:
     """Not by a conflict that is ignored, nor by enqueues for a known scope, nor by a rolled back enqueue."""
-    enqueue(db, "a")
-    before = positions(db)["a"]
+    enqueue(conn, "a")
+    before = positions(conn)["a"]
     for _ in range(5):
-        db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a') ON CONFLICT DO NOTHING")
-        enqueue(db, "a")
-        db.execute("BEGIN")
-        enqueue(db, "never")
-        db.execute("ROLLBACK")
-    enqueue(db, "b")
-    assert positions(db) == {"a": before, "b": before + 1}
+        conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a') ON CONFLICT DO NOTHING")
+        enqueue(conn, "a")
+        conn.execute("BEGIN")
+        enqueue(conn, "never")
+        conn.execute("ROLLBACK")
+    enqueue(conn, "b")
+    assert positions(conn) == {"a": before, "b": before + 1}
 
 
-def test_scope_keeps_its_place_at_zero(db: Session) -> None:
-    enqueue(db, "a")
-    place = positions(db)
-    db.execute(FINISH_ALL)
-    assert db.execute("SELECT unfinished_count, in_ring FROM tenantfair_schedule").fetchall() == [(0, False)]
-    enqueue(db, "a")
-    assert db.execute("SELECT unfinished_count, in_ring FROM tenantfair_schedule").fetchall() == [(1, True)]
-    assert positions(db) == place
+def test_scope_keeps_its_place_at_zero(conn: Session) -> None:
+    enqueue(conn, "a")
+    place = positions(conn)
+    conn.execute(FINISH_ALL)
+    assert conn.execute("SELECT unfinished_count, in_ring FROM tenantfair_schedule").fetchall() == [
+        (0, False)
+    ]
+    enqueue(conn, "a")
+    assert conn.execute("SELECT unfinished_count, in_ring FROM tenantfair_schedule").fetchall() == [(1, True)]
+    assert positions(conn) == place
 
 
 @pytest.mark.parametrize("count", [0, 1, 3, 4, "NULL"])
-def test_direct_write_of_another_count_is_refused(db: Session, count: int | str) -> None:
-    enqueue(db, "a", 2)
+def test_direct_write_of_another_count_is_refused(conn: Session, count: int | str) -> None:
+    enqueue(conn, "a", 2)
     with pytest.raises(errors.IntegrityConstraintViolation):
-        db.execute(f"UPDATE tenantfair_schedule SET unfinished_count = {count}")
-    assert counts(db) == {"a": 2}
+        conn.execute(f"UPDATE tenantfair_schedule SET unfinished_count = {count}")
+    assert counts(conn) == {"a": 2}
 
 
-def test_direct_write_of_the_same_count_is_allowed(db: Session) -> None:
-    enqueue(db, "a", 2)
-    db.execute("UPDATE tenantfair_schedule SET unfinished_count = 2")
-    assert counts(db) == {"a": 2}
+def test_direct_write_of_the_same_count_is_allowed(conn: Session) -> None:
+    enqueue(conn, "a", 2)
+    conn.execute("UPDATE tenantfair_schedule SET unfinished_count = 2")
+    assert counts(conn) == {"a": 2}
 
 
 @pytest.mark.parametrize(
@@ -96,27 +98,29 @@ def test_direct_write_of_the_same_count_is_allowed(db: Session) -> None:
         ["SAVEPOINT s", "SELECT tenantfair_fold()", "ROLLBACK TO s"],
     ],
 )
-def test_direct_write_is_refused_whatever_the_transaction_did_before(db: Session, before: list[str]) -> None:
-    db.execute("BEGIN")
-    enqueue(db, "a", 2)
-    db.execute("COMMIT AND CHAIN")
-    enqueue(db, "a", 2)
+def test_direct_write_is_refused_whatever_the_transaction_did_before(
+    conn: Session, before: list[str]
+) -> None:
+    conn.execute("BEGIN")
+    enqueue(conn, "a", 2)
+    conn.execute("COMMIT AND CHAIN")
+    enqueue(conn, "a", 2)
     for statement in before:
-        db.execute(statement)
+        conn.execute(statement)
     with pytest.raises(errors.IntegrityConstraintViolation):
-        db.execute("UPDATE tenantfair_schedule SET unfinished_count = 7")
-    db.execute("ROLLBACK")
-    assert counts(db) == {"a": 2}
+        conn.execute("UPDATE tenantfair_schedule SET unfinished_count = 7")
+    conn.execute("ROLLBACK")
+    assert counts(conn) == {"a": 2}
 
 
 @pytest.fixture
-def outsider(db: Session) -> Iterator[Session]:
+def outsider(conn: Session) -> Iterator[Session]:
     """A session of a role with no rights on any table of ours."""
-    db.execute("CREATE ROLE tf_outsider")
+    conn.execute("CREATE ROLE tf_outsider")
     with sessions() as another:
         (session := another()).execute("SET SESSION AUTHORIZATION tf_outsider")
         yield session
-    db.execute("DROP OWNED BY tf_outsider; DROP ROLE tf_outsider")
+    conn.execute("DROP OWNED BY tf_outsider; DROP ROLE tf_outsider")
 
 
 FOR_ALL, FOR_EACH = (
@@ -142,10 +146,10 @@ FOR_ALL, FOR_EACH = (
     ],
 )
 def test_no_count_moves_by_our_functions_on_a_table_of_somebody_else(
-    db: Session, outsider: Session, trigger: LiteralString, statement: LiteralString
+    conn: Session, outsider: Session, trigger: LiteralString, statement: LiteralString
 ) -> None:
     """They run as the owner, and anybody can create a trigger that calls them."""
-    enqueue(db, "a", 2)
+    enqueue(conn, "a", 2)
     outsider.execute(
         "CREATE TEMP TABLE decoy"
         " (scope_key text, tenant_id text, finished_at timestamptz, xid xid8, delta bigint)"
@@ -154,7 +158,7 @@ def test_no_count_moves_by_our_functions_on_a_table_of_somebody_else(
     outsider.execute("CREATE TRIGGER decoy AFTER " + trigger)
     with pytest.raises(errors.IntegrityConstraintViolation, match="decoy fires for tenantfair_"):
         outsider.execute(statement)
-    assert counts(db) == {"a": 2}
+    assert counts(conn) == {"a": 2}
 
 
 def forge(session: Session, scope: str, delta: int) -> None:
@@ -168,25 +172,27 @@ def forge(session: Session, scope: str, delta: int) -> None:
 
 @pytest.mark.parametrize(("scope", "delta"), [("a", -2), ("ghost", 7), ("", 1)])
 def test_no_count_moves_by_settings_that_anybody_can_write(
-    db: Session, outsider: Session, scope: str, delta: int
+    conn: Session, outsider: Session, scope: str, delta: int
 ) -> None:
-    enqueue(db, "a", 2)
+    enqueue(conn, "a", 2)
     outsider.execute("BEGIN")
     forge(outsider, scope, delta)
     with pytest.raises(errors.IntegrityConstraintViolation, match="only be set by the triggers"):
         outsider.execute("SELECT tenantfair_fold()")
     outsider.execute("ROLLBACK")
-    assert counts(db) == {"a": 2}
+    assert counts(conn) == {"a": 2}
 
 
-def test_a_role_that_may_only_insert_moves_no_count_by_such_settings(db: Session, outsider: Session) -> None:
-    db.execute("GRANT INSERT ON tenantfair_run TO tf_outsider")
+def test_a_role_that_may_only_insert_moves_no_count_by_such_settings(
+    conn: Session, outsider: Session
+) -> None:
+    conn.execute("GRANT INSERT ON tenantfair_run TO tf_outsider")
     outsider.execute("BEGIN")
     enqueue(outsider, "a")
     forge(outsider, "a", 5)
     with pytest.raises(errors.IntegrityConstraintViolation, match="only be set by the triggers"):
         outsider.execute("COMMIT")
-    assert counts(db) == {}
+    assert counts(conn) == {}
 
 
 # For what ours call with any type, or with operands of two types: a form that fits exactly is preferred.
@@ -207,11 +213,11 @@ OVERLOADS: list[tuple[LiteralString, LiteralString]] = [
 
 
 def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
-    db: Session, outsider: Session
+    conn: Session, outsider: Session
 ) -> None:
-    schema = db.execute("SELECT current_schema()").fetchone()[0]
+    schema = conn.execute("SELECT current_schema()").fetchone()[0]
     script(
-        db,
+        conn,
         f"GRANT CREATE ON SCHEMA {schema} TO tf_outsider",
         "GRANT SELECT, INSERT, UPDATE ON tenantfair_run, tenantfair_partition, tenantfair_policy"
         " TO tf_outsider",
@@ -255,15 +261,15 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
             f"{FINISH_ALL} WHERE scope_key = 'b'",
         )
 
-        assert db.execute("SELECT DISTINCT who FROM seen WHERE who <> 'tf_outsider'").fetchall() == []
-        assert counts(db) == {"a": 1, "b": 0, "c": 3, "d": 1}
+        assert conn.execute("SELECT DISTINCT who FROM seen WHERE who <> 'tf_outsider'").fetchall() == []
+        assert counts(conn) == {"a": 1, "b": 0, "c": 3, "d": 1}
     finally:
-        script(db, "DROP TABLE seen", "DROP OWNED BY tf_outsider")
+        script(conn, "DROP TABLE seen", "DROP OWNED BY tf_outsider")
 
 
-def test_direct_write_from_a_trigger_of_the_host_is_refused(db: Session) -> None:
-    enqueue(db, "a", 2)
-    db.execute("""
+def test_direct_write_from_a_trigger_of_the_host_is_refused(conn: Session) -> None:
+    enqueue(conn, "a", 2)
+    conn.execute("""
         CREATE TABLE host_note (n integer);
         CREATE FUNCTION host_note_written() RETURNS trigger LANGUAGE plpgsql AS $$
         BEGIN
@@ -276,10 +282,10 @@ def test_direct_write_from_a_trigger_of_the_host_is_refused(db: Session) -> None
     """)
     try:
         with pytest.raises(errors.IntegrityConstraintViolation):
-            db.execute("INSERT INTO host_note VALUES (1)")
-        assert counts(db) == {"a": 2}
+            conn.execute("INSERT INTO host_note VALUES (1)")
+        assert counts(conn) == {"a": 2}
     finally:
-        script(db, "DROP TABLE host_note", "DROP FUNCTION host_note_written()")
+        script(conn, "DROP TABLE host_note", "DROP FUNCTION host_note_written()")
 
 
 @pytest.mark.parametrize(
@@ -290,12 +296,12 @@ def test_direct_write_from_a_trigger_of_the_host_is_refused(db: Session) -> None
         ("scope_key = 'b'", errors.IntegrityConstraintViolation),
     ],
 )
-def test_scope_and_position_are_for_life(db: Session, change: str, error: type[Exception]) -> None:
-    enqueue(db, "a")
-    before = positions(db)
+def test_scope_and_position_are_for_life(conn: Session, change: str, error: type[Exception]) -> None:
+    enqueue(conn, "a")
+    before = positions(conn)
     with pytest.raises(error):
-        db.execute(f"UPDATE tenantfair_schedule SET {change}")
-    assert positions(db) == before
+        conn.execute(f"UPDATE tenantfair_schedule SET {change}")
+    assert positions(conn) == before
 
 
 @pytest.mark.parametrize(
@@ -308,55 +314,55 @@ def test_scope_and_position_are_for_life(db: Session, change: str, error: type[E
         ("(scope_key, ring_position) OVERRIDING SYSTEM VALUE VALUES ('unknown', -1)", errors.CheckViolation),
     ],
 )
-def test_places_cannot_be_made_by_hand(db: Session, values: str, error: type[Exception]) -> None:
-    enqueue(db, "a")
+def test_places_cannot_be_made_by_hand(conn: Session, values: str, error: type[Exception]) -> None:
+    enqueue(conn, "a")
     with pytest.raises(error):
-        db.execute(f"INSERT INTO tenantfair_schedule {values}")
-    assert counts(db) == {"a": 1}
+        conn.execute(f"INSERT INTO tenantfair_schedule {values}")
+    assert counts(conn) == {"a": 1}
 
 
-def test_partition_cannot_be_renamed(db: Session) -> None:
-    enqueue(db, "a")
+def test_partition_cannot_be_renamed(conn: Session) -> None:
+    enqueue(conn, "a")
     with pytest.raises(errors.ForeignKeyViolation):
-        db.execute("UPDATE tenantfair_partition SET scope_key = 'b'")
+        conn.execute("UPDATE tenantfair_partition SET scope_key = 'b'")
 
 
-def test_partition_with_unfinished_runs_cannot_be_deleted(db: Session) -> None:
-    enqueue(db, "a")
+def test_partition_with_unfinished_runs_cannot_be_deleted(conn: Session) -> None:
+    enqueue(conn, "a")
     for table in ("partition", "schedule"):
         with pytest.raises(errors.ForeignKeyViolation):
-            db.execute(f"DELETE FROM tenantfair_{table}")
-    assert counts(db) == {"a": 1}
-    assert_exact(db)
+            conn.execute(f"DELETE FROM tenantfair_{table}")
+    assert counts(conn) == {"a": 1}
+    assert_exact(conn)
 
 
-def test_idle_partition_takes_its_place_with_it_and_returns_behind_the_others(db: Session) -> None:
-    enqueue(db, "a")
-    enqueue(db, "b")
-    db.execute(FINISH_ALL)
-    before = positions(db)
+def test_idle_partition_takes_its_place_with_it_and_returns_behind_the_others(conn: Session) -> None:
+    enqueue(conn, "a")
+    enqueue(conn, "b")
+    conn.execute(FINISH_ALL)
+    before = positions(conn)
     with pytest.raises(errors.IntegrityConstraintViolation):
-        db.execute("DELETE FROM tenantfair_schedule")
-    db.execute("DELETE FROM tenantfair_partition WHERE scope_key = 'a'")
-    assert positions(db) == {"b": before["b"]}
-    enqueue(db, "a")
-    assert positions(db)["a"] > before["b"]
-    assert_exact(db)
+        conn.execute("DELETE FROM tenantfair_schedule")
+    conn.execute("DELETE FROM tenantfair_partition WHERE scope_key = 'a'")
+    assert positions(conn) == {"b": before["b"]}
+    enqueue(conn, "a")
+    assert positions(conn)["a"] > before["b"]
+    assert_exact(conn)
 
 
-def test_place_of_a_deleted_scope_is_given_to_nobody_else(db: Session) -> None:
-    enqueue(db, "a")
-    db.execute(FINISH_ALL)
-    before = positions(db)["a"]
-    db.execute("DELETE FROM tenantfair_partition")
-    enqueue(db, "b")
-    assert positions(db)["b"] > before
+def test_place_of_a_deleted_scope_is_given_to_nobody_else(conn: Session) -> None:
+    enqueue(conn, "a")
+    conn.execute(FINISH_ALL)
+    before = positions(conn)["a"]
+    conn.execute("DELETE FROM tenantfair_partition")
+    enqueue(conn, "b")
+    assert positions(conn)["b"] > before
 
 
-def test_partition_deleted_after_an_enqueue_in_the_same_transaction_returns_at_commit(db: Session) -> None:
-    db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a')")
-    db.execute("BEGIN")
-    enqueue(db, "a")
-    script(db, "DELETE FROM tenantfair_partition", "COMMIT")
-    assert counts(db) == {"a": 1}
-    assert_exact(db)
+def test_partition_deleted_after_an_enqueue_in_the_same_transaction_returns_at_commit(conn: Session) -> None:
+    conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a')")
+    conn.execute("BEGIN")
+    enqueue(conn, "a")
+    script(conn, "DELETE FROM tenantfair_partition", "COMMIT")
+    assert counts(conn) == {"a": 1}
+    assert_exact(conn)

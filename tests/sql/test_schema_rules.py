@@ -104,7 +104,7 @@ SCHEDULE_RULES = {"tenantfair_schedule_position", "tenantfair_schedule_count"}
 
 
 @pytest.fixture
-def db(transactional_db: None) -> Iterator[Session]:
+def conn(transactional_db: None) -> Iterator[Session]:
     with sessions() as another:
         yield another()
 
@@ -115,8 +115,8 @@ def broken(rules: dict[str, list]) -> list:
     ]
 
 
-def test_every_check_constraint_has_a_test_here(db: Session) -> None:
-    found = db.execute(
+def test_every_check_constraint_has_a_test_here(conn: Session) -> None:
+    found = conn.execute(
         "SELECT conname FROM pg_constraint WHERE contype = 'c' AND conname LIKE 'tenantfair\\_%'"
     ).fetchall()
     # The two functions name the rules of their tables; a trigger checks a new scope key.
@@ -128,7 +128,7 @@ def test_every_check_constraint_has_a_test_here(db: Session) -> None:
         "tenantfair_periodictask_every_check",
     }
     for table, rules in (("run", RUN_RULES), ("policy", POLICY_RULES)):
-        (source,) = db.execute(
+        (source,) = conn.execute(
             f"SELECT prosrc FROM pg_proc WHERE proname = 'tenantfair_{table}_shape'"
         ).fetchone()
         named = set(re.findall(rf"'(tenantfair_{table}_\w+)'", source))
@@ -146,32 +146,32 @@ def test_fresh_domain_has_one_pristine_policy_row() -> None:
 
 
 @pytest.mark.parametrize(("rule", "wrong"), broken(POLICY_RULES))
-def test_policy_rules(db: Session, rule: str, wrong: dict[str, str]) -> None:
+def test_policy_rules(conn: Session, rule: str, wrong: dict[str, str]) -> None:
     """By UPDATE of the row, and by INSERT in its place."""
-    before = db.execute("SELECT * FROM tenantfair_policy").fetchall()
+    before = conn.execute("SELECT * FROM tenantfair_policy").fetchall()
     changes = ", ".join(f"{column} = {value}" for column, value in wrong.items())
     with pytest.raises(errors.CheckViolation) as caught:
-        db.execute(f"UPDATE tenantfair_policy SET {changes}")
+        conn.execute(f"UPDATE tenantfair_policy SET {changes}")
     assert caught.value.diag.constraint_name == rule
     values = {"id": "1"} | wrong
-    db.execute("BEGIN")
-    db.execute("DELETE FROM tenantfair_policy")
+    conn.execute("BEGIN")
+    conn.execute("DELETE FROM tenantfair_policy")
     with pytest.raises(errors.CheckViolation):
-        db.execute(
+        conn.execute(
             f"INSERT INTO tenantfair_policy ({', '.join(values)}) VALUES ({', '.join(values.values())})"
         )
-    db.execute("ROLLBACK")
-    assert db.execute("SELECT * FROM tenantfair_policy").fetchall() == before
+    conn.execute("ROLLBACK")
+    assert conn.execute("SELECT * FROM tenantfair_policy").fetchall() == before
 
 
-def test_policy_is_pristine_or_initialised_whole(db: Session) -> None:
+def test_policy_is_pristine_or_initialised_whole(conn: Session) -> None:
     """All combinations, so that no null slips through a comparison."""
     accepted = set()
     for cap, version, at in itertools.product(
         ("NULL", "0", "1", "2147483647"), ("0", "1"), ("NULL", "now()")
     ):
         try:
-            db.execute(
+            conn.execute(
                 f"UPDATE tenantfair_policy"
                 f" SET max_active = {cap}, policy_version = {version}, initialized_at = {at}"
             )
@@ -182,21 +182,21 @@ def test_policy_is_pristine_or_initialised_whole(db: Session) -> None:
 
 
 @pytest.mark.parametrize("column", ["max_active", "configured_max_active", "lease_seconds", "scan_budget"])
-def test_policy_integers_have_an_upper_end(db: Session, column: str) -> None:
+def test_policy_integers_have_an_upper_end(conn: Session, column: str) -> None:
     with pytest.raises((errors.NumericValueOutOfRange, errors.CheckViolation)):
-        db.execute(f"UPDATE tenantfair_policy SET {column} = {HUGE}")
+        conn.execute(f"UPDATE tenantfair_policy SET {column} = {HUGE}")
 
 
 @pytest.mark.parametrize(("rule", "wrong"), broken(PARTITION_RULES))
-def test_partition_rules(db: Session, rule: str, wrong: dict[str, str]) -> None:
+def test_partition_rules(conn: Session, rule: str, wrong: dict[str, str]) -> None:
     with pytest.raises(errors.CheckViolation) as caught:
-        db.execute(
+        conn.execute(
             f"INSERT INTO tenantfair_partition (scope_key, {', '.join(wrong)})"
             f" VALUES ('a', {', '.join(wrong.values())})"
         )
     assert caught.value.diag.constraint_name == rule
-    assert db.execute("SELECT count(*) FROM tenantfair_partition").fetchone() == (0,)
-    assert db.execute("SELECT count(*) FROM tenantfair_schedule").fetchone() == (0,)
+    assert conn.execute("SELECT count(*) FROM tenantfair_partition").fetchone() == (0,)
+    assert conn.execute("SELECT count(*) FROM tenantfair_schedule").fetchone() == (0,)
 
 
 @pytest.mark.parametrize(
@@ -207,19 +207,19 @@ def test_partition_rules(db: Session, rule: str, wrong: dict[str, str]) -> None:
         for state, wrong in wrongs
     ],
 )
-def test_run_rules(db: Session, rule: str, state: str, wrong: dict[str, str]) -> None:
+def test_run_rules(conn: Session, rule: str, state: str, wrong: dict[str, str]) -> None:
     """By INSERT of the wrong row, and by UPDATE of a right one."""
     with pytest.raises(errors.CheckViolation) as caught:
-        insert_run(db, "a", state, **wrong)
+        insert_run(conn, "a", state, **wrong)
     assert caught.value.diag.constraint_name == rule
-    run = insert_run(db, "a", state)
+    run = insert_run(conn, "a", state)
     changes = ", ".join(f"{column} = {value}" for column, value in wrong.items())
     with pytest.raises(errors.CheckViolation) as caught:
-        db.execute(f"UPDATE tenantfair_run SET {changes} WHERE id = %s", [run])
+        conn.execute(f"UPDATE tenantfair_run SET {changes} WHERE id = %s", [run])
     assert caught.value.diag.constraint_name == rule
 
 
-def test_run_has_a_known_shape_or_is_refused(db: Session) -> None:
+def test_run_has_a_known_shape_or_is_refused(conn: Session) -> None:
     """All combinations of status and nulls against the rule as the documentation words it."""
     optional = {
         "wake_at": "now()",
@@ -237,7 +237,7 @@ def test_run_has_a_known_shape_or_is_refused(db: Session) -> None:
             "status": f"'{status}'"
         }
         try:
-            insert_run(db, "a", "waiting", **values)
+            insert_run(conn, "a", "waiting", **values)
             accepted = True
         except errors.CheckViolation:
             accepted = False
@@ -260,13 +260,13 @@ def shape_is_right(status: str, has: dict[str, bool]) -> bool:
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_every_state_is_accepted(db: Session, state: str) -> None:
-    insert_run(db, "a", state)
+def test_every_state_is_accepted(conn: Session, state: str) -> None:
+    insert_run(conn, "a", state)
 
 
 @pytest.mark.parametrize("wake_at", ["'0001-01-01 00:00+00'", "'9999-12-31 23:59:59.999999+00'"])
-def test_ends_of_the_calendar_can_be_read_back(db: Session, wake_at: str) -> None:
-    run = insert_run(db, "a", "queued", wake_at=wake_at)
+def test_ends_of_the_calendar_can_be_read_back(conn: Session, wake_at: str) -> None:
+    run = insert_run(conn, "a", "queued", wake_at=wake_at)
     assert Run.objects.get(pk=run).wake_at.year in (1, 9999)
 
 
@@ -286,30 +286,30 @@ def test_orm_meets_the_same_rules() -> None:
     assert not Partition.objects.exists()
 
 
-def test_tenantless_run_has_the_empty_scope_key(db: Session) -> None:
-    insert_run(db, None)
-    insert_run(db, "a")
-    assert db.execute("SELECT tenant_id, scope_key FROM tenantfair_run ORDER BY id").fetchall() == [
+def test_tenantless_run_has_the_empty_scope_key(conn: Session) -> None:
+    insert_run(conn, None)
+    insert_run(conn, "a")
+    assert conn.execute("SELECT tenant_id, scope_key FROM tenantfair_run ORDER BY id").fetchall() == [
         (None, ""),
         ("a", "a"),
     ]
 
 
-def test_ring_index_holds_exactly_the_scopes_with_unfinished_runs(db: Session) -> None:
+def test_ring_index_holds_exactly_the_scopes_with_unfinished_runs(conn: Session) -> None:
     for tenant, state in (("a", "queued"), ("b", "completed"), ("c", "waiting")):
-        db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES (%s)", [tenant])
-        insert_run(db, tenant, state)
-    (predicate,) = db.execute(
+        conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES (%s)", [tenant])
+        insert_run(conn, tenant, state)
+    (predicate,) = conn.execute(
         "SELECT pg_get_expr(indpred, indrelid) FROM pg_index"
         " WHERE indexrelid = 'tenantfair_schedule_ring'::regclass"
     ).fetchone()
-    indexed = db.execute(
+    indexed = conn.execute(
         f"SELECT scope_key, unfinished_count FROM tenantfair_schedule WHERE {predicate} ORDER BY 1"
     )
     assert indexed.fetchall() == [("a", 1), ("c", 1)]
 
 
-def test_each_run_is_in_exactly_one_index_of_its_scope(db: Session) -> None:
+def test_each_run_is_in_exactly_one_index_of_its_scope(conn: Session) -> None:
     """Disjoint partial indexes: every further one would cost an entry per claim."""
     expected = dict.fromkeys(STATES, "history") | {
         "queued": "queued",
@@ -319,17 +319,17 @@ def test_each_run_is_in_exactly_one_index_of_its_scope(db: Session) -> None:
         "waiting": "waiting",
         "poisoned": "poisoned",
     }
-    predicates = db.execute(r"""
+    predicates = conn.execute(r"""
         SELECT substr(relname, length('tenantfair_run_') + 1), pg_get_expr(indpred, indrelid)
         FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
         WHERE indrelid = 'tenantfair_run'::regclass AND pg_get_indexdef(indexrelid, 1, true) = 'scope_key'
     """).fetchall()
-    runs = {state: insert_run(db, "a", state) for state in STATES}
+    runs = {state: insert_run(conn, "a", state) for state in STATES}
     found = {
         state: {
             name
             for name, holds in predicates
-            if db.execute(f"SELECT {holds} FROM tenantfair_run WHERE id = %s", [run]).fetchone()[0]
+            if conn.execute(f"SELECT {holds} FROM tenantfair_run WHERE id = %s", [run]).fetchone()[0]
         }
         for state, run in runs.items()
     }

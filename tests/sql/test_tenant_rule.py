@@ -38,7 +38,7 @@ RIGHT_TENANTS = [
 
 
 @pytest.fixture
-def db(transactional_db: None) -> Iterator[Session]:
+def conn(transactional_db: None) -> Iterator[Session]:
     with sessions() as another:
         yield another()
 
@@ -46,31 +46,31 @@ def db(transactional_db: None) -> Iterator[Session]:
 @pytest.mark.parametrize("tenant", WRONG_TENANTS, ids=ascii)
 @pytest.mark.parametrize("state", ["queued", "claimed", "completed"])
 def test_malformed_tenant_is_refused_by_python_and_by_the_database(
-    db: Session, tenant: str, state: str
+    conn: Session, tenant: str, state: str
 ) -> None:
     with pytest.raises(InvalidTenant):
         validate_tenant(tenant)
     with pytest.raises(errors.CheckViolation) as caught:
-        insert_run(db, tenant, state)
+        insert_run(conn, tenant, state)
     assert caught.value.diag.constraint_name == "tenantfair_run_tenant"
     if tenant:
         with pytest.raises(errors.CheckViolation):
-            db.execute("INSERT INTO tenantfair_partition (scope_key) VALUES (%s)", [tenant])
-    assert db.execute("SELECT count(*) FROM tenantfair_run").fetchone() == (0,)
+            conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES (%s)", [tenant])
+    assert conn.execute("SELECT count(*) FROM tenantfair_run").fetchone() == (0,)
 
 
 @pytest.mark.parametrize("tenant", RIGHT_TENANTS, ids=ascii)
-def test_well_formed_tenant_is_accepted_by_both(db: Session, tenant: str) -> None:
+def test_well_formed_tenant_is_accepted_by_both(conn: Session, tenant: str) -> None:
     assert validate_tenant(tenant) == tenant
-    insert_run(db, tenant)
-    assert db.execute("SELECT scope_key FROM tenantfair_partition").fetchall() == [(tenant,)]
+    insert_run(conn, tenant)
+    assert conn.execute("SELECT scope_key FROM tenantfair_partition").fetchall() == [(tenant,)]
 
 
-def test_python_and_the_database_draw_the_same_line(db: Session) -> None:
+def test_python_and_the_database_draw_the_same_line(conn: Session) -> None:
     """Each character at the start, inside and at the end of a tenant id."""
     assigned = [chr(code) for code in range(1, 0x3100) if unicodedata.category(chr(code)) != "Cn"]
     tenants = [tenant for char in assigned for tenant in (char, f"{char}a", f"a{char}b", f"a{char}")]
-    accepted = db.execute(
+    accepted = conn.execute(
         "SELECT tenant FROM unnest(%s::text[]) AS given (tenant)"
         " WHERE tenantfair_tenant_is_well_formed(tenant)",
         [tenants],
@@ -86,8 +86,8 @@ def is_valid(tenant: str) -> bool:
     return True
 
 
-def test_text_that_postgresql_cannot_hold_is_refused(db: Session) -> None:
+def test_text_that_postgresql_cannot_hold_is_refused(conn: Session) -> None:
     with pytest.raises(InvalidTenant):
         validate_tenant("a\x00b")
     with pytest.raises(psycopg.DataError):
-        insert_run(db, "a\x00b")
+        insert_run(conn, "a\x00b")

@@ -1,4 +1,4 @@
-"""A bench for the claim function: rows in every state, raw calls at chosen times, other sessions.
+"""A domain for the claim function: rows in every state, raw calls at chosen times, other sessions.
 
 Everything speaks plain SQL over connections of its own, so a lock held by "somebody else" is held by somebody
 else. Times are seconds relative to `NOW`, the time that a call is told it is.
@@ -114,7 +114,7 @@ class Claimed:
         return {reason: n for reason, n in self.call.denials.items() if n}
 
 
-class Bench:
+class ClaimDomain:
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
         self.db = self.session()
@@ -333,7 +333,7 @@ class Bench:
     # A claim that stops on its way
 
     def replace(self, *definitions: str) -> None:
-        """Install altered functions (see `tests.support.db.markers`) until the bench is cleared."""
+        """Install altered functions (see `tests.support.db.markers`) until the domain is cleared."""
         self.db.execute(_BARRIER)
         self.db.execute(_TELLING)
         self._stack.enter_context(markers.replaced(self.db, *definitions))
@@ -355,8 +355,8 @@ class Bench:
 class Gate:
     """Closed from the start: whoever calls `tests_barrier()` stops there until it is opened."""
 
-    def __init__(self, bench: Bench) -> None:
-        self._session = bench.session()
+    def __init__(self, claim_domain: ClaimDomain) -> None:
+        self._session = claim_domain.session()
         self._session.execute("SELECT pg_advisory_lock(7302)")
 
     def await_arrival(self) -> None:
@@ -382,10 +382,10 @@ def clear(session: Session) -> None:
 
 
 @contextmanager
-def bench() -> Iterator[Bench]:
+def open_claim_domain() -> Iterator[ClaimDomain]:
     """Yield an empty domain in mode tenant_fair with a cap of 10, and clear it afterwards."""
     with ExitStack() as stack:
-        found = Bench(stack)
+        found = ClaimDomain(stack)
         clear(found.db)
         found.policy()
         yield found

@@ -81,7 +81,7 @@ def logging_that_raises(name: str) -> Iterator[None]:
         logging.getLogger(name).removeFilter(spoil)
 
 
-class Bench:
+class DispatcherRig:
     """A dispatcher with `threads` threads whose launches the test sees, and ends, one by one."""
 
     def __init__(
@@ -144,7 +144,7 @@ class Bench:
     def until_launched(self, count: int) -> None:
         until(lambda: len(self.launched) >= count, f"{count} leases are launched")
 
-    def __enter__(self) -> Bench:
+    def __enter__(self) -> DispatcherRig:
         claim_observed.connect(self._observe)
         self._ended = in_django_thread(self.dispatcher.run)
         return self

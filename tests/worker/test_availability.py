@@ -23,7 +23,7 @@ DISK_FULL = "DO $$ BEGIN RAISE disk_full; END $$"
 
 
 @pytest.fixture(autouse=True)
-def domain(caplog):
+def policy_and_info_logs(caplog):
     caplog.set_level("INFO", "tenantfair.worker")
     policy_in_force()
     worker_tasks.STARTS.clear()

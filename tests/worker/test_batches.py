@@ -22,13 +22,13 @@ from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.sessions import WorkerConnections
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import NEVER, Bench, until
+from tests.support.worker_parts import NEVER, DispatcherRig, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture(autouse=True)
-def domain() -> None:
+def default_policy() -> None:
     policy_in_force()
 
 
@@ -207,14 +207,14 @@ def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
     for _ in range(4):
         run_in("queued")
 
-    with Bench(threads=2) as bench:
-        bench.until_launched(2)
-        bench.exit_one()
-        bench.until_launched(3)
-        bench.exit_one()
-        bench.until_launched(4)
+    with DispatcherRig(threads=2) as rig:
+        rig.until_launched(2)
+        rig.exit_one()
+        rig.until_launched(3)
+        rig.exit_one()
+        rig.until_launched(4)
 
-    assert bench.demands == [2, 1, 1]
+    assert rig.demands == [2, 1, 1]
     assert asking.times == 1
 
 
@@ -223,14 +223,14 @@ def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.
     asking = Asking(monkeypatch)
     run_in("queued")
 
-    with Bench(threads=2) as bench:
-        bench.until_launched(1)
-        bench.until_polled()
-        called = len(bench.demands)
-        bench.dispatcher.request()
+    with DispatcherRig(threads=2) as rig:
+        rig.until_launched(1)
+        rig.until_polled()
+        called = len(rig.demands)
+        rig.dispatcher.request()
         until(lambda: asking.times == 2, "a further poll asks")
 
-    assert len(bench.demands) == called
+    assert len(rig.demands) == called
 
 
 def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -239,10 +239,10 @@ def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch)
     for _ in range(2):
         run_in("queued")
 
-    with Bench(threads=1) as bench:
-        bench.until_polled()
-        bench.exit_one()
-        bench.until_launched(2)
+    with DispatcherRig(threads=1) as rig:
+        rig.until_polled()
+        rig.exit_one()
+        rig.until_launched(2)
 
     assert asking.times == 2
 
@@ -256,16 +256,16 @@ def test_threads_whose_outcome_is_being_stored_are_claimed_for_together(
         run_in("queued")
     soon = [0]
 
-    with Bench(threads=2, soon=lambda: soon[0]) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=2, soon=lambda: soon[0]) as rig:
+        rig.until_polled()
         soon[0] = 1
-        bench.exit_one()
-        with bench.dispatcher._changed:  # in one step, as holdings do it
+        rig.exit_one()
+        with rig.dispatcher._changed:  # in one step, as holdings do it
             soon[0] = 0
-            bench.exit_one()
-        bench.until_launched(4)
+            rig.exit_one()
+        rig.until_launched(4)
 
-    assert bench.demands == [2, 2]
+    assert rig.demands == [2, 2]
 
 
 def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -275,12 +275,12 @@ def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None
         run_in("queued")
     soon = [0]
 
-    with Bench(threads=2, soon=lambda: soon[0]) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=2, soon=lambda: soon[0]) as rig:
+        rig.until_polled()
         soon[0] = 1
-        bench.exit_one()
+        rig.exit_one()
 
-    assert bench.demands == [2]
+    assert rig.demands == [2]
 
 
 def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -290,13 +290,13 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
 
     with ExitStack() as somebody_elses_turn:
         somebody_elses_turn.enter_context(calls._turns["default"])
-        with Bench(threads=1) as bench:
+        with DispatcherRig(threads=1) as rig:
             until(metrics.snapshot, "a poll begins")
-            assert (asking.times, bench.demands) == (0, [])
+            assert (asking.times, rig.demands) == (0, [])
             somebody_elses_turn.close()
-            bench.until_launched(1)
+            rig.until_launched(1)
 
-    assert (asking.times, bench.demands) == (1, [1])
+    assert (asking.times, rig.demands) == (1, [1])
 
 
 def holding() -> HeldLease:

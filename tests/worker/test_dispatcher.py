@@ -20,7 +20,7 @@ from tenantfair.worker.calls import Calls
 from tests.support.db.rows import Session, sessions
 from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force, run_in
-from tests.support.worker_parts import NEVER, Bench, logging_that_raises, until
+from tests.support.worker_parts import NEVER, DispatcherRig, logging_that_raises, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -76,27 +76,27 @@ def test_full_threads_claim_nothing_and_a_freed_one_claims_at_once() -> None:
     for _ in range(4):
         run_in("queued")
 
-    with Bench(threads=2) as bench:
-        bench.until_launched(2)
-        bench.dispatcher.request()
-        bench.exit_one()
-        bench.until_launched(3)
+    with DispatcherRig(threads=2) as rig:
+        rig.until_launched(2)
+        rig.dispatcher.request()
+        rig.exit_one()
+        rig.until_launched(3)
 
-    assert bench.demands == [2, 1]
+    assert rig.demands == [2, 1]
 
 
 def test_any_number_of_requests_during_a_poll_are_one_more_poll(other: Session, observer: Session) -> None:
     other.execute("BEGIN")
     other.execute("LOCK TABLE tenantfair_run IN ACCESS EXCLUSIVE MODE")
 
-    with Bench(threads=1) as bench:
+    with DispatcherRig(threads=1) as rig:
         until_someone_waits_for(other, observer)
         for _ in range(200):
-            bench.dispatcher.request()
+            rig.dispatcher.request()
         other.execute("ROLLBACK")
         until(lambda: events("idle") == 2, "the poll in flight and one more have ended")
         # Had there been more of them, they would all come before what this asks for.
-        bench.dispatcher.request()
+        rig.dispatcher.request()
         until(lambda: events("idle") >= 3, "a further request is a further poll")
 
     assert events("poll") == 3
@@ -107,32 +107,32 @@ def test_the_preference_alternates_with_successful_claims_of_one(other: Session)
         run_in("ready")
         run_in("claimed")
 
-    with Bench(threads=1) as bench:
-        bench.until_launched(1)
-        bench.exit_one()
-        bench.until_launched(2)
+    with DispatcherRig(threads=1) as rig:
+        rig.until_launched(1)
+        rig.exit_one()
+        rig.until_launched(2)
         # Neither a refusal nor a claim of two moves it on.
         hold_policy(other)
-        bench.exit_one()
-        until(lambda: "lock_contention" in bench.results, "a claim is refused")
+        rig.exit_one()
+        until(lambda: "lock_contention" in rig.results, "a claim is refused")
         other.execute("ROLLBACK")
-        bench.until_launched(3)
-        bench.threads = 3
-        bench.dispatcher.request()
-        bench.until_launched(5)
-        bench.live.clear()
-        bench.threads = 1
-        bench.dispatcher.request()
-        bench.until_launched(6)
+        rig.until_launched(3)
+        rig.threads = 3
+        rig.dispatcher.request()
+        rig.until_launched(5)
+        rig.live.clear()
+        rig.threads = 1
+        rig.dispatcher.request()
+        rig.until_launched(6)
 
-    assert [lease.work_class for lease in bench.launched[:3]] == [
+    assert [lease.work_class for lease in rig.launched[:3]] == [
         "admitted_ready",
         "expired",
         "admitted_ready",
     ]
-    assert sorted(lease.work_class for lease in bench.launched[3:5]) == ["admitted_ready", "expired"]
-    assert bench.demands[-2:] == [2, 1]
-    assert bench.launched[5].work_class == "expired"
+    assert sorted(lease.work_class for lease in rig.launched[3:5]) == ["admitted_ready", "expired"]
+    assert rig.demands[-2:] == [2, 1]
+    assert rig.launched[5].work_class == "expired"
 
 
 def test_the_preference_alternates_through_walks_as_well() -> None:
@@ -143,19 +143,19 @@ def test_the_preference_alternates_through_walks_as_well() -> None:
         run_in("ready", tenant_id="last")
         run_in("claimed", tenant_id="last")
 
-    with Bench(threads=1) as bench:
-        bench.until_launched(1)
-        bench.exit_one()
-        bench.until_launched(2)
-        bench.exit_one()
-        bench.until_launched(3)
+    with DispatcherRig(threads=1) as rig:
+        rig.until_launched(1)
+        rig.exit_one()
+        rig.until_launched(2)
+        rig.exit_one()
+        rig.until_launched(3)
 
-    assert [lease.work_class for lease in bench.launched] == ["admitted_ready", "expired", "admitted_ready"]
+    assert [lease.work_class for lease in rig.launched] == ["admitted_ready", "expired", "admitted_ready"]
 
 
 def test_contention_is_waited_out_and_requests_do_not_shorten_the_wait(clock: Clock) -> None:
     """At least 50 ms, then twice as long each time, up to the interval; the later half of each is jitter."""
-    dispatcher = Bench(threads=1, interval=1.0).dispatcher
+    dispatcher = DispatcherRig(threads=1, interval=1.0).dispatcher
 
     pauses = []
     for _ in range(12):
@@ -177,7 +177,7 @@ def test_claims_that_are_refused_for_more_than_5_s_are_an_error_once(
     clock: Clock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever the reason; a claim that succeeds in between begins the count again."""
-    bench = Bench(threads=1)
+    rig = DispatcherRig(threads=1)
     claim_due = claim.claim_due
 
     def refuse(*_: Any, **__: Any) -> ClaimBatch:
@@ -188,9 +188,9 @@ def test_claims_that_are_refused_for_more_than_5_s_are_an_error_once(
         monkeypatch.setattr(claim, "claim_due", refuse if refused else claim_due)
         caplog.clear()
         run_in("queued")
-        bench.live.clear()
-        bench.dispatcher._poll_safely()
-        assert bool(bench.live) is not refused
+        rig.live.clear()
+        rig.dispatcher._poll_safely()
+        assert bool(rig.live) is not refused
         return [
             record.getMessage()
             for record in caplog.records
@@ -210,14 +210,14 @@ def test_a_claim_refused_by_a_held_policy_row_is_made_again_once_it_is_free(othe
     run_in("queued")
     hold_policy(other)
 
-    with Bench(threads=1) as bench:
-        until(lambda: bench.results.count("lock_contention") == 2, "claims are refused")
+    with DispatcherRig(threads=1) as rig:
+        until(lambda: rig.results.count("lock_contention") == 2, "claims are refused")
         other.execute("ROLLBACK")
-        bench.until_launched(1)
+        rig.until_launched(1)
 
-    assert set(bench.results) == {"lock_contention", "ok"}
+    assert set(rig.results) == {"lock_contention", "ok"}
     contentions = metrics.snapshot()["tenantfair_claim_contentions_total", (("phase", "policy_cursor"),)]
-    assert contentions == bench.results.count("lock_contention")
+    assert contentions == rig.results.count("lock_contention")
 
 
 def test_poison_is_reported_and_its_thread_is_claimed_for_at_once() -> None:
@@ -226,20 +226,20 @@ def test_poison_is_reported_and_its_thread_is_claimed_for_at_once() -> None:
     run_in("queued", tenant_id="globex")
     reported = []
 
-    with Bench(
+    with DispatcherRig(
         threads=1, report=lambda event, **facts: reported.append((event, facts["run"].tenant_id))
-    ) as bench:
-        bench.until_launched(1)
+    ) as rig:
+        rig.until_launched(1)
 
     # The second claim goes on along the ring, and what it is granted takes the thread.
     assert reported == [("run_poisoned", "acme")]
-    assert [lease.tenant_id for lease in bench.launched] == ["globex"]
+    assert [lease.tenant_id for lease in rig.launched] == ["globex"]
 
 
 def test_a_launch_that_failed_is_followed_by_a_pause(clock: Clock) -> None:
     """The run went back with its thread, so a claim made at once would only bring it here again."""
     run_in("queued")
-    dispatcher = Bench(threads=1).dispatcher
+    dispatcher = DispatcherRig(threads=1).dispatcher
     dispatcher._launch = lambda leases, asked_at: 0
 
     dispatcher._poll_safely()
@@ -255,11 +255,11 @@ def test_an_unfilled_claim_is_followed_by_others_until_no_tenant_is_left() -> No
         run_in("waiting", tenant_id=f"idle {number}")
     run_in("queued", tenant_id="last")
 
-    with Bench(threads=2) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=2) as rig:
+        rig.until_polled()
 
-    assert [lease.tenant_id for lease in bench.launched] == ["last"]
-    assert (events("poll"), bench.results) == (1, ["ok"] * 3)
+    assert [lease.tenant_id for lease in rig.launched] == ["last"]
+    assert (events("poll"), rig.results) == (1, ["ok"] * 3)
 
 
 def test_tenants_with_only_scheduled_runs_cost_no_claim() -> None:
@@ -267,10 +267,10 @@ def test_tenants_with_only_scheduled_runs_cost_no_claim() -> None:
         run_in("scheduled", tenant_id=f"idle {number}")
     run_in("queued", tenant_id="last")
 
-    with Bench(threads=1) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=1) as rig:
+        rig.until_polled()
 
-    assert (len(bench.launched), bench.demands) == (1, [1])
+    assert (len(rig.launched), rig.demands) == (1, [1])
 
 
 def test_a_lost_wakeup_is_swept_logged_and_counted(other: Session, caplog: pytest.LogCaptureFixture) -> None:
@@ -278,10 +278,10 @@ def test_a_lost_wakeup_is_swept_logged_and_counted(other: Session, caplog: pytes
     other.execute("DELETE FROM tenantfair_nudge")
     assert not due_work_exists()
 
-    with Bench(threads=1) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=1) as rig:
+        rig.until_polled()
 
-    assert [lease.run_id for lease in bench.launched] == [run.run_id]
+    assert [lease.run_id for lease in rig.launched] == [run.run_id]
     assert [(record.levelname, record.event) for record in caplog.records] == [("WARNING", "wakeups_lost")]
     assert "secret" not in caplog.text
     assert metrics.snapshot()["tenantfair_lost_wakeups_total", ()] == 1
@@ -310,11 +310,11 @@ def test_a_poll_ends_when_locks_block_a_whole_lap(other: Session) -> None:
     other.execute("BEGIN")
     other.execute("SELECT FROM tenantfair_run FOR UPDATE")
 
-    with Bench(threads=2) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=2) as rig:
+        rig.until_polled()
 
-    assert bench.launched == []
-    assert 2 <= len(bench.demands) <= 3
+    assert rig.launched == []
+    assert 2 <= len(rig.demands) <= 3
 
 
 def test_nothing_that_could_be_granted_is_no_claim() -> None:
@@ -325,10 +325,10 @@ def test_nothing_that_could_be_granted_is_no_claim() -> None:
     run_in("queued", tenant_id="full")
     assert not due_work_exists()
 
-    with Bench(threads=2) as bench:
+    with DispatcherRig(threads=2) as rig:
         until(lambda: events("idle") == 1, "the poll ends")
 
-    assert bench.demands == []
+    assert rig.demands == []
 
 
 @pytest.mark.parametrize(
@@ -340,7 +340,7 @@ def test_no_pause_is_longer_than_the_interval(
     clock: Clock, monkeypatch: pytest.MonkeyPatch, error: Exception | None
 ) -> None:
     """However long the poll took, and however often it has failed."""
-    dispatcher = Bench(threads=1, interval=0.5).dispatcher
+    dispatcher = DispatcherRig(threads=1, interval=0.5).dispatcher
 
     def slow(**_: Any) -> None:
         clock.now += 3
@@ -354,7 +354,7 @@ def test_no_pause_is_longer_than_the_interval(
 
 
 def test_pauses_are_spread_over_the_whole_interval() -> None:
-    dispatcher = Bench(threads=1, interval=NEVER).dispatcher
+    dispatcher = DispatcherRig(threads=1, interval=NEVER).dispatcher
     pauses = set()
     for _ in range(200):
         before = time.monotonic()
@@ -371,14 +371,14 @@ def test_a_policy_that_was_flushed_is_synchronised_again() -> None:
     run_in("queued")
     Policy.objects.all().delete()
     Policy.objects.create()
-    bench = Bench(threads=1)
-    bench.dispatcher._prepare = policy_in_force
+    rig = DispatcherRig(threads=1)
+    rig.dispatcher._prepare = policy_in_force
 
-    with bench:
-        bench.until_launched(1)
+    with rig:
+        rig.until_launched(1)
 
-    assert bench.results[0] in {"not_initialized", "inactive_engine"}
-    assert bench.results[-1] == "ok"
+    assert rig.results[0] in {"not_initialized", "inactive_engine"}
+    assert rig.results[-1] == "ok"
 
 
 def test_a_domain_of_another_engine_is_fatal() -> None:
@@ -388,12 +388,12 @@ def test_a_domain_of_another_engine_is_fatal() -> None:
     def prepare() -> None:
         raise InactiveEngine("legacy")
 
-    bench = Bench(threads=1)
-    bench.dispatcher._prepare = prepare
-    with bench:
-        until(lambda: bench.dispatcher.stopping, "the dispatcher gives up")
+    rig = DispatcherRig(threads=1)
+    rig.dispatcher._prepare = prepare
+    with rig:
+        until(lambda: rig.dispatcher.stopping, "the dispatcher gives up")
 
-    assert isinstance(bench.dispatcher.fatal, InactiveEngine)
+    assert isinstance(rig.dispatcher.fatal, InactiveEngine)
     assert Run.objects.get().claim_token is None
 
 
@@ -404,11 +404,11 @@ def test_a_claim_function_that_answers_in_another_shape_is_fatal(monkeypatch: py
         return TenantFair().decode(Answer(["row_kind"], [("surprise",)]), demand=1)
 
     monkeypatch.setattr(claim, "claim_due", another_shape)
-    bench = Bench(threads=1)
-    with bench:
-        until(lambda: bench.dispatcher.stopping, "the dispatcher gives up")
+    rig = DispatcherRig(threads=1)
+    with rig:
+        until(lambda: rig.dispatcher.stopping, "the dispatcher gives up")
 
-    assert isinstance(bench.dispatcher.fatal, SchemaMismatch)
+    assert isinstance(rig.dispatcher.fatal, SchemaMismatch)
 
 
 @pytest.mark.parametrize("error", [RuntimeError("no token"), OperationalError("no session")], ids=repr)
@@ -425,10 +425,10 @@ def test_a_dispatcher_goes_on_after_any_error_and_whatever_logging_does(
         return claimed(demand, **options)
 
     monkeypatch.setattr(claim, "claim_due", fail_first)
-    with logging_that_raises("tenantfair.worker"), Bench(threads=1) as bench:
-        until(lambda: bench.launched or bench.ended, "the run is launched")
+    with logging_that_raises("tenantfair.worker"), DispatcherRig(threads=1) as rig:
+        until(lambda: rig.launched or rig.ended, "the run is launched")
 
-    assert len(bench.launched) == 1
+    assert len(rig.launched) == 1
 
 
 def test_poison_is_reported_and_others_launched_whatever_logging_does() -> None:
@@ -436,10 +436,10 @@ def test_poison_is_reported_and_others_launched_whatever_logging_does() -> None:
         run_in("queued", tenant_id=tenant, claim_attempts=5)
         run_in("queued", tenant_id=tenant)
 
-    with logging_that_raises("tenantfair.worker"), Bench(threads=4) as bench:
-        until(lambda: len(bench.launched) == 2 or bench.ended, "both are launched")
+    with logging_that_raises("tenantfair.worker"), DispatcherRig(threads=4) as rig:
+        until(lambda: len(rig.launched) == 2 or rig.ended, "both are launched")
 
-    assert [lease.tenant_id for lease in bench.launched] == ["acme", "globex"]
+    assert [lease.tenant_id for lease in rig.launched] == ["acme", "globex"]
 
 
 def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
@@ -447,23 +447,23 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
 ) -> None:
     run_in("queued")
     failures = []
-    bench = Bench(threads=1, interval=0.01)
+    rig = DispatcherRig(threads=1, interval=0.01)
 
     def fail(alias: str, **_: Any) -> bool:
-        failures.append(bench.dispatcher.beat)
+        failures.append(rig.dispatcher.beat)
         raise OperationalError("the database is away")
 
-    bench.dispatcher.beat = 0.0
+    rig.dispatcher.beat = 0.0
     with monkeypatch.context() as patch:
         for statement in ("sweep", "next_claim_in"):
             patch.setattr(claim, statement, lambda *_, **__: fail("default"))
-        bench.dispatcher._poll_safely()
-        bench.dispatcher.request()
-        with bench:
+        rig.dispatcher._poll_safely()
+        rig.dispatcher.request()
+        with rig:
             until(lambda: len(failures) > 3, "it has tried again and again")
     assert set(failures) == {0.0}
 
-    answered = Bench(threads=1).dispatcher
+    answered = DispatcherRig(threads=1).dispatcher
     answered.beat = 0.0
     answered._poll()
     assert answered.beat > 0.0
@@ -471,7 +471,7 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
 
 def test_full_threads_end_no_row_of_failures() -> None:
     """A poll that asked nothing is no answer: the health file must not become fresh by it."""
-    dispatcher = Bench(threads=0).dispatcher
+    dispatcher = DispatcherRig(threads=0).dispatcher
     dispatcher._back_off()
     dispatcher.beat = 0.0
 
@@ -483,7 +483,7 @@ def test_full_threads_end_no_row_of_failures() -> None:
 
 
 def test_a_refusal_is_an_answer() -> None:
-    dispatcher = Bench(threads=1).dispatcher
+    dispatcher = DispatcherRig(threads=1).dispatcher
     dispatcher.beat = 0.0
 
     dispatcher._refused(ClaimUnavailable("lock_contention", "policy_cursor"))

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture(autouse=True)
-def domain() -> None:
+def default_policy() -> None:
     policy_in_force()
 
 

@@ -9,7 +9,7 @@ from tenantfair import policy, runs
 from tenantfair.models import Run
 from tenantfair.worker import Worker, preflight
 from tests.support import tasks
-from tests.support.worker_parts import Bench, run_until_idle
+from tests.support.worker_parts import DispatcherRig, run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -50,14 +50,14 @@ def test_a_lone_tenant_borrows_all_threads_but_the_reserve(settings):
     for _ in range(6):
         enqueue()
 
-    with Bench(threads=5, reserve=2) as bench:
-        bench.until_polled()
-        assert len(bench.launched) == 3
+    with DispatcherRig(threads=5, reserve=2) as rig:
+        rig.until_polled()
+        assert len(rig.launched) == 3
         enqueue("b")
-        bench.dispatcher.request()
-        bench.until_launched(4)
+        rig.dispatcher.request()
+        rig.until_launched(4)
 
-    assert [lease.tenant_id for lease in bench.launched] == ["a", "a", "a", "b"]
+    assert [lease.tenant_id for lease in rig.launched] == ["a", "a", "a", "b"]
 
 
 def test_threads_beyond_max_tasks_count_towards_the_reserve(settings):
@@ -66,10 +66,10 @@ def test_threads_beyond_max_tasks_count_towards_the_reserve(settings):
     for _ in range(4):
         enqueue()
 
-    with Bench(threads=5, reserve=2, limit=3) as bench:
-        bench.until_polled()
+    with DispatcherRig(threads=5, reserve=2, limit=3) as rig:
+        rig.until_polled()
 
-    assert len(bench.launched) == 3
+    assert len(rig.launched) == 3
 
 
 def test_a_worker_with_a_reserve_runs_a_lone_tenant_on_the_other_threads(settings):

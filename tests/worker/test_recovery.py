@@ -23,7 +23,7 @@ LEASE = 600
 
 
 @pytest.fixture(autouse=True)
-def domain():
+def policy_with_test_lease():
     policy_in_force(lease_seconds=LEASE)
 
 

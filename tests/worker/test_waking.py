@@ -14,13 +14,13 @@ from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tests.support.tasks import echo
-from tests.support.worker_parts import NEVER, Bench, run_until_idle, running, until
+from tests.support.worker_parts import NEVER, DispatcherRig, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture(autouse=True)
-def domain():
+def policy_and_clean_metrics():
     policy.synchronize()
     metrics.reset()
     yield
@@ -62,8 +62,8 @@ def test_a_throttled_tenant_starts_at_each_token_with_few_polls():
     policy.configure("a", rate="10/s", burst=1)
     enqueue(4)
 
-    with Bench(threads=10) as bench:
-        bench.until_launched(4)
+    with DispatcherRig(threads=10) as rig:
+        rig.until_launched(4)
 
     # One for each token, and one more if a timer ends a moment early.
     assert events("poll") <= 8
@@ -72,8 +72,8 @@ def test_a_throttled_tenant_starts_at_each_token_with_few_polls():
 def test_a_scheduled_run_starts_when_it_is_due_with_few_polls():
     enqueue(run_after=timedelta(seconds=0.3))
 
-    with Bench(threads=1) as bench:
-        bench.until_launched(1)
+    with DispatcherRig(threads=1) as rig:
+        rig.until_launched(1)
 
     assert events("poll") <= 3
 
@@ -84,7 +84,7 @@ def test_a_scheduled_run_starts_when_it_is_due_with_few_polls():
 def test_work_that_is_held_back_sets_no_timer(hold):
     enqueue()
     hold()
-    dispatcher = Bench(threads=1).dispatcher
+    dispatcher = DispatcherRig(threads=1).dispatcher
 
     dispatcher._poll_safely()
 

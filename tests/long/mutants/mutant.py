@@ -55,13 +55,13 @@ class SqlFunction(Change):
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        from tests.support import claims as claim_support
+        from tests.support import claims
         from tests.support.db import markers
 
         shipped, body = manifest.functions()[self.target], self.changed_source()
         changed = shipped._replace(body=body, definition=shipped.definition.replace(shipped.body, body))
         with (
-            claim_support.connect() as session,
+            claims.connect() as session,
             markers.replaced(session, changed.definition),
             # A test that pauses this function installs its own copy, which it takes from the manifest.
             patch.dict(manifest.functions(), {self.target: changed}),

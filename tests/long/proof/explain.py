@@ -27,15 +27,15 @@ def name(seeds: range) -> str:
 def judge(seeds: range) -> Row:
     """Judge the states of each seed, and count them. The first disagreement ends the unit."""
     from tests.support.randomized.explain_check import check_explanations
-    from tests.support.randomized.model_check import model_bench
+    from tests.support.randomized.model_check import open_model_domain
 
     begun = time.monotonic()
     met: Counter[str] = Counter()
     note = ""
-    with model_bench() as bench:
+    with open_model_domain() as claim_domain:
         for seed in seeds:
             try:
-                met += check_explanations(bench, seed)
+                met += check_explanations(claim_domain, seed)
             except AssertionError as failure:
                 note = (
                     f"TENANTFAIR_EXPLAIN_SEED={seed}: {traceback.extract_tb(failure.__traceback__)[-1].line}"

@@ -31,15 +31,15 @@ def name(seeds: range, steps: int) -> str:
 
 def compare(unit: tuple[range, int]) -> Row:
     """Check each seed of one unit, and count the claims. The first difference ends the unit."""
-    from tests.support.randomized.model_check import check_history, model_bench
+    from tests.support.randomized.model_check import check_history, open_model_domain
 
     seeds, steps = unit
     begun = time.monotonic()
     claims, note = 0, ""
-    with model_bench() as bench:
+    with open_model_domain() as claim_domain:
         for seed in seeds:
             try:
-                claims += check_history(bench, seed, steps)["claims"]
+                claims += check_history(claim_domain, seed, steps)["claims"]
             except AssertionError as failure:
                 note = f"TENANTFAIR_MODEL_SEED={seed}: {traceback.extract_tb(failure.__traceback__)[-1].line}"
                 traceback.print_exception(failure)

@@ -14,10 +14,10 @@ from django.db import connection
 from psycopg.types.json import Jsonb
 
 from tenantfair.runs import Explanation, explaining
-from tests.support.claims import LEASE, Bench
+from tests.support.claims import LEASE, ClaimDomain
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.randomized.history import DEMANDS, MAX_ATTEMPTS, History
-from tests.support.randomized.trial_claims import Experiment
+from tests.support.randomized.trial_claims import TrialClaims
 
 STATES_PER_SEED = 20
 TICK = timedelta(microseconds=1)
@@ -31,17 +31,19 @@ _RUNS = """
 """
 
 
-def check_explanations(bench: Bench, seed: int) -> Counter[str]:
+def check_explanations(claim_domain: ClaimDomain, seed: int) -> Counter[str]:
     """Judge one explanation in each of `STATES_PER_SEED` states of the seed's history. Count the reasons."""
-    history = History(bench, seed)
+    history = History(claim_domain, seed)
     met: Counter[str] = Counter()
     with connection.cursor() as cursor:
         cursor.execute("SET synchronous_commit = off")
     try:
         history.begin()
-        bench.options(lease_recovery=history.chance.choice(("automatic", "automatic", "automatic", "manual")))
+        claim_domain.options(
+            lease_recovery=history.chance.choice(("automatic", "automatic", "automatic", "manual"))
+        )
         while met["states"] < STATES_PER_SEED:
-            if runs := bench.db.execute(_RUNS).fetchall():
+            if runs := claim_domain.db.execute(_RUNS).fetchall():
                 met.update(["states", *Trial(history, runs).judge()])
             step = history.chance.choices((_claim, History.write, History.wait), (2, 5, 1))[0]
             step(history)
@@ -49,11 +51,11 @@ def check_explanations(bench: Bench, seed: int) -> Counter[str]:
         failure.add_note("\n".join([f"TENANTFAIR_EXPLAIN_SEED={seed}", *history.log]))
         raise
     finally:
-        bench.db.execute("DELETE FROM tenantfair_workerstatus")
+        claim_domain.db.execute("DELETE FROM tenantfair_workerstatus")
         with connection.cursor() as cursor:
             cursor.execute("RESET synchronous_commit")
     if seed % 3 == 2:
-        bench.db.execute(
+        claim_domain.db.execute(
             "VACUUM tenantfair_run, tenantfair_partition, tenantfair_policy, tenantfair_schedule,"
             " tenantfair_nudge, tenantfair_alarm, tenantfair_pending, tenantfair_workerstatus"
         )
@@ -63,17 +65,17 @@ def check_explanations(bench: Bench, seed: int) -> Counter[str]:
 def _claim(history: History) -> None:
     request = history.request()
     history.log.append(f"claim {request}")
-    history.bench.claim(**request, now=history.now, attempts=MAX_ATTEMPTS, trace=False)
+    history.claim_domain.claim(**request, now=history.now, attempts=MAX_ATTEMPTS, trace=False)
 
 
-class Trial(Experiment):
+class Trial(TrialClaims):
     """One run of one state, its explanation, and a worker whose claims test it."""
 
     def __init__(self, history: History, runs: list[Any]) -> None:
-        self.history, self.bench, self.db, self.chance = (
+        self.history, self.claim_domain, self.db, self.chance = (
             history,
-            history.bench,
-            history.bench.db,
+            history.claim_domain,
+            history.claim_domain.db,
             history.chance,
         )
         self.now, self.runs = history.now, runs
@@ -208,11 +210,11 @@ class Trial(Experiment):
             self.lift_limits()
             for cap in (found.running, found.running + 1):
                 if found.limited_by == "queue":
-                    self.bench.options(queue_caps=Jsonb({run.queue_name: cap}))
+                    self.claim_domain.options(queue_caps=Jsonb({run.queue_name: cap}))
                 elif found.limited_by == "parent":
-                    self.bench.options(run.turn, max_active=cap)
+                    self.claim_domain.options(run.turn, max_active=cap)
                 else:
-                    self.bench.options(max_active=cap)
+                    self.claim_domain.options(max_active=cap)
                 assert self.starts() == (cap > found.running)
 
     def check_rate(self) -> None:

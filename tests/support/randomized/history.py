@@ -9,7 +9,7 @@ from typing import Any
 
 from psycopg.types.json import Jsonb
 
-from tests.support.claims import LEASE, Bench, clear
+from tests.support.claims import LEASE, ClaimDomain, clear
 
 QUEUES = ("default", "mail", "video")
 MAX_ATTEMPTS = 3
@@ -61,8 +61,8 @@ _UNADMITTED = _UNCLAIMED | {"tenant_admitted_at": None, "poisoned_at": None, "po
 class History:
     """`options` are those that this history uses. `log` describes the writes so far."""
 
-    def __init__(self, bench: Bench, seed: int) -> None:
-        self.bench = bench
+    def __init__(self, claim_domain: ClaimDomain, seed: int) -> None:
+        self.claim_domain = claim_domain
         self.chance = chance = random.Random(seed)
         self.now = chance.choice(STARTS)
         often = chance.choice((0, 0.3, 0.6, 0.6, 0.8, 1))
@@ -80,20 +80,20 @@ class History:
 
     def begin(self) -> None:
         """Replace the stored domain by a random one."""
-        chance, bench = self.chance, self.bench
-        clear(bench.db)
-        with bench.db.transaction():
-            bench.policy(budget=chance.choice((2, 3, 9, 32, 32, 32, 32, 32, 40)))
-            bench.options(max_attempts=MAX_ATTEMPTS, lease_seconds=LEASE)
+        chance, claim_domain = self.chance, self.claim_domain
+        clear(claim_domain.db)
+        with claim_domain.db.transaction():
+            claim_domain.policy(budget=chance.choice((2, 3, 9, 32, 32, 32, 32, 32, 40)))
+            claim_domain.options(max_attempts=MAX_ATTEMPTS, lease_seconds=LEASE)
             for edit in self.policy_edits():
-                bench.options(**edit)
+                claim_domain.options(**edit)
             self.switch_recovery()
             self.add_tenants(chance.choice((1, 1, 2, 2, 3, 3, 4, 5, 8, 12, 36)))
             for _ in range(min(len(self.scopes), 8)):
                 self.edit_tenant()
                 self.regroup()
-            positions = sorted(bench.positions().values())
-            bench.options(
+            positions = sorted(claim_domain.positions().values())
+            claim_domain.options(
                 scan_ring_position=chance.choice((0, *positions)),
                 scan_turn_used=chance.choice((0, 0, 0, 1, 2)),
             )
@@ -109,7 +109,7 @@ class History:
             self.edit_policy: 2,
             self.newcomers: 0.5,
         }
-        with self.bench.db.transaction():
+        with self.claim_domain.db.transaction():
             for write in self.chance.choices(
                 list(writes), list(writes.values()), k=self.chance.choice((1, 1, 3))
             ):
@@ -148,7 +148,9 @@ class History:
             f"t{number:03}" if number else "" for number in range(len(self.scopes), len(self.scopes) + count)
         ]
         self.chance.shuffle(new)
-        self.bench.db.execute("INSERT INTO tenantfair_partition (scope_key) SELECT unnest(%s::text[])", [new])
+        self.claim_domain.db.execute(
+            "INSERT INTO tenantfair_partition (scope_key) SELECT unnest(%s::text[])", [new]
+        )
         self.scopes += new
         deep = self.chance.choice((0.3, 0.9, 0.9)) if count < 10 else 0.05
         depths = [self.chance.randint(*(9, 40) if self.chance.random() < deep else (0, 4)) for _ in new]
@@ -169,11 +171,11 @@ class History:
         queues = [self.pick("queues", *QUEUES) for _ in kinds]
         priorities = [self.pick("priorities", 0, 0, -100, 5) for _ in kinds]
         times = [self.now + timedelta(seconds=each) for each in seconds]
-        self.bench.db.execute(_INSERT, [scopes, kinds, times, attempts, queues, priorities])
+        self.claim_domain.db.execute(_INSERT, [scopes, kinds, times, attempts, queues, priorities])
         self.log.append(f"insert {len(scopes)} runs of {sorted(set(scopes))}")
 
     def runs(self, condition: Any) -> list[int]:
-        found = self.bench.db.execute(f"SELECT id FROM tenantfair_run WHERE {condition} ORDER BY id")
+        found = self.claim_domain.db.execute(f"SELECT id FROM tenantfair_run WHERE {condition} ORDER BY id")
         return [row.id for row in found]
 
     def some_runs(self, condition: str) -> list[int]:
@@ -198,15 +200,15 @@ class History:
         )
         runs = self.some_runs(condition)
         if columns is None:
-            self.bench.db.execute("DELETE FROM tenantfair_run WHERE id = ANY (%s)", [runs])
+            self.claim_domain.db.execute("DELETE FROM tenantfair_run WHERE id = ANY (%s)", [runs])
         elif runs:
-            self.bench.change(*runs, **columns)
+            self.claim_domain.change(*runs, **columns)
         self.log.append(f"{name} {runs}")
 
     def wake_runs(self) -> None:
         if runs := self.some_runs("claim_token IS NULL AND tenant_admitted_at IS NULL"):
             queued = {"status": "running", "finished_at": None, "wake_at": self.now, "claim_attempts": 0}
-            self.bench.change(*runs, **_UNADMITTED, **queued)
+            self.claim_domain.change(*runs, **_UNADMITTED, **queued)
             self.log.append(f"wake {runs}")
 
     # Options
@@ -228,12 +230,12 @@ class History:
     def switch_recovery(self) -> None:
         if self.recoveries is not None:
             recovery = next(self.recoveries)
-            self.bench.options(lease_recovery=recovery)
+            self.claim_domain.options(lease_recovery=recovery)
             self.log.append(f"{recovery} recovery")
 
     def edit_policy(self) -> None:
         edit = self.chance.choice(self.policy_edits())
-        self.bench.options(**edit)
+        self.claim_domain.options(**edit)
         self.log.append(f"policy {edit}")
 
     def edit_tenant(self) -> None:
@@ -245,7 +247,7 @@ class History:
             self.rate(),
         ]
         edit = {name: value for each in self.chance.sample(edits, 2) for name, value in each.items()}
-        self.bench.options(scope, **edit)
+        self.claim_domain.options(scope, **edit)
         self.log.append(f"tenant {scope!r} {edit}")
 
     def regroup(self) -> None:
@@ -261,5 +263,5 @@ class History:
         parent = self.chance.choice((None, *parents, *parents))
         for name in (scope,) if parent is None or self.groups.get(parent) == parent else (parent, scope):
             self.groups[name] = parent
-            self.bench.options(name, group_key=parent)
+            self.claim_domain.options(name, group_key=parent)
         self.log.append(f"parent of {scope!r} is {parent!r}")

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from tests.spec import model
-from tests.support.claims import LEASE, Bench, Claimed, bench, connect
+from tests.support.claims import LEASE, ClaimDomain, Claimed, connect, open_claim_domain
 from tests.support.db.rows import without_autovacuum
 from tests.support.randomized.history import MAX_ATTEMPTS, QUEUES, History
 from tests.support.randomized.stored_domain import read_domain, read_due_alarms, read_nudges
@@ -21,17 +21,17 @@ HORIZONS = (0, 1, 30, LEASE + 1, 1000)
 
 
 @contextmanager
-def model_bench() -> Iterator[Bench]:
-    """Yield a bench that accepts any scan budget."""
+def open_model_domain() -> Iterator[ClaimDomain]:
+    """Yield a domain that accepts any scan budget."""
     # Autovacuum locks a table to truncate it, on a busy machine for longer than a claim waits.
-    with without_autovacuum(), bench() as found, found.any_budget():
+    with without_autovacuum(), open_claim_domain() as found, found.any_budget():
         found.db.execute("SET synchronous_commit = off")
         yield found
 
 
-def check_history(bench: Bench, seed: int, steps: int) -> Counter[str]:
+def check_history(claim_domain: ClaimDomain, seed: int, steps: int) -> Counter[str]:
     """Check a claim on the seed's random state and `steps` more steps. Return what the claims met."""
-    history = History(bench, seed)
+    history = History(claim_domain, seed)
     checker = Checker(history)
     try:
         history.begin()
@@ -46,10 +46,10 @@ def check_history(bench: Bench, seed: int, steps: int) -> Counter[str]:
         failure.add_note("\n".join([f"TENANTFAIR_MODEL_SEED={seed}", *history.log]))
         raise
     if seed % 10 == 9:
-        bench.db.execute(
+        claim_domain.db.execute(
             "VACUUM tenantfair_run, tenantfair_partition, tenantfair_schedule, tenantfair_policy"
         )
-        bench.db.execute("VACUUM tenantfair_nudge, tenantfair_alarm, tenantfair_pending")
+        claim_domain.db.execute("VACUUM tenantfair_nudge, tenantfair_alarm, tenantfair_pending")
     return checker.met
 
 
@@ -60,7 +60,7 @@ class Checker:
     nudges: list[model.Nudge]
 
     def __init__(self, history: History) -> None:
-        self.history, self.bench, self.db = history, history.bench, history.bench.db
+        self.history, self.claim_domain, self.db = history, history.claim_domain, history.claim_domain.db
         self.met: Counter[str] = Counter()
         self.rates: dict[tuple[str, str], tuple[timedelta, int]] = {}
         self.admissions: dict[tuple[str, str], list[tuple[datetime, int]]] = defaultdict(list)
@@ -90,7 +90,7 @@ class Checker:
         # The model does not know of the trace, so a call must match it with the trace and without.
         trace = history.chance.random() < 0.6
         with self.held(runs, scopes):
-            found = self.bench.claim(**request, now=history.now, attempts=MAX_ATTEMPTS, trace=trace)
+            found = self.claim_domain.claim(**request, now=history.now, attempts=MAX_ATTEMPTS, trace=trace)
         assert found.error is None
         self.look()
         self.check_limits(before, found)
@@ -138,7 +138,7 @@ class Checker:
                 row.claim_attempt,
                 row.eligible_at,
             )
-            for row, run in zip(found.outcomes, self.bench.ids(found.outcomes), strict=True)
+            for row, run in zip(found.outcomes, self.claim_domain.ids(found.outcomes), strict=True)
         ]
         assert outcomes == call.outcomes
         assert len({row.claim_token for row in found.leases}) == len(found.leases)

@@ -9,7 +9,7 @@ from typing import Any
 
 from psycopg.types.json import Jsonb
 
-from tests.support.claims import LEASE, Bench
+from tests.support.claims import LEASE, ClaimDomain
 from tests.support.randomized.history import MAX_ATTEMPTS
 
 NO_CAP = 2**31 - 1
@@ -27,10 +27,10 @@ _COMPLETE = """
 """
 
 
-class Experiment:
+class TrialClaims:
     """Claims for `queues` at `now`. `run` is a row with `turn`, the scope key of its parent or its own."""
 
-    bench: Bench
+    claim_domain: ClaimDomain
     db: Any
     now: datetime
     queues: list[str] | None
@@ -105,16 +105,16 @@ class Experiment:
         """End every pause that concerns the run, except that of `owner`."""
         run = self.run
         if owner != "domain":
-            self.bench.options(paused=False)
+            self.claim_domain.options(paused=False)
         if owner != "queue":
-            self.bench.options(paused_queues=Jsonb([]))
+            self.claim_domain.options(paused_queues=Jsonb([]))
         kept = {"tenant": run.scope_key, "parent": run.turn}.get(owner)
         for scope in {run.scope_key, run.turn} - {kept}:
-            self.bench.options(scope, paused=False)
+            self.claim_domain.options(scope, paused=False)
 
     def lift_limits(self, queue_caps: dict[str, int] | None = None) -> None:
         """Remove the caps and rates of the run's tenant and group, and leave only the given queue caps."""
-        self.bench.options(
+        self.claim_domain.options(
             max_active=NO_CAP, queue_caps=Jsonb(queue_caps or {}), rate=None, rate_micros=None, burst=None
         )
         self.db.execute(

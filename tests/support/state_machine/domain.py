@@ -14,7 +14,7 @@ from django.db import OperationalError, connections, transaction
 from django.test import override_settings
 from psycopg.rows import namedtuple_row
 
-from tests.support import claims as claim_support
+from tests.support import claims
 
 OTHER = "other"
 QUEUES = ("default", "mail")
@@ -48,11 +48,11 @@ _CLEAR = """
 _PUT_OFF = "UPDATE tenantfair_run SET wake_at = clock_timestamp() + %s * interval '1 s' WHERE run_id = %s"
 
 
-class Arena:
+class ServerDomain:
     """`eye` is a session that sees what has committed, and nothing else."""
 
     def __init__(self) -> None:
-        self.eye = claim_support.connect()
+        self.eye = claims.connect()
 
     def clear(self) -> None:
         """Leave the domain as a fresh install has it, whatever a broken build has made of it."""
@@ -90,7 +90,7 @@ class Arena:
     @contextmanager
     def locked(self, runs: Sequence[int], scopes: Sequence[str]) -> Iterator[None]:
         """Somebody else holds these rows; their session is killed in the end."""
-        holder = claim_support.connect()
+        holder = claims.connect()
         try:
             holder.execute("BEGIN")
             holder.execute("SELECT FROM tenantfair_run WHERE id = ANY (%s) FOR UPDATE", [list(runs)])
@@ -126,13 +126,13 @@ class Arena:
 
 
 @contextmanager
-def arena() -> Iterator[Arena]:
-    """Open an arena on the default database. No wake-ups are sent meanwhile."""
+def server_domain() -> Iterator[ServerDomain]:
+    """Open an server_domain on the default database. No wake-ups are sent meanwhile."""
     quiet = {**settings.TENANTFAIR, "LISTEN": False, "DEFAULT_MAX_ACTIVE_RUNS": 2}
     connections.settings[OTHER] = deepcopy(connections["default"].settings_dict)
     tasks = {"default": {**settings.TASKS["default"], "QUEUES": QUEUES}}
     with override_settings(TENANTFAIR=quiet, TASKS=tasks):
-        found = Arena()
+        found = ServerDomain()
         try:
             yield found
             found.clear()

@@ -23,7 +23,7 @@ from tenantfair.exceptions import ClaimUnavailable, RunNotFound
 from tests.spec.invariants import Watcher
 from tests.spec.reference import LEASE
 from tests.support.factories import policy_in_force
-from tests.support.state_machine.domain import OTHER, QUEUES, Arena, arena
+from tests.support.state_machine.domain import OTHER, QUEUES, ServerDomain, server_domain
 from tests.support.state_machine.options import Options
 from tests.support.state_machine.steps import New, Step, Steps
 
@@ -93,7 +93,7 @@ steps: st.SearchStrategy[Step] = st.one_of(
 class Machine(RuleBasedStateMachine):
     """`looks` counts how often everything was compared, of all machines of the class."""
 
-    arena: ClassVar[Arena]
+    server_domain: ClassVar[ServerDomain]
     looks: ClassVar[int] = 0
     steps: Steps
 
@@ -104,13 +104,13 @@ class Machine(RuleBasedStateMachine):
         queue_caps=st.sampled_from(({}, {"mail": 1})),
     )
     def begin(self, cap: int, attempts: int, share: str, queue_caps: dict[str, int]) -> None:
-        self.arena.clear()
+        self.server_domain.clear()
         policy_in_force(
             max_active=cap, max_attempts=attempts, lease_seconds=LEASE, share=share, queue_caps=queue_caps
         )
         self.begun = time.monotonic()
         self.watcher = Watcher()
-        self.steps = Steps(self.arena, cap=cap)
+        self.steps = Steps(self.server_domain, cap=cap)
 
     @rule(step=steps)
     def by_itself(self, step: Step) -> None:
@@ -136,7 +136,7 @@ class Machine(RuleBasedStateMachine):
     def in_a_transaction(self, some: Sequence[Step], end: str) -> None:
         before = self.steps.remember()
         if end == "kill":
-            with self.arena.killed():
+            with self.server_domain.killed():
                 for step in some:
                     self.steps.do(step, OTHER)
         else:
@@ -169,16 +169,16 @@ class Machine(RuleBasedStateMachine):
 
     @rule(demand=demands, locked=st.sets(numbers, max_size=3), scopes=st.sets(tenants, max_size=2))
     def claim_beside_locks(self, demand: int, locked: set[int], scopes: set[str | None]) -> None:
-        held = {row.id for place, row in enumerate(self.arena.rows().values()) if place in locked}
+        held = {row.id for place, row in enumerate(self.server_domain.rows().values()) if place in locked}
         names = {scope or "" for scope in scopes}
-        with self.arena.locked([*held], [*names]):
+        with self.server_domain.locked([*held], [*names]):
             self.steps.claim(demand, None, held, names)
 
     @rule(demand=demands, end=st.sampled_from(("refused", "rollback", "kill")))
     def claim_that_is_undone(self, demand: int, end: str) -> None:
         """The leases of a claim that never committed are no good."""
         if end == "kill":
-            with self.arena.killed():
+            with self.server_domain.killed():
                 self.steps.leases += claim_due(demand, using=OTHER, allow_in_transaction=True).leases
             return
         with transaction.atomic():
@@ -191,7 +191,7 @@ class Machine(RuleBasedStateMachine):
 
     @rule(seconds=st.sampled_from(JUMPS))
     def time_goes_by(self, seconds: int) -> None:
-        self.arena.shift(timedelta(seconds=seconds))
+        self.server_domain.shift(timedelta(seconds=seconds))
         self.steps.domain.now += seconds
         self.watcher.forgive()
 
@@ -242,7 +242,7 @@ class Machine(RuleBasedStateMachine):
     @invariant()
     def nothing_is_broken(self) -> None:
         if hasattr(self, "steps"):
-            assert self.watcher.look(self.arena.eye) == []
+            assert self.watcher.look(self.server_domain.eye) == []
             type(self).looks += 1
 
     @invariant()
@@ -250,7 +250,7 @@ class Machine(RuleBasedStateMachine):
         if not hasattr(self, "steps"):
             return
         domain = self.steps.domain
-        rows = self.arena.rows()
+        rows = self.server_domain.rows()
         assert rows.keys() == domain.runs.keys()
         for run_id, row in rows.items():
             run = domain.runs[run_id]
@@ -264,11 +264,13 @@ class Machine(RuleBasedStateMachine):
 
     def _settings_are_as_predicted(self) -> None:
         settings = self.steps.settings
-        stored = self.arena.row("SELECT * FROM tenantfair_policy")
+        stored = self.server_domain.row("SELECT * FROM tenantfair_policy")
         assert (stored.max_active, stored.policy_version) == (settings.cap, settings.version)
         assert (stored.scan_budget, stored.paused) == (settings.budget, settings.paused)
         assert set(stored.paused_queues) == settings.paused_queues
-        partitions = self.arena.pairs("SELECT scope_key, to_jsonb(part) FROM tenantfair_partition AS part")
+        partitions = self.server_domain.pairs(
+            "SELECT scope_key, to_jsonb(part) FROM tenantfair_partition AS part"
+        )
         assert settings.tenants.keys() <= partitions.keys()
         for scope, columns in partitions.items():
             # An enqueue creates a partition too.
@@ -285,8 +287,8 @@ def run_machines(machines: int, length: int, number: int, **more_settings: Any) 
     class Seeded(Machine):
         pass
 
-    with arena() as found:
-        Seeded.arena = found
+    with server_domain() as found:
+        Seeded.server_domain = found
         run_state_machine_as_test(
             hypothesis.seed(number)(Seeded),
             settings=hypothesis.settings(

@@ -16,7 +16,7 @@ from tenantfair.claim import claim_due, due_work_exists
 from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound, StaleClaim
 from tests.spec import reference
 from tests.support.randomized.stored_domain import read_domain, read_due_alarms, read_nudges
-from tests.support.state_machine.domain import Arena
+from tests.support.state_machine.domain import ServerDomain
 from tests.support.state_machine.options import Settings
 from tests.support.state_machine.outcomes import backoff, outcome
 from tests.support.tasks import add
@@ -32,8 +32,8 @@ New = tuple[str | None, int, str, int]
 class Steps:
     """`ids` are those of all runs there ever were, `leases` all that were ever given out, good or not."""
 
-    def __init__(self, arena: Arena, *, cap: int) -> None:
-        self.arena = arena
+    def __init__(self, server_domain: ServerDomain, *, cap: int) -> None:
+        self.server_domain = server_domain
         self.domain = reference.Domain()
         self.ids: list[uuid.UUID] = []
         self.leases: list[Any] = []
@@ -115,7 +115,7 @@ class Steps:
         assert runs.finish(batch, using=using) == expected
         for kind, lease in random_times:
             low, high = backoff(kind, lease)
-            found = self.arena.put_off(lease.run_id, PUT_OFF, using)
+            found = self.server_domain.put_off(lease.run_id, PUT_OFF, using)
             assert low - (time.monotonic() - begun) <= found <= high, (kind, found)
 
     def heartbeat(self, numbers: Sequence[int], *, using: str) -> None:
@@ -177,10 +177,10 @@ class Steps:
         reserve: int = 0,
     ) -> None:
         """Claim, and be granted exactly what the model says; if `walking`, by a walk that is over at once."""
-        eye, rows = self.arena.eye, self.arena.rows()
+        eye, rows = self.server_domain.eye, self.server_domain.rows()
         # The last step ended with a comparison of the stored domain and the reference.
         told = read_domain(eye, locked, scopes)
-        now = self.arena.row("SELECT clock_timestamp()")[0]
+        now = self.server_domain.row("SELECT clock_timestamp()")[0]
         cutoff = now - timedelta(seconds=reference.LEASE)
         request = {"demand": demand, "preference": preference, "queues": queues, "reserve": reserve}
         alarms = read_due_alarms(eye, now, cutoff, told.budget)
@@ -200,7 +200,7 @@ class Steps:
         assert (found.call.inspections, found.call.outcomes) == (len(call.inspections), len(call.outcomes))
         assert found.call.after == (call.cursor.laps, call.cursor.position)
         assert found.call.exhausted == (call.disposition == "exhausted")
-        epochs = self.arena.pairs("SELECT scope_key, admission_epoch FROM tenantfair_partition")
+        epochs = self.server_domain.pairs("SELECT scope_key, admission_epoch FROM tenantfair_partition")
         assert epochs == {scope: tenant.epoch for scope, tenant in told.tenants.items()}
         for lease in found.leases:
             run = self.domain.runs[lease.run_id]

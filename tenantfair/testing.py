@@ -35,7 +35,7 @@ from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
-from tenantfair.runs.views import views
+from tenantfair.runs.reading import views
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")

@@ -22,7 +22,7 @@ from tenantfair.admin.object_ids import scope_label
 from tenantfair.admin.shown import shown_database
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
-from tenantfair.runs import batches
+from tenantfair.runs import states
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -31,7 +31,7 @@ class RunAction:
 
     name: str
     operation: Callable[..., Any]
-    transition: batches.Transition
+    transition: states.Transition
     title: Promise
     tool: Promise
     bulk_title: Promise
@@ -63,7 +63,7 @@ class RunAction:
 CANCEL: Final = RunAction(
     name="cancel_runs",
     operation=runs.cancel,
-    transition=batches.CANCEL,
+    transition=states.CANCEL,
     title=_("Cancel runs"),
     tool=_("Cancel this run"),
     bulk_title=_("Cancel all matching"),
@@ -79,7 +79,7 @@ CANCEL: Final = RunAction(
 RETRY: Final = RunAction(
     name="retry_runs",
     operation=runs.retry,
-    transition=batches.RETRY,
+    transition=states.RETRY,
     title=_("Retry runs"),
     tool=_("Retry this run"),
     bulk_title=_("Retry all matching"),

@@ -24,8 +24,8 @@ from tenantfair.admin.shown import PARAMETER, is_one_of_many, shown_database
 from tenantfair.admin.standalone import question_page
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
-from tenantfair.runs.batches import PartialResult, change_all
-from tenantfair.runs.views import database_now
+from tenantfair.runs.bulk import PartialResult, change_all
+from tenantfair.runs.states import database_now
 
 # How many runs one request changes at most, so that it ends within a proxy's timeout.
 RUNS_PER_REQUEST: Final = 50_000

@@ -36,7 +36,7 @@ from tenantfair.core import payloads
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
-from tenantfair.runs.holder import saved_checkpoint
+from tenantfair.runs.running import saved_checkpoint
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -28,9 +28,8 @@ from tenantfair.management.confirming import ConfirmedCommand, counted
 from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
 from tenantfair.management.values import DAY, duration
 from tenantfair.runs import TENANTLESS, BulkResult
-from tenantfair.runs._moved import databases_with_runs
-from tenantfair.runs._selection import scope_key_of
-from tenantfair.runs.batches import Transition
+from tenantfair.runs.selection import databases_with_runs, scope_key_of
+from tenantfair.runs.states import Transition
 from tenantfair.tenants import tenant_text
 
 _age_in_seconds: Final = duration(0, 36_500 * DAY, unit_required=True)

@@ -16,9 +16,8 @@ from tenantfair.exceptions import MoveRefused, UnknownDatabase
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.policy.tenants import lock_partition
-from tenantfair.runs._selection import ids_in_states, in_states
 from tenantfair.runs._statements import in_transaction, short_lock_waits
-from tenantfair.runs._transitions import CANCEL
+from tenantfair.runs.states import CANCEL, ids_in_states, in_states
 from tenantfair.sql import load
 
 

@@ -17,7 +17,7 @@ from tenantfair.exceptions import MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import rows
 from tenantfair.moving.route import Route, state_of, transaction_on
-from tenantfair.runs import _keyed
+from tenantfair.runs import unique_keys
 
 BATCH_SIZE: Final = 200
 # How many runs are in memory with their payloads at one time.
@@ -52,10 +52,12 @@ def send_periodic_tasks(route: Route) -> Iterator[Counts]:
 def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
     """Return those of the source's runs whose unique key another unfinished run has on the target."""
     keyed = (
-        _runs(route, ids).filter(unique_key__isnull=False).values_list("pk", "run_id", *_keyed.Key._fields)
+        _runs(route, ids)
+        .filter(unique_key__isnull=False)
+        .values_list("pk", "run_id", *unique_keys.Key._fields)
     )
-    wanted = {_keyed.Key(*key): (pk, run_id) for pk, run_id, *key in keyed}
-    holders = _keyed.holders(route.target, list(wanted))
+    wanted = {unique_keys.Key(*key): (pk, run_id) for pk, run_id, *key in keyed}
+    holders = unique_keys.holders(route.target, list(wanted))
     return {wanted[key][0] for key, holder in holders.items() if holder.run_id != wanted[key][1]}
 
 

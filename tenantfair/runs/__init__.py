@@ -5,13 +5,11 @@ Any code may call the other functions.
 With `using=None`, `tenantfair.databases` finds the database of the tenant or the run.
 """
 
-from tenantfair.runs.batches import BulkResult
-from tenantfair.runs.bulk import cancel_many, retry_many
+from tenantfair.core.reasons import Reason
+from tenantfair.runs.bulk import BulkResult, cancel_many, retry_many
 from tenantfair.runs.enqueuing import enqueue, enqueue_many
-from tenantfair.runs.explaining import explain, explain_tenant, explain_tenants
-from tenantfair.runs.explanation import Explanation
+from tenantfair.runs.explaining import Explanation, explain, explain_tenant, explain_tenants
 from tenantfair.runs.finishing import Settlement, finish, settle
-from tenantfair.runs.holder import checkpoint, heartbeat
 from tenantfair.runs.manage import cancel, interrupt, retry, signal
 from tenantfair.runs.new import NewRun
 from tenantfair.runs.outcomes import (
@@ -28,9 +26,10 @@ from tenantfair.runs.outcomes import (
     Yielded,
 )
 from tenantfair.runs.pruning import PruneResult, prune
-from tenantfair.runs.reasons import Reason
+from tenantfair.runs.reading import RunView, get
 from tenantfair.runs.removal import RemovalResult, remove_tenant
-from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, get, state_of
+from tenantfair.runs.running import checkpoint, heartbeat
+from tenantfair.runs.states import STATE_EXPRESSION, State, state_of
 from tenantfair.tenants import TENANTLESS
 
 __all__ = [

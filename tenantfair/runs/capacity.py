@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from tenantfair import databases
+from tenantfair.core.reasons import WorkerCause
 from tenantfair.models import WorkerStatus
-from tenantfair.runs.reasons import WorkerCause
 
 
 class WorkerLoad(NamedTuple):

@@ -14,7 +14,7 @@ from django.db import connections, transaction
 from tenantfair.core.task_options import UniqueKey
 from tenantfair.db import wakeups
 from tenantfair.exceptions import RunExists
-from tenantfair.runs import _copying, _keyed
+from tenantfair.runs import _copying, unique_keys
 from tenantfair.runs.new import Columns, NewRun, Preparation
 from tenantfair.sql import statement
 from tenantfair.tenants import TenantKey, Tenantless
@@ -59,16 +59,16 @@ def enqueue(
     return create(new, using=using).run_id
 
 
-def create(new: NewRun, *, using: str | None = None) -> _keyed.Enqueued:
+def create(new: NewRun, *, using: str | None = None) -> unique_keys.Enqueued:
     """Do what `enqueue` does, and return the run's id, when it was enqueued, and whether it is new."""
     preparation = Preparation()
     columns = preparation.columns(new)
     alias = preparation.database(new, columns, using)
     if columns.unique_key is not None:
-        return _keyed.insert(alias, [columns])[0]
+        return unique_keys.insert(alias, [columns])[0]
     enqueued_at = _insert(alias, columns)
     wakeups.request(alias, due=[columns.run_after or columns.delay])
-    return _keyed.Enqueued(columns.run_id, enqueued_at, is_new=True)
+    return unique_keys.Enqueued(columns.run_id, enqueued_at, is_new=True)
 
 
 def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UUID]:
@@ -104,7 +104,7 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
 def _insert_many(alias: str, rows: list[Columns]) -> dict[UUID, UUID]:
     """Insert `rows`; for each whose unique key is taken, return the id of the run that has the key."""
     if any(columns.unique_key for columns in rows):
-        found = zip(rows, _keyed.insert(alias, rows), strict=True)
+        found = zip(rows, unique_keys.insert(alias, rows), strict=True)
         return {row.run_id: run.run_id for row, run in found if run.run_id != row.run_id}
     with _copying.duplicates_as_run_exists(), transaction.atomic(using=alias):
         _copying.copy(alias, rows)

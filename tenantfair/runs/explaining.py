@@ -1,39 +1,102 @@
-"""Explains why a run or a tenant waits. The claim's own SQL decides; this module adds what workers report."""
+"""Explains why a run or a tenant waits.
+
+The claim's own SQL finds the reason. This module adds what the workers report, and puts it into words.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Final, Literal
 from uuid import UUID
 
+from django.utils import timezone
+from django.utils.formats import number_format
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
 from tenantfair import databases
 from tenantfair.core import values
-from tenantfair.db.queries import named_rows
+from tenantfair.core.display import quoted
+from tenantfair.core.reasons import NOT_DUE, WORDING, Reason
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run
 from tenantfair.runs.capacity import Capacity, read_capacity
-from tenantfair.runs.explanation import Explanation
-from tenantfair.sql import load
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
 
 # Runs ahead are counted up to this number.
 AHEAD_LIMIT: Final = 2000
-# With more tenants that have unfinished runs, the starts of others are not bounded.
+# If more tenants than this have unfinished runs, `max_other_starts` is not computed.
 TENANT_LIMIT: Final = 500
 
-_NOT_DUE: Final = frozenset({"running", "finished", "scheduled", "waiting", "poisoned"})
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Explanation:
+    """Why a run, or a tenant's longest-waiting run, does not start. A number that does not apply is None."""
+
+    reason: Reason
+    subject: Literal["run", "tenant"]
+    tenant_id: str | None
+    # These three are None only for a tenant without unfinished runs.
+    run_id: UUID | None = None
+    queue: str | None = None
+    status: str | None = None
+    # When the run is or was due, or when its lease expired.
+    due_at: datetime | None = None
+    lease_expired: bool = False
+    will_be_poisoned: bool = False
+    is_legacy: bool = False
+    # Whose pause, cap or rate holds the run back.
+    limited_by: Literal["tenant", "parent", "queue", "domain", "move"] | None = None
+    parent: str | None = None
+    # The database that the tenant has left this one for, or that it is arriving from.
+    moved_to: str | None = None
+    moving_from: str | None = None
+    # The slots in use under the cap. `idle_slots` of them belong to runs that wait to start again.
+    running: int | None = None
+    idle_slots: int | None = None
+    cap: int | None = None
+    next_token_at: datetime | None = None
+    # The tenant's own runs that come first.
+    ahead: int | None = None
+    ahead_is_exact: bool = True
+    # The most runs of other tenants that start before the tenant's next start.
+    max_other_starts: int | None = None
+    # The workers that serve the queue of a due run, and their threads.
+    workers: int | None = None
+    threads: int | None = None
+
+    @property
+    def sentence(self) -> str:
+        """The reason and its numbers, in the active language."""
+        return " ".join(_sentences(self))
+
+    @property
+    def advice(self) -> str:
+        """What would help, in the active language; empty if nothing needs to be done."""
+        if self.lease_expired and self.reason == "waiting":
+            parts = [_("Check that the run has stopped, then reap its lease.")]
+        else:
+            parts = [str(WORDING[self.reason].advice.get(self.limited_by, ""))]
+        if self.workers == 0 and self.reason != "no_worker":
+            parts.append(_("Also start a worker: none serves the queue %s.") % _queue(self))
+        return " ".join(parts).lstrip()
+
+    def __str__(self) -> str:
+        return f"{self.sentence} {self.advice}".rstrip()
 
 
 def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
     """Return why the run does not start now. Locks nothing and writes nothing.
 
-    Raises `RunNotFound`, or `InvalidRun` for what is not a UUID.
+    Raises `RunNotFound`, or `InvalidRun` if `run_id` is not a UUID.
     """
     wanted = values.run_id(run_id)
-    return databases.search(lambda alias: explain_run_at(None, wanted, databases.get(alias).alias), using)
+    return databases.search(lambda alias: explain_run_at(None, wanted, databases.get(alias)), using)
 
 
 def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> Explanation:
@@ -43,7 +106,7 @@ def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> 
     else `finished`. None is the tenantless scope. Raises `InvalidTenant`.
     """
     scope_key = _scope_key(tenant_id)
-    return explain_tenant_at(None, scope_key, databases.of_tenant(scope_key, using).alias)
+    return explain_tenant_at(None, scope_key, databases.of_tenant(scope_key, using))
 
 
 def explain_tenants(
@@ -55,34 +118,38 @@ def explain_tenants(
     by_alias = defaultdict(list)
     for scope_key in map(_scope_key, tenant_ids):
         by_alias[databases.for_tenant(scope_key, using)].append(scope_key)
-    found: dict[str | None, Explanation] = {}
+    explanations: dict[str | None, Explanation] = {}
     for alias, scope_keys in by_alias.items():
-        found |= _of_tenants(None, scope_keys, read_capacity(alias), alias)
-    return found
+        explanations |= _of_tenants(None, scope_keys, read_capacity(alias), Database(alias))
+    return explanations
 
 
-def explain_run_at(now: datetime | None, run_id: UUID, alias: str) -> Explanation:
+def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Explanation:
     """Explain a run at `now`; None is the database's clock."""
-    run = Run.objects.using(alias).filter(run_id=run_id).values_list("queue_name", "moving_to").first()
-    if run is None:
+    runs = Run.objects.using(database.alias).filter(run_id=run_id)
+    if (run := runs.values_list("queue_name", "moving_to").first()) is None:
         raise RunNotFound(run_id)
     queue, moving_to = run
-    capacity = read_capacity(alias)
-    queues = _competing_queues(capacity, queue)
-    found = _rows(alias, "explain_run", run_id=run_id, now=now, queues=queues, limit=AHEAD_LIMIT)
-    if not found:
+    capacity = read_capacity(database.alias)
+    params = {
+        "run_id": run_id,
+        "now": now,
+        "queues": _competing_queues(capacity, queue),
+        "limit": AHEAD_LIMIT,
+    }
+    if not (rows := database.dicts("explain_run", params)):
         raise RunNotFound(run_id)
-    (explained,) = _with_moves([_explanation(found[0], "run", capacity)], alias)
+    (explanation,) = _with_moves([_explanation(rows[0], "run", capacity)], database)
     if moving_to is not None:
-        raise databases.InTransit(run_id, explained)
-    return _with_bound(now, explained, capacity, alias)
+        raise databases.InTransit(run_id, explanation)
+    return _with_bound(now, explanation, capacity, database)
 
 
-def explain_tenant_at(now: datetime | None, scope_key: str, alias: str) -> Explanation:
+def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) -> Explanation:
     """Explain a tenant at `now`; None is the database's clock."""
-    capacity = read_capacity(alias)
-    (found,) = _of_tenants(now, [scope_key], capacity, alias).values()
-    return _with_bound(now, found, capacity, alias)
+    capacity = read_capacity(database.alias)
+    (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
+    return _with_bound(now, explanation, capacity, database)
 
 
 def _scope_key(tenant_id: object) -> str:
@@ -90,20 +157,21 @@ def _scope_key(tenant_id: object) -> str:
 
 
 def _of_tenants(
-    now: datetime | None, scope_keys: list[str], capacity: Capacity, alias: str
+    now: datetime | None, scope_keys: list[str], capacity: Capacity, database: Database
 ) -> dict[str | None, Explanation]:
-    found = _rows(alias, "explain_tenants", scope_keys=scope_keys, now=now)
+    rows = database.dicts("explain_tenants", {"scope_keys": scope_keys, "now": now})
     tenant_ids = [scope_key or None for scope_key in scope_keys]
     idle = {each: Explanation(reason="finished", subject="tenant", tenant_id=each) for each in tenant_ids}
-    explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in found}
-    return {each.tenant_id: each for each in _with_moves(list(explained.values()), alias)}
+    explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in rows}
+    return {each.tenant_id: each for each in _with_moves(list(explained.values()), database)}
 
 
-def _with_moves(found: list[Explanation], alias: str) -> Iterator[Explanation]:
-    """Name the move that holds a tenant. To the claim, its hold is a pause of the tenant."""
-    partitions = Partition.objects.using(alias).exclude(moved_to=None, moving_from=None)
-    held = partitions.in_bulk([each.tenant_id for each in found]) if len(databases.aliases()) > 1 else {}
-    for each in found:
+def _with_moves(explanations: list[Explanation], database: Database) -> Iterator[Explanation]:
+    """Add the move that holds a tenant. The claim sees such a hold only as a pause of the tenant."""
+    partitions = Partition.objects.using(database.alias).exclude(moved_to=None, moving_from=None)
+    tenant_ids = [each.tenant_id for each in explanations]
+    held = partitions.in_bulk(tenant_ids) if len(databases.aliases()) > 1 else {}
+    for each in explanations:
         row = held.get(each.tenant_id)
         if row is None or (each.subject, each.reason) == ("run", "finished"):
             yield each
@@ -123,7 +191,7 @@ def _competing_queues(capacity: Capacity, queue: str) -> list[str] | None:
 
 
 def _explanation(facts: dict[str, Any], subject: Literal["run", "tenant"], capacity: Capacity) -> Explanation:
-    if facts["reason"] in _NOT_DUE:
+    if facts["reason"] in NOT_DUE:
         return Explanation(subject=subject, **facts)
     serving = capacity.serving(facts["queue"])
     return Explanation(
@@ -135,23 +203,124 @@ def _explanation(facts: dict[str, Any], subject: Literal["run", "tenant"], capac
     )
 
 
-def _with_bound(now: datetime | None, found: Explanation, capacity: Capacity, alias: str) -> Explanation:
-    if found.reason not in {"workers_full", "awaiting_turn"} or found.is_legacy:
-        return found
+def _with_bound(
+    now: datetime | None, explanation: Explanation, capacity: Capacity, database: Database
+) -> Explanation:
+    """Add `max_other_starts` if the tenant waits only for a thread or for its turn."""
+    if explanation.reason not in {"workers_full", "awaiting_turn"} or explanation.is_legacy:
+        return explanation
     # Each set of queues has its own cursor, and the bound counts the starts of one cursor.
-    queues, *other_sets = {worker.queues for worker in capacity.serving(found.queue)}
+    queues, *other_sets = {worker.queues for worker in capacity.serving(explanation.queue)}
     if other_sets:
-        return found
-    (bound,) = _rows(
-        alias,
-        "explain_starts_before",
-        scope_key=found.tenant_id or TENANTLESS_SCOPE,
-        now=now,
-        queues=None if queues is None else sorted(queues),
-        limit=TENANT_LIMIT,
-    )
-    return replace(found, max_other_starts=bound["starts"])
+        return explanation
+    params = {
+        "scope_key": explanation.tenant_id or TENANTLESS_SCOPE,
+        "now": now,
+        "queues": None if queues is None else sorted(queues),
+        "limit": TENANT_LIMIT,
+    }
+    return replace(explanation, max_other_starts=database.value("explain_starts_before", params))
 
 
-def _rows(alias: str, statement: str, **params: Any) -> list[dict[str, Any]]:
-    return named_rows(alias, load(statement), params)
+# The words. A number that the admin has withheld is None, and is left out.
+
+
+def _sentences(why: Explanation) -> Iterator[str]:
+    if why.lease_expired and why.subject == "tenant":
+        yield _("The lease of one of its runs expired at %s.") % _time(why.due_at)
+    elif why.lease_expired:
+        yield _("The run's lease expired at %s.") % _time(why.due_at)
+    yield from _reason(why)
+    if why.moved_to is not None:
+        yield _("The tenant has moved to the database %s, and starts no runs here.") % quoted(why.moved_to)
+    elif why.moving_from is not None:
+        yield _("The tenant's move from the database %s has not finished.") % quoted(why.moving_from)
+    if why.ahead:
+        yield _ahead(why.ahead, why.ahead_is_exact)
+    if why.parent and why.parent != why.tenant_id:
+        yield _("The group's parent is %s.") % quoted(why.parent)
+    if why.will_be_poisoned and why.subject == "run":
+        yield _("The run has started too often without an outcome, so its next turn poisons it.")
+
+
+def _reason(why: Explanation) -> Iterator[str]:
+    sentences = WORDING[why.reason].sentences
+    match why.reason:
+        case "at_cap":
+            yield from _cap(why)
+        case "no_worker" | "workers_full" | "awaiting_turn":
+            yield from _turn(why)
+        case "waiting" if why.lease_expired:
+            yield _("Leases are recovered manually, so no worker takes the run over.")
+        case "finished" if why.subject == "run":
+            yield str(sentences[str(why.status)])
+        case "scheduled":
+            yield str(sentences[why.subject]) % _time(why.due_at)
+        case _ if sentences:
+            text = str(sentences[why.limited_by or why.subject])
+            yield text % _queue(why) if why.limited_by == "queue" else text
+            if why.next_token_at is not None:
+                yield _("The next start is allowed at %s.") % _time(why.next_token_at)
+
+
+def _cap(why: Explanation) -> Iterator[str]:
+    if why.running is None or why.cap is None:
+        yield _("The tenant's group is at its cap.")
+        return
+    text = str(WORDING["at_cap"].sentences[str(why.limited_by)])
+    yield text % {"running": _number(why.running), "cap": _number(why.cap), "queue": _queue(why)}
+    if why.idle_slots:
+        text = ngettext(
+            "%s of them only keeps its slot: it was given back or its lease expired.",
+            "%s of them only keep their slots: they were given back or their leases expired.",
+            why.idle_slots,
+        )
+        yield text % _number(why.idle_slots)
+
+
+def _turn(why: Explanation) -> Iterator[str]:
+    if why.reason == "no_worker":
+        yield _("No worker serves the queue %s.") % _queue(why)
+        return
+    if why.reason == "workers_full":
+        yield _("All workers of the queue %s are busy.") % _queue(why)
+        if why.threads is not None:
+            yield ngettext("They have %s thread.", "They have %s threads.", why.threads) % _number(
+                why.threads
+            )
+    elif why.is_legacy:
+        yield _("A worker has a free thread. The legacy engine starts the oldest run of any tenant first.")
+    else:
+        yield _("No limit applies and a worker has a free thread: the tenant waits for its turn.")
+    if why.max_other_starts == 0:
+        yield _("No other tenant is ahead of it.")
+    elif why.max_other_starts is not None:
+        text = _("The queue's workers start at most %s runs of other tenants before this tenant's next.")
+        yield text % _number(why.max_other_starts)
+
+
+def _ahead(ahead: int, is_exact: bool) -> str:
+    if not is_exact:
+        return _("At least %s of the tenant's own runs are ahead of this one.") % _number(ahead)
+    return ngettext(
+        "%s of the tenant's own runs is ahead of this one.",
+        "%s of the tenant's own runs are ahead of this one.",
+        ahead,
+    ) % _number(ahead)
+
+
+def _queue(why: Explanation) -> str:
+    return quoted(why.queue or "")
+
+
+def _number(value: int) -> str:
+    return number_format(value, force_grouping=True)
+
+
+def _time(when: datetime | None) -> str:
+    if when is None:
+        return ""
+    if timezone.is_aware(when):
+        with suppress(OverflowError):  # the last hours of year 9999 have no local time east of UTC
+            when = timezone.localtime(when)
+    return when.strftime("%Y-%m-%d %H:%M:%S %Z").rstrip()

@@ -2,29 +2,164 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from datetime import datetime, timedelta
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from django.db import DatabaseError, DataError, Error
 
 from tenantfair.claim.base import Lease
+from tenantfair.core import errors, payloads, values
 from tenantfair.db import prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload
+from tenantfair.models import Policy, Run
 from tenantfair.runs import _statements
-from tenantfair.runs._withholding import withheld
-from tenantfair.runs._writes import Write, write
-from tenantfair.runs.holder import by_database
 from tenantfair.runs.log_facts import about
-from tenantfair.runs.outcomes import Outcome
+from tenantfair.runs.outcomes import (
+    UNSET,
+    Abandoned,
+    Completed,
+    Failed,
+    Outcome,
+    Released,
+    Retry,
+    Snoozed,
+    Waiting,
+    Yielded,
+    abandon_backoff,
+    retry_backoff,
+)
+from tenantfair.runs.running import by_database
 from tenantfair.sql import load
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.runs")
+
+
+def withheld(outcomes: Iterable[Outcome], alias: str) -> frozenset[UUID]:
+    """Return the runs whose release must not be stored. Their leases expire, and a person then reaps them."""
+    begun = {
+        each.lease.claim_token: each.lease
+        for each in outcomes
+        if isinstance(each, Released) and (each.started or each.interrupted)
+    }
+    if not begun or not Policy.objects.using(alias).filter(lease_recovery="manual").exists():
+        return frozenset()
+    held = Run.objects.using(alias).filter(
+        run_id__in=[lease.run_id for lease in begun.values()], claim_token__in=begun
+    )
+    leases = [begun[token] for token in held.values_list("claim_token", flat=True) if token is not None]
+    for lease in leases:
+        log_safely(
+            logger,
+            logging.WARNING,
+            "Run %s has begun and is not given back, because LEASE_RECOVERY is manual; its lease will expire",
+            lease.run_id,
+            extra=about("release_withheld", lease),
+        )
+    return frozenset(lease.run_id for lease in leases)
+
+
+# What django.tasks shows for a host that could not load the task: an error class that can be imported.
+_ABANDONED_AS: Final = "builtins.ImportError"
+_PATH_BYTES: Final = 512
+
+
+class Write(NamedTuple):
+    """One row, in the names of the statement's parameters.
+
+    `checkpoint_seq` is the fence where saved state moves, None where it does not.
+    """
+
+    run_id: UUID
+    claim_token: UUID
+    kind: str
+    checkpoint_seq: int | None = None
+    saved_state: str | None = None
+    result: str | None = None
+    error: str | None = None
+    due_at: datetime | None = None
+    delay: timedelta | None = None
+    consumed: int = 0
+
+    @property
+    def carries_payload(self) -> bool:
+        """Whether the row holds values from the task, which the database may refuse."""
+        return not self.result is self.error is self.saved_state is None
+
+
+def write(outcome: Outcome) -> Write:
+    """Return the row for `outcome`. What JSON or PostgreSQL cannot hold ends the run failed, saying why."""
+    lease = outcome.lease
+    try:
+        return _exact(outcome)
+    except Exception as error:  # InvalidPayload; or whatever a value of the host's raises while it is read
+        return _row(lease, "failed", error=_error(errors.error_record(error)))
+
+
+def _exact(outcome: Outcome) -> Write:
+    lease = outcome.lease
+    match outcome:
+        case Completed(result=result):
+            return _row(lease, "completed", result=payloads.encode(result, what="result"))
+        case Failed(error=error):
+            return _row(lease, "failed", error=_error(error))
+        case Retry(error=error, delay=delay):
+            backoff = retry_backoff(lease.failures) if delay is None else delay
+            return _row(lease, "retry", error=_error(error), delay=backoff)
+        case Yielded(consumed=consumed):
+            return _row(lease, "yielded", state=outcome.state, consumed=consumed)
+        case Snoozed(until=until, delay=delay, consumed=consumed):
+            due_at = None if until is None else values.moment(until, what="until")
+            return _row(lease, "snoozed", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+        case Waiting(consumed=consumed):
+            return _row(lease, "waiting", state=outcome.state, consumed=consumed)
+        case Released(started=started):
+            return _row(lease, "released" if started else "returned")
+        case Abandoned(reason=reason):
+            record = {"exception_class_path": _ABANDONED_AS, "traceback": reason}
+            return _row(lease, "abandoned", error=_error(record), delay=abandon_backoff(lease.abandons))
+
+
+def _row(
+    lease: Lease,
+    kind: str,
+    *,
+    state: object = UNSET,
+    result: str | None = None,
+    error: str | None = None,
+    due_at: datetime | None = None,
+    delay: timedelta | None = None,
+    consumed: int = 0,
+) -> Write:
+    saves = state is not UNSET
+    return Write(
+        run_id=lease.run_id,
+        claim_token=lease.claim_token,
+        kind=kind,
+        checkpoint_seq=lease.checkpoint_seq if saves else None,
+        saved_state=payloads.encode(state, what="state") if saves else None,
+        result=result,
+        error=error,
+        due_at=due_at,
+        delay=delay,
+        consumed=consumed,
+    )
+
+
+def _error(record: Mapping[str, str]) -> str:
+    safe = {
+        "exception_class_path": errors.safe_error_text(str(record["exception_class_path"]), _PATH_BYTES),
+        "traceback": errors.safe_error_text(str(record["traceback"])),
+    }
+    return json.dumps(safe)
+
 
 # How long `finish` retries rows that another session has locked, and how often.
 _BUSY_SECONDS: Final = 2.0

@@ -22,10 +22,10 @@ from tenantfair.core import payloads, values
 from tenantfair.db import sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
-from tenantfair.runs import _keyed, _statements
-from tenantfair.runs._transitions import CANCEL, QUEUED, RETRY
+from tenantfair.runs import _statements, unique_keys
 from tenantfair.runs.outcomes import MAX_SIGNALS
-from tenantfair.runs.views import STATE_EXPRESSION, RunView, State, view
+from tenantfair.runs.reading import RunView, views
+from tenantfair.runs.states import CANCEL, QUEUED, RETRY, STATE_EXPRESSION, State
 
 # What a decision answers: the columns to write, or None to leave the run as it is. Times stay in the
 # database: without USE_TZ one that comes here and goes back can be an hour off while clocks are put back.
@@ -134,15 +134,15 @@ def _change_on(alias: str, wanted: UUID, decide: Decision) -> RunView:
             raise RunBusy(wanted) from error
         raise
     except IntegrityError as error:
-        if _keyed.is_violation(error):
+        if unique_keys.is_violation(error):
             # Without the cause, whose message shows the key.
             raise UniqueKeyTaken(wanted, _key_holder(wanted, alias)) from None
         raise
 
 
 def _key_holder(run_id: UUID, alias: str) -> UUID | None:
-    keys = Run.objects.using(alias).filter(run_id=run_id).values_list(*_keyed.Key._fields)
-    holders = _keyed.holders(alias, [_keyed.Key(*key) for key in keys])
+    keys = Run.objects.using(alias).filter(run_id=run_id).values_list(*unique_keys.Key._fields)
+    holders = unique_keys.holders(alias, [unique_keys.Key(*key) for key in keys])
     return next((holder.run_id for holder in holders.values()), None)
 
 
@@ -156,10 +156,10 @@ def _change_once(run_id: UUID, alias: str, decide: Decision) -> RunView:
             only.update(**changes, updated_at=Now())
             if changes.get("wake_at") is not None:
                 wakeups.request(alias)
-        found = view(only)
-    if found is None:
+        changed = views(only)
+    if not changed:
         raise RunNotFound(run_id)
-    return found
+    return changed[0]
 
 
 def _locked(run_id: UUID, alias: str) -> tuple[Run, State]:

@@ -22,9 +22,9 @@ from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.tenants import leave_group
-from tenantfair.runs import _moved, _selection, _statements, batches
-from tenantfair.runs._transitions import CANCEL
+from tenantfair.runs import _statements, bulk, selection
 from tenantfair.runs.pruning import Deletion
+from tenantfair.runs.states import CANCEL, in_states
 from tenantfair.tenants import TenantKey, Tenantless
 
 _POLL_SECONDS: Final = 0.25
@@ -88,9 +88,9 @@ class _Everywhere:
     def __init__(
         self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
     ) -> None:
-        scope_key = _selection.scope_key_of(tenant_id)
+        scope_key = selection.scope_key_of(tenant_id)
         first = databases.of_tenant(scope_key, using).alias
-        aliases = _moved.databases_of(scope_key, first, follow=using is None)
+        aliases = selection.databases_of(scope_key, first, follow=using is None)
         if using is None:
             # A periodic task on another database would create the tenant again at its next tick.
             periodic = PeriodicTask.objects.filter(tenant=scope_key)
@@ -141,7 +141,7 @@ class _Removal:
         self.periodic = PeriodicTask.objects.using(self.alias).filter(tenant=self.scope_key)
         runs = Run.objects.using(self.alias).filter(scope_key=self.scope_key)
         self.finished = runs.filter(finished_at__isnull=False)
-        self.unfinished = runs.filter(_selection.in_states(CANCEL.states))
+        self.unfinished = runs.filter(in_states(CANCEL.states))
         is_running = Q(claim_token__isnull=False, claimed_at__gte=expired_before())
         self.running = runs.filter(is_running)
         self.idle = self.unfinished.exclude(is_running)
@@ -194,7 +194,7 @@ class _Removal:
     def _stop_starts(self) -> None:
         with _statements.short_transaction(self.alias):
             self.periodic.filter(enabled=True).update(enabled=False)
-            _moved.drop_batch(self.scope_key, self.alias)
+            selection.drop_batch(self.scope_key, self.alias)
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
@@ -204,7 +204,7 @@ class _Removal:
 
     def _cancel(self, limit: int | None) -> None:
         earlier = self.result.cancelled
-        batches.change_all(
+        bulk.change_all(
             CANCEL,
             self.idle,
             limit=limit,
@@ -219,7 +219,7 @@ class _Removal:
             Q(scope_key=self.scope_key, finished_at__isnull=False),
             record=lambda deleted: self._record(replace(self.result, deleted=earlier + deleted)),
         )
-        last, size = 0, batches.BATCH_SIZE
+        last, size = 0, bulk.BATCH_SIZE
         for start in count(0, size) if limit is None else range(0, limit, size):
             page = self.finished.filter(pk__gt=last).order_by("pk").values_list("pk", flat=True)
             ids = list(page[: size if limit is None else min(size, limit - start)])

@@ -136,7 +136,7 @@ def test_a_lost_wakeup_is_found_and_the_repair_lets_the_run_start():
     enqueue(run_after=timedelta(days=1))
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("SET LOCAL session_replication_role = replica")
-        Run.objects.update(wake_at=runs.views.DatabaseClock())
+        Run.objects.update(wake_at=runs.states.DatabaseClock())
     assert not claim_due(1).leases
     assert findings() == {"wakeup_lost": ("'a'",)}
 

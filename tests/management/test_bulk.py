@@ -10,7 +10,7 @@ from django.core.management import CommandError, call_command
 
 from tenantfair import runs
 from tenantfair.models import AuditEntry, Run
-from tenantfair.runs import batches
+from tenantfair.runs import bulk
 from tests.support.db.many_databases import down
 from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
 from tests.support.tasks import add
@@ -110,8 +110,8 @@ def test_a_terminal_gets_a_bar_and_the_history_the_actor(command):
 
 
 def test_ctrl_c_lets_the_batch_commit_and_reports_it(command, monkeypatch):
-    monkeypatch.setattr(batches, "BATCH_SIZE", 2)
-    monkeypatch.setattr(batches.wakeups, "request", lambda _: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(bulk, "BATCH_SIZE", 2)
+    monkeypatch.setattr(bulk.wakeups, "request", lambda _: signal.raise_signal(signal.SIGINT))
     handler = signal.getsignal(signal.SIGINT)
 
     code, out, _ = command("cancel --state queued --noinput")

@@ -13,7 +13,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.db import wakeups
 from tenantfair.exceptions import InvalidOption, InvalidRun, InvalidTenant, RunNotActive
 from tenantfair.models import AuditEntry, Run
-from tenantfair.runs import BulkResult, batches
+from tenantfair.runs import BulkResult, bulk
 from tests.support.db.rows import assert_exact, enqueue, result, sessions
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO, STATES, claim, lease_of, policy_in_force, run_in, snapshot
@@ -25,8 +25,8 @@ committed = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
-    monkeypatch.setattr(batches, "BATCH_SIZE", 3)
-    monkeypatch.setattr(batches, "PAUSES", (0,))
+    monkeypatch.setattr(bulk, "BATCH_SIZE", 3)
+    monkeypatch.setattr(bulk, "PAUSES", (0,))
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def test_it_writes_what_the_operation_on_one_run_writes(many, one, changed):
             assert ours[name] == theirs[name]
 
 
-@pytest.mark.parametrize("state", batches.CANCEL.states)
+@pytest.mark.parametrize("state", bulk.CANCEL.states)
 def test_a_state_selects_its_runs_alone(state):
     by_state = {each: run_in(each) for each in STATES if each != "cancelled"}
     runs.cancel_many(state=state)
@@ -175,10 +175,10 @@ def test_a_limit_stops_the_work_and_the_next_call_gets_past_skipped_runs():
     some(2, "failed")
     chosen = Run.objects.annotate(derived=runs.STATE_EXPRESSION).filter(derived="failed").distinct()
 
-    first = batches.change_all(batches.RETRY, chosen, limit=2)
+    first = bulk.change_all(bulk.RETRY, chosen, limit=2)
 
     assert (first.changed, first.key_taken) == (0, 2)
-    assert batches.change_all(batches.RETRY, chosen, limit=2, after=first.last_id) == BulkResult(
+    assert bulk.change_all(bulk.RETRY, chosen, limit=2, after=first.last_id) == BulkResult(
         matched=2, changed=2
     )
 
@@ -215,7 +215,7 @@ def test_each_tenant_sees_its_own_part_of_a_wider_action():
     some(4, tenant_id="a")
     some(3, tenant_id="b")
     run_in("completed", tenant_id="untouched")
-    batches.change_all(batches.CANCEL, Run.objects.all(), filters={"queue": "default", "search": "b"})
+    bulk.change_all(bulk.CANCEL, Run.objects.all(), filters={"queue": "default", "search": "b"})
 
     whole = entries().get(scope_key=None)
     assert whole.after["changed"] == 7
@@ -228,14 +228,14 @@ def test_each_tenant_sees_its_own_part_of_a_wider_action():
 @committed
 def test_a_failure_in_a_batch_keeps_the_earlier_batches_and_a_true_count(other, monkeypatch):
     some(7)
-    write = batches.History.write
+    write = bulk.History.write
 
     def interrupted(history, counts, tenants):
         write(history, counts, tenants)
         if counts["changed"] > 3:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(batches.History, "write", interrupted)
+    monkeypatch.setattr(bulk.History, "write", interrupted)
     with pytest.raises(KeyboardInterrupt):
         runs.cancel_many(tenant_id="acme")
 
@@ -287,7 +287,7 @@ def test_a_tenant_whose_count_is_locked_holds_back_no_other(other):
 def test_a_key_that_is_taken_during_the_batch_skips_only_its_run(other, monkeypatch):
     run_in("failed", unique_key="k")
     run_in("failed")
-    holders = batches._keyed.holders
+    holders = bulk.unique_keys.holders
 
     def taken_after_the_check(alias, keys):
         found = holders(alias, keys)
@@ -295,7 +295,7 @@ def test_a_key_that_is_taken_during_the_batch_skips_only_its_run(other, monkeypa
             result(in_django_thread(lambda: run_in("queued", unique_key="k")))
         return found
 
-    monkeypatch.setattr(batches._keyed, "holders", taken_after_the_check)
+    monkeypatch.setattr(bulk.unique_keys, "holders", taken_after_the_check)
 
     assert runs.retry_many(tenant_id="acme") == BulkResult(matched=2, changed=1, key_taken=1)
     assert_exact(other)
@@ -306,7 +306,7 @@ def test_other_tenants_are_served_in_the_middle_of_every_batch(other, monkeypatc
     policy_in_force()
     enqueue(other, "flood", 9)
     enqueue(other, "quiet", 30)
-    write, served = batches.History.write, []
+    write, served = bulk.History.write, []
 
     def serve():
         leases = [lease for lease in claim(2).leases if lease.tenant_id == "quiet"]
@@ -316,7 +316,7 @@ def test_other_tenants_are_served_in_the_middle_of_every_batch(other, monkeypatc
         write(history, counts, tenants)
         served.append(result(in_django_thread(serve)))
 
-    monkeypatch.setattr(batches.History, "write", with_the_batch_open)
+    monkeypatch.setattr(bulk.History, "write", with_the_batch_open)
 
     assert runs.cancel_many(tenant_id="flood") == BulkResult(matched=9, changed=9)
     assert len(served) == 3
@@ -325,7 +325,7 @@ def test_other_tenants_are_served_in_the_middle_of_every_batch(other, monkeypatc
 
 
 @pytest.mark.parametrize("limit", [None, 2])
-@pytest.mark.parametrize("transition", [batches.CANCEL, batches.RETRY], ids=["cancel", "retry"])
+@pytest.mark.parametrize("transition", [bulk.CANCEL, bulk.RETRY], ids=["cancel", "retry"])
 def test_no_completed_run_is_read_even_if_the_statistics_know_of_none(transition, limit):
     with connection.cursor() as cursor:
         cursor.execute(
@@ -347,7 +347,7 @@ def test_no_completed_run_is_read_even_if_the_statistics_know_of_none(transition
     with connection.cursor() as cursor:
         cursor.execute(read)
         (before,) = cursor.fetchone()
-        found = batches.change_all(transition, Run.objects.all(), limit=limit, dry_run=True)
+        found = bulk.change_all(transition, Run.objects.all(), limit=limit, dry_run=True)
         cursor.execute(read)
         (after,) = cursor.fetchone()
 

@@ -17,7 +17,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunExists
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import NewRun
-from tenantfair.runs.views import database_now
+from tenantfair.runs.states import database_now
 from tests.support.tasks import add, decorated, not_a_task
 
 pytestmark = pytest.mark.django_db

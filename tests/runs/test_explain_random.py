@@ -10,8 +10,8 @@ from datetime import timedelta
 
 import pytest
 
+from tenantfair.core.reasons import REASONS
 from tenantfair.runs import explaining
-from tenantfair.runs.reasons import REASONS
 from tests.support.randomized.explain_check import check_explanations
 from tests.support.randomized.model_check import open_model_domain
 

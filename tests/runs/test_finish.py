@@ -15,8 +15,8 @@ from tenantfair import runs
 from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload, InvalidRun, StaleClaim
 from tenantfair.models import Run
-from tenantfair.runs import _writes, finishing, outcomes
-from tenantfair.runs.views import database_now
+from tenantfair.runs import finishing, outcomes
+from tenantfair.runs.states import database_now
 from tenantfair.sql import load
 from tests.core.test_payloads import UNSTORABLE
 from tests.support.factories import LONG_AGO, RunFactory, claim, claimed_lease, policy_in_force, snapshot
@@ -524,7 +524,7 @@ def test_no_outcome_shows_payload_or_token() -> None:
 def test_every_outcome_has_its_row() -> None:
     lease = claimed_lease()
     kinds = {
-        _writes.write(outcome).kind
+        finishing.write(outcome).kind
         for outcome in (
             runs.Completed(lease, 1),
             runs.Failed(lease, ERROR),

@@ -14,7 +14,7 @@ from tenantfair import runs
 from tenantfair.exceptions import InvalidPayload, InvalidRun, RunNotActive, RunNotFound
 from tenantfair.models import Run, Schedule
 from tenantfair.runs import RunView
-from tenantfair.runs.views import database_now
+from tenantfair.runs.states import database_now
 from tenantfair.sql import load
 from tests.core.test_payloads import UNSTORABLE
 from tests.support.factories import (

@@ -8,8 +8,7 @@ import pytest
 from django.db import connection
 
 from tenantfair import runs
-from tenantfair.runs._writes import write
-from tenantfair.runs.finishing import _statement
+from tenantfair.runs.finishing import _statement, write
 from tenantfair.sql import load
 from tests.support.factories import claimed_lease
 

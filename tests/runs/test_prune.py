@@ -17,7 +17,7 @@ from tenantfair import runs
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import PruneResult
-from tenantfair.runs.views import database_now
+from tenantfair.runs.states import database_now
 from tests.support.db.rows import assert_exact, result, sessions
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import FINISHED, LONG_AGO, STATES, claimed_lease, run_in

@@ -15,7 +15,7 @@ from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, signals, task
 from tenantfair.exceptions import InvalidRun, RunBusy, RunExists, UniqueKeyTaken
 from tenantfair.models import Run
-from tenantfair.runs import NewRun, _keyed
+from tenantfair.runs import NewRun, unique_keys
 from tenantfair.testing import drain
 from tests.support.db.rows import result, sessions
 from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
@@ -130,7 +130,7 @@ def test_a_taken_run_id_leaves_the_transaction_usable():
 
 
 def test_a_batch_keeps_its_order_and_the_first_run_of_each_key(monkeypatch):
-    monkeypatch.setattr(_keyed, "_STATEMENT_ROWS", 2)
+    monkeypatch.setattr(unique_keys, "_STATEMENT_ROWS", 2)
     old = enqueue("old")
 
     ids = runs.enqueue_many([new("z"), new(None), new("old"), new("z", args=[2]), new("a"), new(None)])
@@ -216,13 +216,13 @@ def test_the_admin_reports_a_taken_key_and_retries_the_other_runs(admin_client):
 
 
 def test_a_run_that_finishes_between_the_insert_and_the_lookup_frees_its_key(monkeypatch):
-    first, holders = enqueue("k"), _keyed.holders
+    first, holders = enqueue("k"), unique_keys.holders
 
     def finish_first(alias, keys):
         runs.cancel(first)
         return holders(alias, keys)
 
-    monkeypatch.setattr(_keyed, "holders", finish_first)
+    monkeypatch.setattr(unique_keys, "holders", finish_first)
 
     assert runs.get(enqueue("k")).state == "queued"
 

@@ -14,7 +14,7 @@ from django.utils import timezone
 from tenantfair.claim import claim_due
 from tenantfair.claim.base import ClaimBatch, Lease
 from tenantfair.models import Policy, Run, WorkerStatus
-from tenantfair.runs.views import DatabaseClock
+from tenantfair.runs.states import DatabaseClock
 
 STATES = (
     "queued",

@@ -16,7 +16,7 @@ from psycopg import IsolationLevel
 
 from tenantfair import metrics, runs
 from tenantfair.models import Run
-from tenantfair.runs.holder import extend
+from tenantfair.runs.running import extend
 from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.process.watchdog import Watchdog
 from tenantfair.worker.process.watchdog_process import cpu_time

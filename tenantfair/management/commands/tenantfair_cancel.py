@@ -6,7 +6,7 @@ from typing import Any
 
 from tenantfair import runs
 from tenantfair.management.bulk import BulkCommand
-from tenantfair.runs.batches import CANCEL
+from tenantfair.runs.states import CANCEL
 
 
 class Command(BulkCommand):

@@ -22,8 +22,8 @@ from uuid import UUID
 from django.db import Error, connections
 
 from tenantfair import metrics, policy
-from tenantfair.runs.holder import extend, held_tokens
 from tenantfair.runs.log_facts import about
+from tenantfair.runs.running import extend, held_tokens
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker.availability import HEARTBEAT, Availability
 from tenantfair.worker.backoff import backoff, is_logged

@@ -194,7 +194,7 @@ def time_finishes(repeats):
 def time_cancel(number, is_bare):
     """Queue runs for one tenant in an empty table, and time cancelling them: in batches or in one UPDATE."""
     from tenantfair.models import Run
-    from tenantfair.runs.batches import CANCEL
+    from tenantfair.runs.states import CANCEL
 
     Run.objects.all()._raw_delete("default")
     seed("flood", 1, number)

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from django.db.models import QuerySet
 
-from tenantfair.runs import finishing, holder
+from tenantfair.runs import finishing, running
 from tenantfair.sql import load, manifest
 from tests.long.interleavings import gates
 from tests.long.interleavings.stage import Stage
@@ -211,7 +211,7 @@ BREAKAGES = (
         "a heartbeat is fenced by the claim token",
         "heartbeat",
         "A had taken r1 over",
-        statement(holder, "heartbeat_leases", "AND run.claim_token = held.claim_token"),
+        statement(running, "heartbeat_leases", "AND run.claim_token = held.claim_token"),
     ),
     Breakage(
         "a wait looks for its signal under the lock",

@@ -30,7 +30,7 @@ MUTANTS = (
     Mutant(
         "fence-state",
         "An outcome that saves state needs the current checkpoint number.",
-        PythonFunction("tenantfair.runs._writes._row", "lease.checkpoint_seq if saves else None", "None"),
+        PythonFunction("tenantfair.runs.finishing._row", "lease.checkpoint_seq if saves else None", "None"),
         "runs/test_fences.py::test_saved_state_is_fenced_by_its_number_too",
     ),
     Mutant(

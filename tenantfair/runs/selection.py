@@ -2,38 +2,23 @@
 
 from __future__ import annotations
 
-import operator
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from functools import reduce
-from typing import Any, Final, get_args
+from typing import Any, get_args
 
+from django.db import Error
 from django.db.models import Q, QuerySet
-from django.db.models.lookups import In
 
+from tenantfair import databases
 from tenantfair.compat import Task
 from tenantfair.core import values
 from tenantfair.db import plans
 from tenantfair.exceptions import InvalidRun
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
 from tenantfair.runs import pruning
-from tenantfair.runs._transitions import Transition
-from tenantfair.runs.views import STATE_EXPRESSION, State
+from tenantfair.runs.states import State, Transition, in_states
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
-
-_UNADMITTED: Final = Q(wake_at__isnull=False, tenant_admitted_at__isnull=True)
-_ADMITTED: Final = Q(wake_at__isnull=False, tenant_admitted_at__isnull=False)
-# The partial indexes that hold the runs of each state. Without them PostgreSQL reads all finished runs, too.
-_INDEXED: Final[Mapping[State, tuple[Q, ...]]] = {
-    "queued": (_UNADMITTED,),
-    "ready": (_ADMITTED,),
-    "scheduled": (_UNADMITTED, _ADMITTED),
-    "claimed": (Q(claim_token__isnull=False),),
-    "waiting": (Q(status="waiting"),),
-    "poisoned": (Q(poisoned_at__isnull=False),),
-    "failed": (Q(status="failed"),),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,25 +37,6 @@ class Selection:
             return runs, self.filters
         moment = pruning.cutoff(before, using=alias) if isinstance(before, timedelta) else before
         return runs.filter(enqueued_at__lt=moment), {**self.filters, "before": moment.isoformat()}
-
-
-def in_states(states: Collection[State]) -> Q:
-    """Return the condition that a run is in one of `states`, none of which is completed or cancelled."""
-    indexes = (index for state in states for index in _INDEXED[state])
-    return reduce(operator.or_, indexes) & Q(In(STATE_EXPRESSION, list(states)))
-
-
-def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
-    """Return the sorted ids of those of `runs` that are in one of `states`, as for `in_states()`.
-
-    Each partial index gets a branch of its own. For an OR of them, or for an order by id, PostgreSQL may read
-    the whole table. The branches are one statement, so a run that changes its state is not missed.
-    """
-    matching = runs.filter(In(STATE_EXPRESSION, list(states))).order_by().values_list("pk", flat=True)
-    indexes = dict.fromkeys(index for state in states for index in _INDEXED[state])
-    first, *others = (matching.filter(index) for index in indexes)
-    with plans.index_scans_only(runs.db):
-        return sorted(set(first.union(*others, all=True) if others else first))
 
 
 def select(
@@ -134,3 +100,57 @@ def _states(transition: Transition, given: object) -> list[State]:
         if name not in transition.states:
             raise InvalidRun(f"cannot {transition.name} a {name} run; {choices}")
     return [state for state in transition.states if state in names]
+
+
+def databases_of(scope_key: str, alias: str, *, follow: bool) -> list[str]:
+    """Return `alias` and the databases that the tenant has left for it; each is listed after its link.
+
+    With `follow`, also those that it has moved to, or is about to move from.
+    """
+    found = [alias]
+    if len(listed := databases.aliases()) == 1:
+        return found
+    for here in found:
+        if (row := Partition.objects.using(here).filter(scope_key=scope_key).first()) is None:
+            continue
+        ahead = (row.moved_to, row.moving_from) if follow else ()
+        for other in listed:
+            if other in found:
+                continue
+            left = Partition.objects.using(other).filter(scope_key=scope_key, moved_to=here)
+            if other in ahead or (other in (row.move_state or {}).get("received", {}) and left.exists()):
+                found.append(other)
+    return found
+
+
+def databases_with_runs(scope_key: str) -> list[str]:
+    """Return the tenant's database and those that moves link to it, the ones that it has left first.
+
+    In that order, an action on each also meets a run that is forwarded meanwhile. A database that does not
+    answer is listed, but its links are not followed.
+    """
+    found = [databases.for_tenant(scope_key)]
+    if len(listed := databases.aliases()) == 1:
+        return found
+    left = set()
+    for here in found:
+        try:
+            row = Partition.objects.using(here).filter(scope_key=scope_key).first()
+        except Error as error:
+            if not databases.is_unreachable(error):
+                raise
+            continue
+        if row is not None:
+            linked = {row.moved_to, row.moving_from, *(row.move_state or {}).get("received", {})}
+            found += [other for other in listed if other in linked and other not in found]
+            if row.moved_to is not None:
+                left.add(here)
+    return sorted(found, key=lambda alias: alias not in left)
+
+
+def drop_batch(scope_key: str, alias: str) -> None:
+    """Give up the batch that a move is handing over, so that its runs can be cancelled."""
+    partition = Partition.objects.using(alias).filter(scope_key=scope_key, move_state__has_key="batch")
+    if state := partition.select_for_update(no_key=True).values_list("move_state", flat=True).first():
+        Run.objects.using(alias).filter(plans.pk_in(state.pop("batch")["runs"])).update(moving_to=None)
+        partition.update(move_state=state)

@@ -1,0 +1,135 @@
+"""The reasons why a run does not start, and the words for each.
+
+The SQL of the claim returns these names. Explanations, monitoring and the admin take their lists and their
+texts from here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, Literal, get_args
+
+from django.utils.translation import gettext_lazy as _
+
+if TYPE_CHECKING:
+    from django.utils.functional import _StrOrPromise
+
+NotDue = Literal["running", "finished", "scheduled", "waiting", "poisoned"]
+# What an operator has configured.
+Limit = Literal["paused", "at_cap", "rate_limited"]
+# What remains for a due run that no limit holds back.
+WorkerCause = Literal["no_worker", "workers_full", "awaiting_turn"]
+# Why the oldest due run of a tenant waits.
+Cause = Literal[Limit, WorkerCause]
+# A run has the first reason that applies, in this order.
+Reason = Literal[NotDue, Limit, "behind_own_runs", WorkerCause]
+
+NOT_DUE: Final[tuple[NotDue, ...]] = get_args(NotDue)
+LIMIT_CAUSES: Final[tuple[Cause, ...]] = get_args(Limit)
+CAUSES: Final[tuple[Cause, ...]] = get_args(Cause)
+REASONS: Final[tuple[Reason, ...]] = get_args(Reason)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Wording:
+    """The translatable texts of one reason."""
+
+    # The badge of a cause in the admin.
+    label: _StrOrPromise = ""
+    # What a limit is called after "held by".
+    noun: _StrOrPromise = ""
+    # A limit has a sentence for each `Explanation.limited_by`, and any other reason one for each `subject`.
+    # "%s" stands for the due time of a scheduled run, and otherwise for the queue.
+    sentences: Mapping[str, _StrOrPromise] = field(default_factory=dict)
+    # What would help, by `Explanation.limited_by`.
+    advice: Mapping[str | None, _StrOrPromise] = field(default_factory=dict)
+
+
+WORDING: Final[Mapping[Reason, Wording]] = {
+    "running": Wording(
+        sentences={"run": _("This run is running."), "tenant": _("All due runs of this tenant are running.")}
+    ),
+    "finished": Wording(
+        # A finished run has a sentence for each status.
+        sentences={
+            "completed": _("This run has completed."),
+            "failed": _("This run has failed."),
+            "cancelled": _("This run was cancelled."),
+            "tenant": _("This tenant has no unfinished runs of its own."),
+        }
+    ),
+    "scheduled": Wording(
+        sentences={
+            "run": _("This run is scheduled for %s."),
+            "tenant": _("No run of this tenant is due. The next one is scheduled for %s."),
+        }
+    ),
+    "waiting": Wording(
+        sentences={
+            "run": _("This run waits for a signal."),
+            "tenant": _("No run of this tenant is due. At least one waits for a signal."),
+        },
+        advice={None: _("Send the signal, or cancel the run.")},
+    ),
+    "poisoned": Wording(
+        sentences={
+            "run": _("This run is poisoned: it started too often without an outcome."),
+            "tenant": _("All unfinished runs of this tenant are poisoned."),
+        },
+        advice={None: _("Find out what stops its worker, then retry or cancel the run.")},
+    ),
+    "paused": Wording(
+        label=_("paused"),
+        noun=_("a pause"),
+        sentences={
+            "domain": _("All tenants are paused."),
+            "tenant": _("The tenant is paused."),
+            "move": _("The tenant is held."),
+            "parent": _("The tenant's group is paused."),
+            "queue": _("The queue %s is paused."),
+        },
+        advice={
+            "domain": _("End the pause in the policy."),
+            "tenant": _("Resume the tenant."),
+            "move": _("Finish the move with tenantfair_move, and switch the map in every process."),
+            "parent": _("Resume the group's parent."),
+            "queue": _("Resume the queue."),
+        },
+    ),
+    "at_cap": Wording(
+        label=_("at its cap"),
+        noun=_("a cap"),
+        sentences={
+            "tenant": _("The tenant is at its cap: %(running)s of %(cap)s running."),
+            "parent": _("The tenant's group is at its cap: %(running)s of %(cap)s running."),
+            "queue": _("The tenant is at the cap of the queue %(queue)s: %(running)s of %(cap)s running."),
+        },
+        advice={
+            "tenant": _("Raise the tenant's cap, or wait for its runs to end."),
+            "parent": _("Raise the cap of the group's parent, or wait for the group's runs to end."),
+            "queue": _("Raise the queue's cap, or wait for the tenant's runs in it to end."),
+        },
+    ),
+    "rate_limited": Wording(
+        label=_("rate limited"),
+        noun=_("a rate"),
+        sentences={
+            "tenant": _("The tenant has reached its rate limit."),
+            "parent": _("The tenant's group has reached its rate limit."),
+        },
+        advice={
+            "tenant": _("Raise the tenant's rate, or wait."),
+            "parent": _("Raise the rate of the group's parent, or wait."),
+        },
+    ),
+    "behind_own_runs": Wording(
+        advice={None: _("Cancel the runs ahead, or enqueue urgent runs with a higher priority.")}
+    ),
+    # The sentences of these three depend on what the workers report, so `runs.explaining` composes them.
+    "no_worker": Wording(label=_("no worker"), advice={None: _("Start a worker that serves this queue.")}),
+    "workers_full": Wording(
+        label=_("workers full"), advice={None: _("Add workers or threads, or wait for a run to end.")}
+    ),
+    "awaiting_turn": Wording(label=_("awaiting its turn")),
+}

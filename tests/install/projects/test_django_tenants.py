@@ -35,6 +35,22 @@ FILES = {
         class Customer(TenantMixin): pass
         class Domain(DomainMixin): pass
     """,
+    "customers/tests.py": """
+        from django.test import TestCase
+        from django_tenants.utils import schema_context
+        from customers.models import Customer
+        from notes import tasks
+        from notes.models import Note
+        from tenantfair.testing import drain
+
+        class SignUp(TestCase):
+            def test_a_new_tenant_runs_a_task(self):
+                Customer.objects.create(schema_name="initech")
+                with schema_context("initech"):
+                    Note.objects.create(text="of initech")
+                    tasks.read.enqueue()
+                self.assertEqual([outcome.result for outcome in drain()], [["of initech", "Customer"]])
+    """,
     "notes/__init__.py": "",
     "notes/models.py": """
         from django.db import models
@@ -113,12 +129,13 @@ FILES = {
             return enqueue_around()
     """,
     "scenes.py": """
-        from django.db import connection
+        from django.core.management import call_command
+        from django.db import connection, transaction
         from django_tenants.utils import schema_context
         from customers.models import Customer
         from notes import tasks
         from notes.models import Note
-        from tenantfair import runs
+        from tenantfair import runs, schema as our_schema
         from tenantfair.compat import signals
         from tenantfair.testing import drain
         from tenantfair.worker import Worker
@@ -128,6 +145,20 @@ FILES = {
                 Customer.objects.create(schema_name=name)
                 with schema_context(name):
                     Note.objects.create(text=f"of {name}")
+
+        def tables_of(schema):
+            with connection.cursor() as cursor:
+                cursor.execute("SELECT tablename FROM pg_tables WHERE schemaname = %s ORDER BY 1", [schema])
+                return [name for (name,) in cursor]
+
+        def create_a_tenant_in_a_transaction():
+            with transaction.atomic():
+                Customer(schema_name="initech").save(verbosity=0)
+                created = tables_of("initech")
+                call_command("migrate_schemas", "tenantfair", "zero", schema_name="initech", verbosity=0)
+                problems = our_schema.problems("default")
+                transaction.set_rollback(True)
+            return {"created": created, "problems": problems, "rolled back": tables_of("initech")}
 
         def run(*pairs):
             made = {}
@@ -177,6 +208,18 @@ def project(tmp_path_factory):
 @pytest.mark.parametrize("settings", ["settings", "recipe_settings"])
 def test_migrate_schemas_passes_with_tenants(project, settings):
     assert "acme" in project.manage("migrate_schemas", settings=settings).stdout
+
+
+def test_a_tenant_is_created_and_migrated_back_inside_a_transaction(project):
+    assert project.evaluate("create_a_tenant_in_a_transaction") == {
+        "created": ["django_migrations", "notes_note"],
+        "problems": [],
+        "rolled back": [],
+    }
+
+
+def test_a_tenant_is_created_in_a_test_case(project):
+    assert "Ran 1 test" in project.manage("test", "customers", "--noinput").stderr
 
 
 def test_the_app_among_the_tenant_apps_is_reported(project):

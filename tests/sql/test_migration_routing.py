@@ -1,0 +1,41 @@
+"""Where a router refuses the app, its migrations do nothing, even inside a transaction.
+
+django-tenants runs every app's migrations on a new tenant's schema, in the transaction that saves the tenant.
+"""
+
+from __future__ import annotations
+
+import pytest
+from django.db import NotSupportedError, connection
+from django.db.migrations.loader import MigrationLoader
+
+from tenantfair import schema
+
+pytestmark = pytest.mark.django_db
+
+
+class RefusingRouter:
+    def allow_migrate(self, db: str, app_label: str, **hints: object) -> bool:
+        return app_label != "tenantfair"
+
+
+def run_migration(name: str, direction: str) -> list[str]:
+    """Call `apply` or `unapply` in the test's transaction, and return the statements that it would run."""
+    loader, key = MigrationLoader(None), ("tenantfair", name)
+    with connection.schema_editor(collect_sql=True, atomic=False) as editor:
+        getattr(loader.graph.nodes[key], direction)(loader.project_state(key, at_end=False), editor)
+    return editor.collected_sql
+
+
+@pytest.mark.parametrize("direction", ["apply", "unapply"])
+@pytest.mark.parametrize("name", schema.shipped_migrations())
+def test_a_refused_migration_runs_no_statement(settings, name: str, direction: str) -> None:
+    settings.DATABASE_ROUTERS = [RefusingRouter()]
+
+    assert run_migration(name, direction) == []
+
+
+@pytest.mark.parametrize("direction", ["apply", "unapply"])
+def test_an_allowed_concurrent_index_still_refuses_a_transaction(direction: str) -> None:
+    with pytest.raises(NotSupportedError, match="cannot be executed inside a transaction"):
+        run_migration("0003_fixtures", direction)

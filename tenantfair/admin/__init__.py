@@ -16,13 +16,13 @@ partitions and the policy change only through `tenantfair.runs` and `tenantfair.
 
 from django.contrib import admin
 
-from tenantfair.admin.dashboard import DashboardAdmin, DashboardAdminMixin
+from tenantfair.admin.dashboard.page import DashboardAdmin, DashboardAdminMixin
 from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
 from tenantfair.admin.leases import LeaseAdmin, LeaseAdminMixin
-from tenantfair.admin.partitions import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
-from tenantfair.admin.runs import RunAdmin, RunAdminMixin
+from tenantfair.admin.runs.page import RunAdmin, RunAdminMixin
+from tenantfair.admin.tenants.page import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.workers import WorkerAdmin, WorkerAdminMixin
 from tenantfair.models import AuditEntry, Dashboard, Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
 

@@ -4,38 +4,37 @@ from __future__ import annotations
 
 import json
 from typing import Any, ClassVar, Final
+from urllib.parse import urlencode
 
 from django.contrib import admin
 from django.core.exceptions import FieldDoesNotExist
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest
 from django.utils.html import format_html_join
-from django.utils.http import urlencode
 from django.utils.safestring import SafeString
-from django.utils.translation import gettext
-from django.utils.translation import gettext_lazy as _
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
-from tenantfair.admin.access import Access
-from tenantfair.admin.fields import typed_tenant
-from tenantfair.admin.markup import exact_time
-from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import scope_label
-from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.forms import typed_tenant
+from tenantfair.admin.base.markup import exact_time, scope_label
+from tenantfair.admin.base.mixins import BoundedAdminMixin
+from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import AuditEntry, Partition, Policy
 
 ON_TENANT_PAGE: Final = 10
 
 _ACTIONS: Final = {
-    "policy": _("changed the policy"),
-    "limits": _("changed the limits"),
-    "cancel_many": _("cancelled runs"),
-    "retry_many": _("retried runs"),
-    "remove_tenant": _("removed the tenant"),
-    "move_started": _("began to move the tenant"),
-    "move_finished": _("moved the tenant"),
-    "drain_worker": _("asked a worker to drain"),
-    "reap": _("reaped expired leases"),
+    "policy": gettext_lazy("changed the policy"),
+    "limits": gettext_lazy("changed the limits"),
+    "cancel_many": gettext_lazy("cancelled runs"),
+    "retry_many": gettext_lazy("retried runs"),
+    "remove_tenant": gettext_lazy("removed the tenant"),
+    "move_started": gettext_lazy("began to move the tenant"),
+    "move_finished": gettext_lazy("moved the tenant"),
+    "drain_worker": gettext_lazy("asked a worker to drain"),
+    "reap": gettext_lazy("reaped expired leases"),
 }
 # The models whose fields an action's `before` and `after` name.
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}
@@ -51,7 +50,7 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
     ordering = ("-at", "-id")
     fields = readonly_fields = list_display
     search_fields = ("scope_key",)
-    search_help_text = _("A whole tenant id.")
+    search_help_text = gettext_lazy("A whole tenant id.")
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
@@ -73,7 +72,7 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         changelist = super().get_changelist_instance(request)
-        changelist.title = gettext("History")
+        changelist.title = _("History")
         changelist.result_list = _without_hidden_parents(
             changelist.result_list, Access(self.admin_site, request)
         )
@@ -87,23 +86,23 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
             return queryset.none(), False
         return (queryset.filter(scope_key=term) if term else queryset), False
 
-    @admin.display(description=_("time"))
+    @admin.display(description=gettext_lazy("time"))
     def time(self, entry: AuditEntry) -> str:
         return exact_time(entry.at)
 
-    @admin.display(description=_("actor"))
+    @admin.display(description=gettext_lazy("actor"))
     def who(self, entry: AuditEntry) -> str:
         return printable(entry.actor)
 
-    @admin.display(description=_("action"))
+    @admin.display(description=gettext_lazy("action"))
     def what(self, entry: AuditEntry) -> str:
         return str(_ACTIONS.get(entry.action, printable(entry.action)))
 
-    @admin.display(description=_("tenant"))
+    @admin.display(description=gettext_lazy("tenant"))
     def tenant(self, entry: AuditEntry) -> str | None:
         return None if entry.scope_key is None else scope_label(entry.scope_key)
 
-    @admin.display(description=_("before and after"))
+    @admin.display(description=gettext_lazy("before and after"))
     def details(self, entry: AuditEntry) -> SafeString:
         lines = ((_label(entry, name), _change(entry, name)) for name in {**entry.before, **entry.after})
         return format_html_join(SafeString("<br>"), "{}: {}", lines)
@@ -136,7 +135,7 @@ def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> Qu
         names = set(visible.values_list("pk", flat=True))
         for side in sides:
             if side["group_key"] not in names:
-                side["group_key"] = gettext("(hidden)")
+                side["group_key"] = _("(hidden)")
     return entries
 
 
@@ -153,7 +152,7 @@ def _change(entry: AuditEntry, name: str) -> str:
 
 def _value(value: object) -> str:
     if value is None:
-        return gettext("not set")
+        return _("not set")
     if isinstance(value, bool):
-        return gettext("yes") if value else gettext("no")
+        return _("yes") if value else _("no")
     return printable(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))

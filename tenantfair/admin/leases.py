@@ -12,18 +12,16 @@ from django.core.exceptions import BadRequest, PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
-from django.utils.translation import gettext, ngettext
-from django.utils.translation import gettext_lazy as _
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import leases, policy
-from tenantfair.admin.access import Access, acting_user, actor_of
-from tenantfair.admin.figures import Links, link
-from tenantfair.admin.markup import duration, task_name
-from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import scope_label
-from tenantfair.admin.run_columns import short_id
-from tenantfair.admin.shown import shown_database
-from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
+from tenantfair.admin.base.access import Access, acting_user, actor_of
+from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.markup import duration, link, scope_label, short_id, task_name
+from tenantfair.admin.base.mixins import BoundedAdminMixin
+from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
 from tenantfair.core.display import printable
 from tenantfair.exceptions import StaleVersion
 from tenantfair.leases.expired import WINDOW
@@ -34,26 +32,26 @@ from tenantfair.policy.domain import MAX_VERSION
 LISTED: Final = 100
 
 _COLUMNS: Final = (
-    _("run"),
-    _("tenant"),
-    _("task"),
-    _("worker"),
-    _("attempt"),
-    _("overdue"),
-    _("a reap would"),
+    gettext_lazy("run"),
+    gettext_lazy("tenant"),
+    gettext_lazy("task"),
+    gettext_lazy("worker"),
+    gettext_lazy("attempt"),
+    gettext_lazy("overdue"),
+    gettext_lazy("a reap would"),
 )
 _REFUSALS: Final = {
-    "domain_paused": _("Leases cannot be reaped while the domain is paused."),
-    "reaper_disabled": _("Leases cannot be reaped, because the reaper is not enabled."),
-    "dry_run_only": _("Leases cannot be reaped, because the reaper is limited to dry runs."),
+    "domain_paused": gettext_lazy("Leases cannot be reaped while the domain is paused."),
+    "reaper_disabled": gettext_lazy("Leases cannot be reaped, because the reaper is not enabled."),
+    "dry_run_only": gettext_lazy("Leases cannot be reaped, because the reaper is limited to dry runs."),
 }
 
 
 class GatesForm(forms.Form):
     """The arguments of `policy.put_reaper()`."""
 
-    enabled = forms.BooleanField(label=_("Reaper enabled"), required=False, widget=checkbox())
-    dry_run_only = forms.BooleanField(label=_("Dry runs only"), required=False, widget=checkbox())
+    enabled = forms.BooleanField(label=gettext_lazy("Reaper enabled"), required=False, widget=checkbox())
+    dry_run_only = forms.BooleanField(label=gettext_lazy("Dry runs only"), required=False, widget=checkbox())
     expected_version = forms.IntegerField(min_value=0, max_value=MAX_VERSION, widget=forms.HiddenInput)
 
 
@@ -101,13 +99,13 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         raise BadRequest("unknown action")
 
     def _page(self, request: HttpRequest, visible: QuerySet[Lease], extra: dict[str, Any]) -> HttpResponse:
-        using = shown_database()
+        using = current_alias()
         stored = policy.get_default(using=using)
         reason = refusal(stored)
         count = leases.count_stale(WINDOW + 1, among=visible, using=using)
         gates = {"enabled": stored.reaper_enabled, "dry_run_only": stored.reaper_dry_run_only}
         context = {
-            "title": gettext("Leases"),
+            "title": _("Leases"),
             "policy": stored,
             "refusal": reason and _REFUSALS[reason],
             "columns": _COLUMNS,
@@ -132,9 +130,9 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
                 scope_label(lease.tenant_id or ""),
                 task_name(lease.task_path),
                 printable(lease.owner or "-"),
-                gettext("%(attempt)d of %(most)d") % {"attempt": lease.attempts, "most": lease.max_attempts},
+                _("%(attempt)d of %(most)d") % {"attempt": lease.attempts, "most": lease.max_attempts},
                 duration(lease.overdue),
-                gettext("poison it") if pause is None else gettext("retry it in %s") % duration(pause),
+                _("poison it") if pause is None else _("retry it in %s") % duration(pause),
             )
             rows.append({"object_id": lease.run_id, "cells": cells})
         return rows
@@ -143,21 +141,21 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         """Ask for a confirmation, and then reap those of the confirmed leases that are still expired."""
         if not self.has_reap_permission(request):
             raise PermissionDenied
-        using = shown_database()
+        using = current_alias()
         is_confirmed = request.POST.get("post") == "yes"
         is_whole_page = "listed" in request.POST and not is_confirmed
         chosen = visible if is_whole_page else _ticked(request, visible)
         if is_confirmed:
             return self._report(request, leases.reap(actor_of(request), LISTED, among=chosen, using=using))
         if not (expired := leases.stale(LISTED, among=chosen, using=using)):
-            return self._back(request, gettext("No expired lease is selected."), messages.WARNING)
+            return self._back(request, _("No expired lease is selected."), messages.WARNING)
         question = ngettext("Reap %d expired lease?", "Reap %d expired leases?", len(expired))
         return self.confirmation(
             request,
             action="reap",
-            title=gettext("Reap expired leases"),
+            title=_("Reap expired leases"),
             question=question % len(expired),
-            explanation=gettext(
+            explanation=_(
                 "A run that is retried starts again, even if its last attempt has already done its work. If"
                 " that attempt is still running, its result is refused."
             ),
@@ -169,12 +167,12 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
     def _report(self, request: HttpRequest, result: leases.ReapResult) -> HttpResponse:
         if result.reason is not None:
             return self._back(request, str(_REFUSALS[result.reason]), messages.ERROR)
-        text = gettext("Reaped: %(retried)d to be retried, %(poisoned)d poisoned.") % {
+        text = _("Reaped: %(retried)d to be retried, %(poisoned)d poisoned.") % {
             "retried": result.retried,
             "poisoned": result.dead_lettered,
         }
         if skipped := len(set(request.POST.getlist(ACTION_CHECKBOX_NAME))) - len(result.actions):
-            text += " " + gettext("Left alone, because locked or no longer expired: %d.") % skipped
+            text += " " + _("Left alone, because locked or no longer expired: %d.") % skipped
         return self._back(request, text, messages.WARNING if skipped else messages.SUCCESS)
 
     def _set_gates(self, request: HttpRequest) -> HttpResponse:
@@ -185,13 +183,11 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
             raise BadRequest("the policy's version is missing")
         try:
             with acting_user(request):
-                policy.put_reaper(**form.cleaned_data, using=shown_database())
+                policy.put_reaper(**form.cleaned_data, using=current_alias())
         except StaleVersion:
-            text = gettext(
-                "The policy was changed in the meantime. Nothing was saved; check it and try again."
-            )
+            text = _("The policy was changed in the meantime. Nothing was saved; check it and try again.")
             return self._back(request, text, messages.ERROR)
-        return self._back(request, gettext("The gates were saved."), messages.SUCCESS)
+        return self._back(request, _("The gates were saved."), messages.SUCCESS)
 
     def _back(self, request: HttpRequest, text: str, level: int) -> HttpResponse:
         self.message_user(request, text, level)

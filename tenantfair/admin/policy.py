@@ -14,13 +14,20 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
-from tenantfair.admin.fields import QueuesField, WholeNumberField, cap_field, switch_field, version_field
-from tenantfair.admin.mixins import BoundedAdminMixin, CompareAndSetMixin
-from tenantfair.admin.option_forms import require_options_hold, values_text
-from tenantfair.admin.partition_forms import conflict
-from tenantfair.admin.partition_list import full_scopes
-from tenantfair.admin.shown import shown_database
-from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.forms import (
+    QueuesField,
+    WholeNumberField,
+    cap_field,
+    conflict,
+    require_options_hold,
+    switch_field,
+    values_text,
+    version_field,
+)
+from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
+from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.admin.tenants.listing import full_scopes
 from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted
 from tenantfair.core.values import queue_problem
@@ -44,7 +51,7 @@ FROM_SETTINGS = (
     "lease_recovery",
     "max_attempts",
 )
-STATE = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")
+_TECHNICAL = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")
 
 
 class PolicyForm(_PolicyForm):
@@ -92,7 +99,7 @@ class PolicyForm(_PolicyForm):
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
         # Saving a default cap initialises the policy, so only the legacy engine refuses a pause here.
         if self.changed_pauses and get_settings().engine == "legacy":
-            require_options_hold()
+            require_options_hold(current_alias())
         if not self.errors and cleaned["expected_version"] != self.instance.policy_version:
             raise conflict(
                 stored=self._values(self.initial),
@@ -110,7 +117,7 @@ class PolicyForm(_PolicyForm):
 
     def save_pauses(self, version: int) -> int:
         """Write the changed pauses if `version` is the stored one, and return the new version."""
-        using = shown_database()
+        using = current_alias()
         if "paused" in self.changed_data:
             write = policy.pause_domain if self.cleaned_data["paused"] else policy.resume_domain
             version = write(expected_version=version, using=using).version
@@ -127,7 +134,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
 
     form = PolicyForm
     change_form_template = "tenantfair/admin/policy_form.html"
-    readonly_fields = (*FROM_SETTINGS, *STATE)
+    readonly_fields = (*FROM_SETTINGS, *_TECHNICAL)
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
@@ -147,7 +154,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                     "description": _("A worker start brings these into line with the settings."),
                 },
             ),
-            (_("Technical details"), {"fields": STATE, "classes": ("collapse",)}),
+            (_("Technical details"), {"fields": _TECHNICAL, "classes": ("collapse",)}),
         ]
 
     def changelist_view(
@@ -179,7 +186,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
     def save_model(self, request: HttpRequest, obj: Policy, form: Any, change: bool) -> None:
         """Write the changes through `tenantfair.policy`, never by saving the row."""
         version = form.cleaned_data["expected_version"]
-        using = shown_database()
+        using = current_alias()
         with transaction.atomic(using=using):
             if "max_active" in form.changed_data:
                 version = policy.put_default(

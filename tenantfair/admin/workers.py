@@ -14,14 +14,13 @@ from django.db.models.lookups import Exact
 from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
-from django.utils.translation import gettext, ngettext
-from django.utils.translation import gettext_lazy as _
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy, ngettext
 
-from tenantfair.admin.access import Access
-from tenantfair.admin.markup import duration, exact_time, task_name
-from tenantfair.admin.mixins import BoundedAdminMixin
-from tenantfair.admin.object_ids import scope_label
-from tenantfair.admin.theme import STYLE_SHEETS, ThemedModelAdmin
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.markup import duration, exact_time, scope_label, task_name
+from tenantfair.admin.base.mixins import BoundedAdminMixin
+from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.models.monitoring import SILENCE_LIMIT
@@ -33,10 +32,10 @@ _SEARCHED_WORKERS: Final = 500
 _RUNS_PER_ROW: Final = 3
 
 _STATES: Final = {
-    "alive": _("alive"),
-    "asked": _("asked to drain"),
-    "draining": _("draining"),
-    "dead": _("dead"),
+    "alive": gettext_lazy("alive"),
+    "asked": gettext_lazy("asked to drain"),
+    "draining": gettext_lazy("draining"),
+    "dead": gettext_lazy("dead"),
 }
 # What staff limited to some tenants do not see, because it describes all tenants' work.
 _DOMAIN_FIELDS: Final = frozenset({"served_queues", "load"})
@@ -130,7 +129,7 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         changelist = super().get_changelist_instance(request)
-        changelist.title = gettext("Workers")
+        changelist.title = _("Workers")
         self._attach_runs(request, changelist.result_list)
         recent: Iterable[Any] = self.get_queryset(request).order_by("-seen_at")[:_SEARCHED_WORKERS]
         changelist.longest = self._running(request, recent, limit=LONGEST_RUNS)
@@ -176,11 +175,11 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
             return super().response_action(request, *args, **kwargs)
         except Http404:
             # Rows go whenever workers stop, so a missing one is ordinary.
-            text = gettext("One of the chosen workers has stopped meanwhile. Nothing was changed.")
+            text = _("One of the chosen workers has stopped meanwhile. Nothing was changed.")
             self.message_user(request, text, messages.WARNING)
             return None
 
-    @admin.action(description=_("Ask the chosen workers to drain"), permissions=["drain"])
+    @admin.action(description=gettext_lazy("Ask the chosen workers to drain"), permissions=["drain"])
     def drain_workers(self, request: HttpRequest, queryset: QuerySet[Any]) -> HttpResponse | None:
         if request.POST.get("post") != "yes":
             return self._confirm_drain(request, list(queryset))
@@ -188,7 +187,7 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
             text = ngettext("%d worker was asked to drain.", "%d workers were asked to drain.", asked)
             self.message_user(request, text % asked, messages.SUCCESS)
         else:
-            self.message_user(request, gettext("None of the chosen workers is alive."), messages.WARNING)
+            self.message_user(request, _("None of the chosen workers is alive."), messages.WARNING)
         return None
 
     def _confirm_drain(self, request: HttpRequest, chosen: Sequence[Any]) -> HttpResponse:
@@ -197,14 +196,14 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
         return self.confirmation(
             request,
             action="drain_workers",
-            title=gettext("Drain workers"),
+            title=_("Drain workers"),
             question=question % live,
-            explanation=gettext(
+            explanation=_(
                 "A draining worker starts no more runs, gives its tasks until the drain timeout, and exits."
                 " Its supervisor or process manager may then start a new one. This cannot be undone."
             ),
             possible=live,
-            columns=[gettext("worker"), gettext("state"), gettext("host"), gettext("threads busy")],
+            columns=[_("worker"), _("state"), _("host"), _("threads busy")],
             rows=[
                 {
                     "object_id": worker.pk,
@@ -220,42 +219,42 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
             ],
         )
 
-    @admin.display(description=_("worker"))
+    @admin.display(description=gettext_lazy("worker"))
     def name(self, worker: WorkerStatus) -> str:
         return printable(worker.worker_id)
 
-    @admin.display(description=_("host"))
+    @admin.display(description=gettext_lazy("host"))
     def host_name(self, worker: WorkerStatus) -> str:
         return printable(worker.host)
 
-    @admin.display(description=_("state"))
+    @admin.display(description=gettext_lazy("state"))
     def state(self, worker: Any) -> SafeString:
         badge = '<span class="tenantfair-state tenantfair-worker-{}">{}</span>'
         return format_html(badge, worker.condition, _STATES[worker.condition])
 
-    @admin.display(description=_("last seen"))
+    @admin.display(description=gettext_lazy("last seen"))
     def last_seen(self, worker: Any) -> SafeString:
-        return _time(exact_time(worker.seen_at), gettext("%(span)s ago") % {"span": duration(worker.silence)})
+        return _time(exact_time(worker.seen_at), _("%(span)s ago") % {"span": duration(worker.silence)})
 
-    @admin.display(description=_("started at"))
+    @admin.display(description=gettext_lazy("started at"))
     def started(self, worker: WorkerStatus) -> str:
         return exact_time(worker.started_at)
 
-    @admin.display(description=_("notifications"))
+    @admin.display(description=gettext_lazy("notifications"))
     def listener(self, worker: WorkerStatus) -> str:
         if worker.is_listening is None:
-            return gettext("off; the worker polls")
-        return gettext("arriving") if worker.is_listening else gettext("not arriving; the worker polls")
+            return _("off; the worker polls")
+        return _("arriving") if worker.is_listening else _("not arriving; the worker polls")
 
-    @admin.display(description=_("queues"))
+    @admin.display(description=gettext_lazy("queues"))
     def served_queues(self, worker: WorkerStatus) -> str:
-        return gettext("all") if worker.queues is None else ", ".join(map(printable, worker.queues))
+        return _("all") if worker.queues is None else ", ".join(map(printable, worker.queues))
 
-    @admin.display(description=_("threads busy"))
+    @admin.display(description=gettext_lazy("threads busy"))
     def load(self, worker: WorkerStatus) -> str:
-        return gettext("%(busy)d of %(threads)d") % {"busy": worker.busy, "threads": worker.threads}
+        return _("%(busy)d of %(threads)d") % {"busy": worker.busy, "threads": worker.threads}
 
-    @admin.display(description=_("running"))
+    @admin.display(description=gettext_lazy("running"))
     def longest_runs(self, worker: Any) -> SafeString | None:
         lines = [_line(run) for run in worker.running[:_RUNS_PER_ROW]]
         if more := len(worker.running[_RUNS_PER_ROW:]):
@@ -263,7 +262,7 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
             lines.append(format_html('<a href="{}">{}</a>', self.url("change", str(worker.pk)), text))
         return _stacked(lines)
 
-    @admin.display(description=_("running"))
+    @admin.display(description=gettext_lazy("running"))
     def all_runs(self, worker: Any) -> SafeString | None:
         return _stacked([_line(run) for run in worker.running])
 

@@ -14,7 +14,7 @@ from django.urls import path, reverse
 from django.utils import timezone, translation
 
 from tenantfair import audit, policy
-from tenantfair.admin.object_ids import quoted_id
+from tenantfair.admin.base.links import quoted_id
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run, WorkerStatus
 from tenantfair.monitoring import activity
 from tests.support.admin_pages import Page, person

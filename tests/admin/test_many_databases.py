@@ -9,7 +9,7 @@ from django.db import OperationalError
 from django.urls import reverse
 
 from tenantfair import policy, runs
-from tenantfair.admin import shown
+from tenantfair.admin.base import databases as admin_databases
 from tenantfair.models import Partition, PeriodicTask, Run, WorkerStatus
 from tests.support.admin_pages import Page, messages_of, page_of, person, run_url, runs_url
 from tests.support.db.many_databases import EAST, PLACED, down
@@ -190,17 +190,17 @@ def test_a_database_that_is_down_is_named_and_breaks_no_other_page(admin_client)
 
 def test_a_silent_database_is_not_waited_for_again(monkeypatch):
     now, asked = [0.0], []
-    monkeypatch.setattr(shown, "_silent_until", {})
-    monkeypatch.setattr(shown, "monotonic", lambda: now[0])
+    monkeypatch.setattr(admin_databases, "_silent_until", {})
+    monkeypatch.setattr(admin_databases, "monotonic", lambda: now[0])
 
     def time_out():
         asked.append(now[0])
         now[0] += 3
         raise OperationalError
 
-    assert shown.on_others(time_out) == shown.on_others(time_out) == {EAST: None}
+    assert admin_databases.on_others(time_out) == admin_databases.on_others(time_out) == {EAST: None}
     now[0] += 30
-    assert shown.on_others(shown.shown_database) == {EAST: EAST}
+    assert admin_databases.on_others(admin_databases.current_alias) == {EAST: EAST}
     assert asked == [0]
 
 

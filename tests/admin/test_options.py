@@ -5,7 +5,8 @@ from django.contrib.admin.models import LogEntry
 from django.utils import timezone
 
 from tenantfair import policy
-from tenantfair.admin import option_forms, partitions
+from tenantfair.admin.tenants import page as tenant_page
+from tenantfair.admin.tenants.forms import OverrideForm
 from tenantfair.models import Partition, Policy, Run
 from tests.support.admin_pages import (
     EVERYTHING,
@@ -116,18 +117,18 @@ def test_a_wrong_value_is_a_form_error_and_saves_nothing(staff, values, error):
 
 def test_a_parent_that_became_a_member_after_validation_is_a_form_error(staff, monkeypatch):
     policy.configure("org", parent="holding")
-    validate = option_forms.OptionFields.clean_parent
+    validate = OverrideForm.clean_parent
 
     def too_early(self):
-        monkeypatch.setattr(option_forms.OptionFields, "clean_parent", validate)
+        monkeypatch.setattr(OverrideForm, "clean_parent", validate)
         return "org"
 
-    monkeypatch.setattr(option_forms.OptionFields, "clean_parent", too_early)
+    monkeypatch.setattr(OverrideForm, "clean_parent", too_early)
     assert "That tenant has a parent" in page_of(staff.post(ACME, form(parent="org"))).text
 
 
 def test_a_parents_page_lists_its_first_members(staff, monkeypatch):
-    monkeypatch.setattr(partitions, "MEMBERS_SHOWN", 2)
+    monkeypatch.setattr(tenant_page, "MEMBERS_SHOWN", 2)
     for member in ("c", "a", "b"):
         policy.configure(member, parent="acme")
     assert "Members: a , b and more" in page_of(staff.get(ACME)).text

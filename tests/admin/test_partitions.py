@@ -12,7 +12,7 @@ from django.db import connection
 from django.test import Client
 
 from tenantfair import policy
-from tenantfair.admin.object_ids import to_object_id
+from tenantfair.admin.base.links import to_object_id
 from tenantfair.core.display import scope_label
 from tenantfair.models import Partition
 from tests.support.admin_pages import (

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from django.contrib import admin
 from django.db.models.functions import Now
 from django.test import Client
-from django.urls import resolve
+from django.urls import resolve, reverse
 
-from tenantfair.admin import paginator, run_bulk, run_list
-from tenantfair.admin.mixins import MAX_CHOSEN
-from tenantfair.admin.run_links import bulk_url
+from tenantfair.admin.base import counts
+from tenantfair.admin.base.links import runs_query
+from tenantfair.admin.base.mixins import MAX_CHOSEN
+from tenantfair.admin.runs import actions, listing
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import get
 from tests.support.admin_pages import messages_of, page_of, person, runs_url
@@ -30,7 +30,7 @@ def operator():
 
 
 def url(action, **filters):
-    return bulk_url(admin.site, action, **filters)
+    return f"{reverse(f'admin:tenantfair_run_{action}_matching')}?{runs_query(**filters)}"
 
 
 def states(*runs):
@@ -78,8 +78,8 @@ def test_every_filter_narrows_the_action(operator):
 
 
 def test_it_reaches_runs_that_the_list_does_not_show(operator, monkeypatch):
-    monkeypatch.setattr(run_list, "WINDOW", 5)
-    monkeypatch.setattr(paginator, "DEPTH", 5)
+    monkeypatch.setattr(listing, "WINDOW", 5)
+    monkeypatch.setattr(counts, "DEPTH", 5)
     first = run_in("queued")
     Run.objects.bulk_create(
         Run(tenant_id="acme", task_path=first.task_path, wake_at=first.wake_at) for _ in range(MAX_CHOSEN)
@@ -107,7 +107,7 @@ def test_runs_enqueued_or_failed_after_the_question_are_left_alone(operator):
 
 
 def test_a_large_action_continues_with_the_same_runs(operator, monkeypatch):
-    monkeypatch.setattr(run_bulk, "RUNS_PER_REQUEST", 2)
+    monkeypatch.setattr(actions, "RUNS_PER_REQUEST", 2)
     runs = [run_in("queued") for _ in range(3)]
     address = url("cancel", tenant="acme")
 

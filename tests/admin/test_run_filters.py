@@ -6,12 +6,13 @@ from datetime import timedelta
 from itertools import combinations
 
 import pytest
-from django.contrib import admin
 from django.utils.timezone import now
 
-from tenantfair.admin import paginator, run_links, run_list
-from tenantfair.admin.run_errors import message_of
-from tenantfair.admin.run_filters import RunFilters
+from tenantfair.admin.base import counts
+from tenantfair.admin.base.links import runs_query
+from tenantfair.admin.runs import listing
+from tenantfair.admin.runs.filters import RunFilters
+from tenantfair.admin.runs.page import message_of
 from tenantfair.core import errors
 from tenantfair.models import Run
 from tests.support.admin_pages import page_of, person, run_url, runs_url
@@ -30,7 +31,7 @@ def reader():
 
 
 def show(client, **filters):
-    return client.get(run_links.runs_url(admin.site, **filters))
+    return client.get(runs_url(f"?{runs_query(**filters)}"))
 
 
 def rows(response):
@@ -70,7 +71,7 @@ def test_every_combination_selects_exactly_the_runs_that_match(reader):
     for names in (names for size in (0, 1, 2, 6) for names in combinations(wanted, size)):
         for state in ("", "due", "failed_or_poisoned", *STATES):
             filters = RunFilters(state=state, **{name: wanted[name] for name in names})
-            found = run_list.select(Run.objects.all(), filters).rows.values_list("pk", flat=True)
+            found = listing.select(Run.objects.all(), filters).rows.values_list("pk", flat=True)
             expected = {
                 pk for pk, (its, misfit) in made.items() if its in filters.states and misfit not in names
             }
@@ -103,7 +104,7 @@ def test_a_link_uses_the_operators_words(reader, word, states):
     ids=["task", "tenant", "hour"],
 )
 def test_failures_are_complete_however_many_other_runs_there_are(reader, monkeypatch, filters):
-    monkeypatch.setattr(run_list, "WINDOW", 2)
+    monkeypatch.setattr(listing, "WINDOW", 2)
     columns = {"task_path": "shop.pay", "tenant_id": "globex"}
     wanted = [run_at("poisoned", ago(minutes=9), **columns), run_at("failed", ago(minutes=5), **columns)]
     for _ in range(3):
@@ -118,7 +119,7 @@ def test_failures_are_complete_however_many_other_runs_there_are(reader, monkeyp
 
 
 def test_older_failures_are_one_link_away(reader, monkeypatch):
-    monkeypatch.setattr(paginator, "DEPTH", 51)
+    monkeypatch.setattr(counts, "DEPTH", 51)
     made = [run_at("failed", ago(minutes=number)) for number in range(54)]
 
     last = reader.get(runs_url("?state=failed_or_poisoned&p=2"))
@@ -132,7 +133,7 @@ def test_a_list_that_looked_at_only_some_runs_says_so(reader, monkeypatch):
         run_in("queued", wake_at=ago(minutes=9 - number), queue_name=f"q{number}")
 
     assert INCOMPLETE not in page_of(show(reader, state="waiting", queue="q2")).text
-    monkeypatch.setattr(run_list, "WINDOW", 2)
+    monkeypatch.setattr(listing, "WINDOW", 2)
     response = show(reader, state="waiting", queue="q2")
 
     assert rows(response) == []

@@ -11,8 +11,9 @@ from django.contrib.admin.models import LogEntry
 from django.db import connection
 from django.test import Client
 
-from tenantfair.admin import paginator, run_list
-from tenantfair.admin.mixins import MAX_CHOSEN
+from tenantfair.admin.base import counts
+from tenantfair.admin.base.mixins import MAX_CHOSEN
+from tenantfair.admin.runs import listing
 from tenantfair.models import Run
 from tenantfair.runs import get
 from tests.support.admin_pages import messages_of, page_of, person, run_url, runs_url
@@ -105,7 +106,7 @@ class TestList:
     def test_search_finds_a_run_by_its_whole_id_also_beyond_the_window(
         self, reader: Client, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(run_list, "WINDOW", 1)
+        monkeypatch.setattr(listing, "WINDOW", 1)
         wanted, newer = run_in("failed"), run_in("completed", finished_at="2026-01-01T00:00Z")
 
         for query in (
@@ -178,7 +179,7 @@ class TestList:
     def test_pages_end_at_the_depth_and_older_runs_are_one_link_away(
         self, reader: Client, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(paginator, "DEPTH", 60)
+        monkeypatch.setattr(counts, "DEPTH", 60)
         runs = [run_in("completed").pk for _ in range(70)]
 
         first, last = reader.get(runs_url()), reader.get(runs_url("?p=2"))
@@ -193,7 +194,7 @@ class TestList:
     def test_an_estimate_from_before_a_large_delete_is_not_believed(
         self, reader: Client, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(paginator, "DEPTH", 60)
+        monkeypatch.setattr(counts, "DEPTH", 60)
         runs = [run_in("completed").pk for _ in range(70)]
         with connection.cursor() as cursor:
             cursor.execute("ANALYZE tenantfair_run")
@@ -208,16 +209,16 @@ class TestList:
     def test_runs_deleted_between_count_and_page_leave_an_empty_page(
         self, reader: Client, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(paginator, "DEPTH", 60)
+        monkeypatch.setattr(counts, "DEPTH", 60)
         for _ in range(70):
             run_in("completed")
-        page = paginator.BoundedPaginator.page
+        page = counts.BoundedPaginator.page
 
         def overtaken(*args: Any) -> Any:
             Run.objects.all().delete()
             return page(*args)
 
-        monkeypatch.setattr(paginator.BoundedPaginator, "page", overtaken)
+        monkeypatch.setattr(counts.BoundedPaginator, "page", overtaken)
 
         assert "id__lt" not in page_of(reader.get(runs_url("?p=2"))).text
 

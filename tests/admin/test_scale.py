@@ -14,8 +14,9 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.timezone import now
 
 from tenantfair import policy
-from tenantfair.admin import paginator, run_list
-from tenantfair.admin.run_filters import RunFilters
+from tenantfair.admin.base import counts
+from tenantfair.admin.runs import listing
+from tenantfair.admin.runs.filters import RunFilters
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run
 from tests.support.admin_pages import (
@@ -167,8 +168,8 @@ def test_a_page_takes_few_statements_and_no_sequential_scan(many_runs: None, url
 def test_a_filtered_list_of_runs_reads_a_window_of_each_index(
     many_runs: None, state: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(run_list, "WINDOW", 20)
-    monkeypatch.setattr(paginator, "DEPTH", 60)
+    monkeypatch.setattr(listing, "WINDOW", 20)
+    monkeypatch.setattr(counts, "DEPTH", 60)
     tasks = (
         {"task": "shop.tasks.send_mail"},
         {"task": "shop.tasks.rare"},
@@ -180,7 +181,7 @@ def test_a_filtered_list_of_runs_reads_a_window_of_each_index(
     for scope_key, task, time in product((None, "noisy", "nobody"), tasks, since):
         filters = RunFilters(state=state, scope_key=scope_key, **task, **time)
         with index_scans_only("default"), CaptureQueriesContext(connection) as captured:
-            selection = run_list.select(Run.objects.all(), filters)
+            selection = listing.select(Run.objects.all(), filters)
             list(selection.rows.order_by(*selection.order)[:50])
             for query in list(captured.captured_queries):
                 assert most_rows_read(query["sql"]) <= 100, (filters, query["sql"])

@@ -6,8 +6,8 @@ import pytest
 from django.db.models.functions import Now
 
 from tenantfair import policy, runs
-from tenantfair.admin import tenant_removal
-from tenantfair.admin.object_ids import to_object_id
+from tenantfair.admin.base.links import to_object_id
+from tenantfair.admin.tenants import actions
 from tenantfair.models import AuditEntry, Partition, Run
 from tests.support.admin_pages import messages_of, page_of, partition_url, person
 from tests.support.factories import policy_in_force, run_in
@@ -49,7 +49,7 @@ def test_it_counts_first_and_then_removes_only_that_tenant(operator, tenant):
 
 
 def test_it_continues_after_running_work_and_after_its_limit(operator, monkeypatch):
-    monkeypatch.setattr(tenant_removal, "RUNS_PER_REQUEST", 1)
+    monkeypatch.setattr(actions, "RUNS_PER_REQUEST", 1)
     running, _ = run_in("claimed", claimed_at=Now()), run_in("queued")
 
     assert messages_of(operator.post(ACME))[0].startswith("1 run is still running.")

@@ -14,7 +14,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from tenantfair import policy
-from tenantfair.admin.fields import TenantField, WholeNumberField
+from tenantfair.admin.base.forms import TenantField, WholeNumberField
 from tenantfair.models import Partition
 from tenantfair.tenants import validate_tenant
 from tests.support.admin_pages import (

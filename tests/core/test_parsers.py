@@ -9,7 +9,7 @@ from django.contrib.admin.utils import unquote
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from tenantfair.admin import object_ids
+from tenantfair.admin.base import links
 from tenantfair.backend import Options
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.core import payloads, values
@@ -31,9 +31,9 @@ def test_a_tenant_id_is_kept_as_it_is_or_refused(text):
 @seed(1)
 @given(TEXT)
 def test_an_admin_object_id_names_no_scope_or_one_that_survives_a_url(text):
-    scope_key = object_ids.to_scope_key(text)
+    scope_key = links.to_scope_key(text)
 
-    assert scope_key is None or object_ids.to_scope_key(unquote(object_ids.quoted_id(scope_key))) == scope_key
+    assert scope_key is None or links.to_scope_key(unquote(links.quoted_id(scope_key))) == scope_key
 
 
 @seed(1)

@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 from typing import Any, Final
+from urllib.parse import urlencode
 
 from django import forms
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
-from django.utils.http import urlencode
 from django.utils.translation import gettext as _
 
 from tenantfair import monitoring
-from tenantfair.admin.access import Access, unless_denied
-from tenantfair.admin.dashboard import alerts, charts, databases, tables, tiles
-from tenantfair.admin.fields import typed_tenant
-from tenantfair.admin.figures import Links
-from tenantfair.admin.mixins import BoundedAdminMixin, require_tables
-from tenantfair.admin.object_ids import quoted_id, to_scope_key
-from tenantfair.admin.run_filters import PERIOD_LABELS
-from tenantfair.admin.shown import is_one_of_many
-from tenantfair.admin.theme import ThemedModelAdmin
+from tenantfair.admin.base.access import Access, unless_denied
+from tenantfair.admin.base.databases import has_many_databases
+from tenantfair.admin.base.forms import typed_tenant
+from tenantfair.admin.base.links import Links, quoted_id, to_scope_key
+from tenantfair.admin.base.mixins import BoundedAdminMixin, require_tables
+from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.admin.dashboard import charts, tables
+from tenantfair.admin.dashboard.summary import (
+    all_databases,
+    domain_alerts,
+    domain_tiles,
+    policy_alerts,
+    tenant_alerts,
+    tenant_tiles,
+)
+from tenantfair.admin.runs.filters import PERIOD_LABELS
 from tenantfair.db.plans import index_scans_only
 from tenantfair.db.transactions import one_snapshot
 from tenantfair.models import Dashboard, Partition, Run
@@ -38,7 +45,7 @@ class DashboardAdminMixin(BoundedAdminMixin[Dashboard]):
     """
 
     def has_view_permission(self, request: HttpRequest, obj: Dashboard | None = None) -> bool:
-        sees_tenants = Links(Access(self.admin_site, request)).admin_of(Partition) is not None
+        sees_tenants = Access(self.admin_site, request).may_view(Partition)
         return sees_tenants or bool(request.user.has_perm("tenantfair.view_dashboard"))
 
     def has_module_permission(self, request: HttpRequest) -> bool:
@@ -84,13 +91,13 @@ def render_dashboard(
         "period_label": PERIOD_LABELS[period],
         "refreshing": refreshing,
         "refresh_seconds": REFRESH_SECONDS,
-        "finds_tenants": Links(access).admin_of(Partition) is not None,
+        "finds_tenants": access.may_view(Partition),
         **_parts(access, period),
         **(extra_context or {}),
     }
-    if is_one_of_many():
+    if has_many_databases():
         url = f"{request.path}?{request.GET.urlencode()}"
-        context |= databases.of_all(context, lambda: _summary(Access(page.admin_site, request)), url)
+        context |= all_databases(context, lambda: _summary(Access(page.admin_site, request)), url)
     response = page.render_page(request, "dashboard.html", context)
     if refreshing:
         response.headers["Refresh"] = str(REFRESH_SECONDS)
@@ -109,8 +116,8 @@ def _parts(access: Access, period: Period) -> dict[str, Any]:
     """Read the parts that this user may see."""
     links = Links(access)
     with one_snapshot(access.using), index_scans_only(access.using):
-        parts: dict[str, Any] = {"alerts": alerts.of_policy(access, links), "is_denied": True}
-        if links.admin_of(Run):
+        parts: dict[str, Any] = {"alerts": policy_alerts(access, links), "is_denied": True}
+        if access.may_view(Run):
             parts["longest_runs"] = tables.longest_runs(access, links)
         with unless_denied(access.using):
             monitored = _monitored_parts(access, links, period)
@@ -123,7 +130,7 @@ def _summary(access: Access) -> dict[str, Any]:
     links = Links(access)
     with index_scans_only(access.using):
         parts = _alerts_and_tiles(_read(access), access, links)
-        return parts | {"alerts": parts["alerts"] + alerts.of_policy(access, links)}
+        return parts | {"alerts": parts["alerts"] + policy_alerts(access, links)}
 
 
 def _read(access: Access) -> Figures:
@@ -132,8 +139,8 @@ def _read(access: Access) -> Figures:
 
 def _alerts_and_tiles(figures: Figures, access: Access, links: Links) -> dict[str, Any]:
     if access.is_limited:
-        return {"alerts": alerts.of_tenants(figures, links), "tiles": tiles.of_tenants(figures, access)}
-    return {"alerts": alerts.of_domain(figures, links), "tiles": tiles.of_domain(figures, links)}
+        return {"alerts": tenant_alerts(figures, links), "tiles": tenant_tiles(figures, access)}
+    return {"alerts": domain_alerts(figures, links), "tiles": domain_tiles(figures, links)}
 
 
 def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, Any]:
@@ -141,12 +148,12 @@ def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, 
     parts = _alerts_and_tiles(figures, access, links)
     if not access.is_limited:
         parts["activity"] = charts.activity(period, links, using=access.using)
-    if links.admin_of(Partition):
+    if access.may_view(Partition):
         parts |= {
             "waits": tables.waits(figures, links),
             "shares": tables.shares(figures, links),
             "is_sampled": not figures.is_complete,
         }
-    if links.admin_of(Run):
+    if access.may_view(Run):
         parts["failures"] = tables.failures(access, links, period)
     return parts

@@ -13,11 +13,12 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 
-from tenantfair.admin import run_slices
-from tenantfair.admin.access import Access
-from tenantfair.admin.figures import Links, cause_badge, link, number
-from tenantfair.admin.markup import duration, moment
-from tenantfair.admin.run_filters import ERROR_CLASS, PERIODS, SHORT_ID_DIGITS, RunFilters
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.markup import SHORT_ID_DIGITS, cause_badge, duration, link, moment
+from tenantfair.admin.runs.filters import ERROR_CLASS, PERIODS, RunFilters
+from tenantfair.admin.runs.listing import CLAIMED, failed_runs
 from tenantfair.core.display import printable
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, lease_has_expired
@@ -109,7 +110,7 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
     staff: the roll-ups include every tenant.
     """
     since = None if period is None else timezone.now() - PERIODS[period]
-    failed = run_slices.failures(access.runs, RunFilters(since=since))
+    failed = failed_runs(access.runs, RunFilters(since=since))
     latest = failed.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)[:LATEST_FAILURES]
     times = defaultdict(list)
     for task, error, poisoned_at, at in latest:
@@ -126,7 +127,7 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
 
 def longest_runs(access: Access, links: Links) -> Table:
     """Return the running runs whose attempts began first."""
-    running = run_slices.CLAIMED.of(access.runs, None).values(
+    running = CLAIMED.of(access.runs, None).values(
         "pk",
         "run_id",
         "scope_key",

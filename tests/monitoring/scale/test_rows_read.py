@@ -9,8 +9,9 @@ import os
 import pytest
 from django.contrib import admin
 
-from tenantfair.admin import paginator, run_list
+from tenantfair.admin.base import counts
 from tenantfair.admin.dashboard import tables
+from tenantfair.admin.runs import listing
 from tenantfair.models import Run
 from tenantfair.monitoring import activity, figures
 from tenantfair.policy import similar
@@ -27,8 +28,8 @@ RUNS = int(os.environ.get("TENANTFAIR_SCALE_RUNS", SMALL))
 @pytest.fixture(autouse=True)
 def bounds(monkeypatch):
     if RUNS == SMALL:
-        monkeypatch.setattr(paginator, "DEPTH", 100)
-        monkeypatch.setattr(run_list, "WINDOW", 200)
+        monkeypatch.setattr(counts, "DEPTH", 100)
+        monkeypatch.setattr(listing, "WINDOW", 200)
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
         for module in (activity, tables):
             monkeypatch.setattr(module, "LATEST_FAILURES", 20)

@@ -24,7 +24,7 @@ MUTANTS = (
     Mutant(
         "explain-limited-staff",
         "Limited staff see no numbers of other tenants in an explanation.",
-        PythonFunction("tenantfair.admin.explanations._visible_part", "not access.is_limited", "True"),
+        PythonFunction("tenantfair.admin.base.mixins._visible_part", "not access.is_limited", "True"),
         "admin/test_explanations.py::test_limited_staff_get_the_reason_without_names_and_counts_of_others",
     ),
 )

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from collections.abc import Mapping
 from typing import Any
 
 from django import forms
 from django.core.exceptions import ValidationError
 from django.utils.formats import get_format
+from django.utils.html import format_html
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair import databases
-from tenantfair.admin.shown import shown_database
-from tenantfair.admin.theme import checkbox, text_area, text_input
+from tenantfair.admin.base.theme import checkbox, text_area, text_input
 from tenantfair.conf import MAX_CAP
-from tenantfair.exceptions import InvalidOption, InvalidTenant, UnknownDatabase
+from tenantfair.core.display import printable
+from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
+from tenantfair.policy.domain import require_scheduler
 from tenantfair.quantities import parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
@@ -107,16 +109,6 @@ def typed_tenant(text: str) -> str:
     return unicodedata.normalize("NFC", text.strip())
 
 
-def require_shown_database(scope_key: str) -> None:
-    """Raise `ValidationError` unless the map assigns the tenant to the database that the page shows."""
-    try:
-        home = databases.for_tenant(scope_key)
-    except UnknownDatabase as error:
-        raise ValidationError(_("This tenant has no known database."), code="database") from error
-    if home != shown_database():
-        raise ValidationError(_("This tenant is on the database %s.") % home, code="database")
-
-
 def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerField:
     """Return a field for a cap."""
     return WholeNumberField(
@@ -127,3 +119,43 @@ def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerFie
 def version_field() -> forms.IntegerField:
     """Return the hidden field that carries the version a person has seen."""
     return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=2**63 - 1)
+
+
+def require_options_hold(alias: str) -> None:
+    """Raise `ValidationError` in a domain that accepts no scheduling option."""
+    try:
+        require_scheduler(alias)
+    except InactiveEngine as error:
+        text = _("This domain runs in legacy mode, which has no weights, rates, groups or pauses.")
+        raise ValidationError(text, code="legacy") from error
+    except NotInitialized as error:
+        text = _("The policy is not initialised: start a worker once, or set the default cap.")
+        raise ValidationError(text, code="not_initialized") from error
+
+
+def value_text(value: object) -> str:
+    """Return an option's value in words."""
+    if isinstance(value, bool):
+        return _("yes") if value else _("no")
+    return printable(", ".join(value) if isinstance(value, list) else str(value or "")) or "-"
+
+
+def values_text(form: forms.BaseForm, names: list[str], values: Mapping[str, Any]) -> list[str]:
+    """Return the label and the value of each named field, for the message about a conflict."""
+    return [f"{form.fields[name].label}: {value_text(values[name])}" for name in names]
+
+
+def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:
+    """Return the error of a form whose version is no longer the stored one, with both values."""
+    return ValidationError(
+        format_html(
+            '{} <a href="">{}</a>',
+            _(
+                "Somebody else changed this meanwhile: it is now %(stored)s (version %(version)d), and you"
+                " asked for %(wanted)s. Nothing was saved."
+            )
+            % {"stored": stored, "wanted": wanted, "version": version},
+            _("Show the page as it is now."),
+        ),
+        code="stale",
+    )

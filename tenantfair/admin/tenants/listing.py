@@ -12,13 +12,12 @@ from django.db import connections
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.formats import localize
-from django.utils.translation import gettext_lazy as _
+from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
-from tenantfair.admin.access import Access, unless_denied
-from tenantfair.admin.figures import Links
-from tenantfair.admin.object_ids import quoted_id
-from tenantfair.admin.shown import DatabaseChangeList, shown_database
+from tenantfair.admin.base.access import Access, unless_denied
+from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
+from tenantfair.admin.base.links import Links, quoted_id
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count, TenantLoad
@@ -35,7 +34,7 @@ MEASURES: Final[dict[str, Measure]] = {"running": "running", "backlog": "backlog
 def attach_inspections(partitions: Iterable[Partition]) -> None:
     """Give every partition its caps and counts, all from one statement."""
     keys = (one.scope_key for one in partitions)
-    found = policy.inspect_many(keys, count_limit=COUNT_LIMIT, using=shown_database())
+    found = policy.inspect_many(keys, count_limit=COUNT_LIMIT, using=current_alias())
     for partition in partitions:
         vars(partition)["inspection"] = found[partition.scope_key]
 
@@ -79,7 +78,7 @@ def full_scopes() -> dict[str, bool]:
     There is no limit, because callers filter the result by permission and search. The number of admitted runs
     bounds its length.
     """
-    alias = shown_database()
+    alias = current_alias()
     with index_scans_only(alias), connections[alias].cursor() as cursor:
         cursor.execute(load("scopes_by_load"))
         return dict(cursor.fetchall())
@@ -91,7 +90,7 @@ class PartitionChangeList(DatabaseChangeList):
     measure: Measure | None = None
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
-        with index_scans_only(shown_database()):
+        with index_scans_only(current_alias()):
             super().__init__(request, *args, **kwargs)
 
     def get_ordering_field_columns(self) -> dict[int, Literal["desc", "asc"]]:
@@ -126,15 +125,15 @@ class PartitionChangeList(DatabaseChangeList):
 class LoadFilter(admin.SimpleListFilter):
     """Tenants by how full they are; none of the choices counts runs that are not admitted."""
 
-    title = _("load")
+    title = gettext_lazy("load")
     parameter_name = "load"
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, Any]]:
         return [
-            ("unfinished", _("with unfinished runs")),
-            ("full", _("at or over the cap")),
-            ("debt", _("over the cap")),
-            ("paused", _("paused")),
+            ("unfinished", gettext_lazy("with unfinished runs")),
+            ("full", gettext_lazy("at or over the cap")),
+            ("debt", gettext_lazy("over the cap")),
+            ("paused", gettext_lazy("paused")),
         ]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Partition]) -> QuerySet[Partition]:
@@ -157,11 +156,11 @@ class LoadFilter(admin.SimpleListFilter):
 class CapFilter(admin.SimpleListFilter):
     """Tenants by where their cap comes from."""
 
-    title = _("cap")
+    title = gettext_lazy("cap")
     parameter_name = "cap"
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, Any]]:
-        return [("override", _("overridden")), ("default", _("default"))]
+        return [("override", gettext_lazy("overridden")), ("default", gettext_lazy("default"))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Partition]) -> QuerySet[Partition]:
         if self.value() is None:

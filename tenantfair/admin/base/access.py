@@ -6,15 +6,16 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property, reduce
 from operator import or_
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
+from django.contrib import admin
 from django.contrib.admin import AdminSite
 from django.db import ProgrammingError, transaction
 from django.db.models import Exists, Model, OuterRef, Q, QuerySet
 from django.http import HttpRequest
 
 from tenantfair import audit
-from tenantfair.admin.shown import shown_database
+from tenantfair.admin.base.databases import current_alias
 from tenantfair.db import sqlstates
 from tenantfair.models import Partition, Run
 
@@ -62,17 +63,26 @@ class Access:
     def __init__(self, site: AdminSite, request: HttpRequest) -> None:
         self.site = site
         self.request = request
-        self.using = shown_database()
+        self.using = current_alias()
+
+    def admin_of(self, model: type[Model]) -> admin.ModelAdmin[Any] | None:
+        """Return the site's admin of `model`, or None if it has none that the user may view."""
+        page = self.site.get_model_admin(model) if self.site.is_registered(model) else None
+        return page if page and page.has_view_or_change_permission(self.request) else None
+
+    def may_view(self, model: type[Model]) -> bool:
+        """Return whether the site has pages of `model` that the user may view."""
+        return self.admin_of(model) is not None
 
     @cached_property
     def runs(self) -> QuerySet[Run]:
         """The visible runs; none without the permission to view runs."""
-        return self.unhidden_runs if self._may_view(Run) else self.unhidden_runs.none()
+        return self.unhidden_runs if self.may_view(Run) else self.unhidden_runs.none()
 
     @cached_property
     def tenants(self) -> QuerySet[Partition]:
         """The visible tenants; none without the permission to view partitions."""
-        return self.unhidden_tenants if self._may_view(Partition) else self.unhidden_tenants.none()
+        return self.unhidden_tenants if self.may_view(Partition) else self.unhidden_tenants.none()
 
     @cached_property
     def is_limited(self) -> bool:
@@ -103,7 +113,3 @@ class Access:
         if not self.site.is_registered(model):
             return model._default_manager.using(self.using)
         return self.site.get_model_admin(model).get_queryset(self.request)
-
-    def _may_view(self, model: type[Model]) -> bool:
-        page = self.site.get_model_admin(model) if self.site.is_registered(model) else None
-        return page is not None and page.has_view_or_change_permission(self.request)

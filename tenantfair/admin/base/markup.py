@@ -3,31 +3,45 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import Final
+from typing import Final, NamedTuple
+from uuid import UUID
 
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.timezone import is_aware, localtime, now
-from django.utils.translation import gettext
-from django.utils.translation import gettext_lazy as _
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
+from tenantfair.core import display
 from tenantfair.core.display import printable
+from tenantfair.monitoring.loads import Cause
+
+# The list shows the end of a run id: its beginning is the time, which neighbours share.
+SHORT_ID_DIGITS: Final = 8
+TENANTLESS_LABEL: Final = gettext_lazy("(tenantless)")
+
+
+def scope_label(scope_key: str) -> str:
+    """Return how people see a scope, with invisible and direction characters escaped."""
+    return display.scope_label(scope_key, str(TENANTLESS_LABEL))
+
 
 # A payload of the largest permitted size would make a page of a megabyte.
 LONGEST_TEXT: Final = 20_000
 
 STATE_LABELS: Final = {
-    "queued": _("queued"),
-    "ready": _("ready"),
-    "claimed": _("running"),
-    "scheduled": _("scheduled"),
-    "waiting": _("awaiting a signal"),
-    "poisoned": _("poisoned"),
-    "completed": _("completed"),
-    "failed": _("failed"),
-    "cancelled": _("cancelled"),
+    "queued": gettext_lazy("queued"),
+    "ready": gettext_lazy("ready"),
+    "claimed": gettext_lazy("running"),
+    "scheduled": gettext_lazy("scheduled"),
+    "waiting": gettext_lazy("awaiting a signal"),
+    "poisoned": gettext_lazy("poisoned"),
+    "completed": gettext_lazy("completed"),
+    "failed": gettext_lazy("failed"),
+    "cancelled": gettext_lazy("cancelled"),
 }
 
 
@@ -41,7 +55,7 @@ def moment(when: datetime | None) -> SafeString:
     if when is None:
         return SafeString("-")
     ahead = when - now()
-    text = gettext("in %(span)s") if ahead > timedelta(0) else gettext("%(span)s ago")
+    text = _("in %(span)s") if ahead > timedelta(0) else _("%(span)s ago")
     words = text % {"span": duration(abs(ahead))}
     return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact_time(when), words)
 
@@ -66,7 +80,7 @@ def block(text: str, length: int = 0) -> SafeString:
     """Return text, cut to fit the page. If `text` is cut already, `length` is its full length."""
     length = max(length, len(text))
     if length > LONGEST_TEXT:
-        text = gettext("%(start)s\n… (%(number)d more characters)") % {
+        text = _("%(start)s\n… (%(number)d more characters)") % {
             "start": text[:LONGEST_TEXT],
             "number": length - LONGEST_TEXT,
         }
@@ -85,7 +99,7 @@ def json_block(start: str | None, length: int | None) -> SafeString:
 
 def error_list(errors: list[dict[str, str]], *, with_traceback: bool) -> SafeString:
     """Return the recorded errors, newest first: the exception's class and, on demand, its traceback."""
-    hidden = gettext("Tracebacks are shown to people who may see payloads.")
+    hidden = _("Tracebacks are shown to people who may see payloads.")
     return format_html_join(
         "",
         '<details class="tenantfair-error"{}><summary>{}</summary>{}</details>',
@@ -107,9 +121,45 @@ def duration(span: timedelta | None) -> str:
     seconds = max(int(span.total_seconds()), 0)
     days, hours, minutes = seconds // 86_400, seconds // 3_600 % 24, seconds // 60 % 60
     if days:
-        return gettext("%(days)d d %(hours)d h") % {"days": days, "hours": hours}
+        return _("%(days)d d %(hours)d h") % {"days": days, "hours": hours}
     if hours:
-        return gettext("%(hours)d h %(minutes)d min") % {"hours": hours, "minutes": minutes}
+        return _("%(hours)d h %(minutes)d min") % {"hours": hours, "minutes": minutes}
     if minutes:
-        return gettext("%(minutes)d min %(seconds)d s") % {"minutes": minutes, "seconds": seconds % 60}
-    return gettext("%(seconds)d s") % {"seconds": seconds}
+        return _("%(minutes)d min %(seconds)d s") % {"minutes": minutes, "seconds": seconds % 60}
+    return _("%(seconds)d s") % {"seconds": seconds}
+
+
+def short_id(run_id: UUID) -> SafeString:
+    """Return the last digits of a run's id, with the whole id as their title."""
+    end = run_id.hex[-SHORT_ID_DIGITS:]
+    return format_html('<code class="tenantfair-code" title="{}">…{}</code>', run_id, end)
+
+
+CAUSE_LABELS: Final = {
+    "paused": gettext_lazy("paused"),
+    "at_cap": gettext_lazy("at its cap"),
+    "rate_limited": gettext_lazy("rate limited"),
+    "no_worker": gettext_lazy("no worker"),
+    "workers_full": gettext_lazy("workers full"),
+    "awaiting_turn": gettext_lazy("awaiting its turn"),
+}
+
+
+class Tile(NamedTuple):
+    """A large number that leads to what it counts, with lines of detail."""
+
+    label: str
+    value: str
+    url: str = ""
+    details: Sequence[str] = ()
+    is_bad: bool = False
+
+
+def link(text: object, url: str) -> SafeString:
+    """Return `text` as a link, or as plain text if `url` is empty."""
+    return format_html('<a href="{}">{}</a>', url, text) if url else format_html("{}", text)
+
+
+def cause_badge(cause: Cause) -> SafeString:
+    """Return the cause of a wait in words, with a class for its colour."""
+    return format_html('<span class="tenantfair-state tenantfair-{}">{}</span>', cause, CAUSE_LABELS[cause])

@@ -48,7 +48,7 @@ def checkbox() -> forms.Widget:
     return widget
 
 
-def select() -> forms.Widget:
+def dropdown() -> forms.Widget:
     """Return a drop-down list in the theme's style."""
     widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminSelectWidget", forms.Select)()
     return widget

@@ -9,6 +9,22 @@ from typing import Any, Final
 from django.core.paginator import Paginator
 from django.db import connections
 from django.db.models import QuerySet
+from django.utils.formats import number_format
+
+from tenantfair.monitoring import Count
+
+
+def number(count: Count | int) -> str:
+    """Return a count with the reader's thousands separator, marked if it is a lower bound or an estimate."""
+    digits = number_format(int(count), use_l10n=True, force_grouping=True)
+    return str(count).replace(str(int(count)), digits)
+
+
+def total(*counts: Count) -> Count:
+    """Return the sum, which is exact only if every part is."""
+    kind = next((count.kind for count in counts if not count.is_exact), None)
+    return Count(sum(map(int, counts)), kind or "exact")
+
 
 # How many rows the pages of one list reach. It bounds both the count and the offset of the last page.
 DEPTH: Final = 2_000

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
+from dataclasses import replace
 from typing import Any, ClassVar, Final, TypeVar
 
+from django import forms
 from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import ADDITION, CHANGE, LogEntry
@@ -15,25 +17,31 @@ from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
 from django.db.models import Model, QuerySet
-from django.forms import BooleanField
 from django.http import Http404, HttpRequest, HttpResponse, QueryDict
 from django.template.response import TemplateResponse
-from django.urls import NoReverseMatch, reverse
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
+from django.views.decorators.http import require_http_methods
 
-from tenantfair.admin.access import Access, acting_user
-from tenantfair.admin.database_mixin import DatabaseAdminMixin, ModelAdmin
-from tenantfair.admin.database_views import PRESERVED, qualified_id
-from tenantfair.admin.explanations import explanation_of
-from tenantfair.admin.paginator import BoundedPaginator
-from tenantfair.admin.pause_notes import pause_notes
-from tenantfair.admin.shown import is_one_of_many, shown_database, with_database
-from tenantfair.admin.theme import STYLE_SHEETS
+from tenantfair import policy, runs
+from tenantfair.admin.base.access import Access, acting_user, unless_denied
+from tenantfair.admin.base.counts import BoundedPaginator
+from tenantfair.admin.base.databases import (
+    PRESERVED,
+    DatabaseAdminMixin,
+    ModelAdmin,
+    View,
+    current_alias,
+    has_many_databases,
+    qualified_id,
+)
+from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
-from tenantfair.exceptions import InvalidOption, StaleVersion
-from tenantfair.models import Partition
+from tenantfair.exceptions import InvalidOption, InvalidTenant, RunNotFound, StaleVersion
+from tenantfair.models import Partition, Run
 from tenantfair.policy.similar import similar_tenants
+from tenantfair.runs import Explanation
 
 M = TypeVar("M", bound=Model)
 
@@ -42,7 +50,7 @@ MAX_CHOSEN: Final = 400
 
 
 def _has_tables() -> bool:
-    return connections[shown_database()].vendor == "postgresql"
+    return connections[current_alias()].vendor == "postgresql"
 
 
 def require_tables() -> None:
@@ -71,7 +79,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
         require_tables()
-        return super().get_queryset(request).using(shown_database())
+        return super().get_queryset(request).using(current_alias())
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         require_tables()
@@ -85,8 +93,8 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
 
     def changeform_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
         # Django's own transaction is on the router's database.
-        is_write = request.method == "POST" and is_one_of_many()
-        with acting_user(request), transaction.atomic(shown_database()) if is_write else nullcontext():
+        is_write = request.method == "POST" and has_many_databases()
+        with acting_user(request), transaction.atomic(current_alias()) if is_write else nullcontext():
             return super().changeform_view(request, *args, **kwargs)
 
     def render_change_form(
@@ -140,7 +148,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         given = [self.key_of(object_id) for object_id in request.POST.getlist(ACTION_CHECKBOX_NAME)]
         keys = set(given)
         ticked = self.get_queryset(request).filter(pk__in=keys)
-        across = BooleanField(required=False).to_python(request.POST.get("select_across"))
+        across = forms.BooleanField(required=False).to_python(request.POST.get("select_across"))
         chosen = queryset if across else ticked
         if len(keys) > MAX_CHOSEN or (across and chosen.values("pk")[: MAX_CHOSEN + 1].count() > MAX_CHOSEN):
             self.message_user(
@@ -183,25 +191,15 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         return self.url("changelist", query=filters.urlencode())
 
     def link_to(self, request: HttpRequest, model: type[Model], name: str, *args: str) -> str:
-        """Return the address of another model's page, empty where there is none or none for this person.
-
-        A host may have left that model out of the site, or registered it with pages of its own.
-        """
-        if not self.admin_site.is_registered(model):
-            return ""
-        if not self.admin_site.get_model_admin(model).has_view_or_change_permission(request):
-            return ""
-        try:
-            return with_database(reverse(f"admin:{name}", args=args, current_app=self.admin_site.name))
-        except NoReverseMatch:
-            return ""
+        """Return the URL of another model's page; empty if the site lacks it or the user may not view it."""
+        return Links(Access(self.admin_site, request)).named(model, name, *args)
 
     def warn_with_near_matches(self, request: HttpRequest, text: str, tenant_id: str) -> None:
         """Warn with `text`, and suggest the tenants like `tenant_id` whose partitions this person may see."""
         if self.admin_site.is_registered(Partition):
             partitions = self.admin_site.get_model_admin(Partition)
             may_view = partitions.has_view_or_change_permission(request)
-            near = similar_tenants(tenant_id, using=shown_database()) if may_view else []
+            near = similar_tenants(tenant_id, using=current_alias()) if may_view else []
             visible = set(partitions.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
             if names := [quoted(key) for key in near if key in visible]:
                 text += " " + _("Did you mean %s?") % get_text_list([*names])
@@ -230,3 +228,68 @@ class CompareAndSetMixin(ModelAdmin[M]):
             return super().changeform_view(*args, **kwargs)
         except (InvalidOption, StaleVersion):
             return super().changeform_view(*args, **kwargs)
+
+
+def batched_view(page: BoundedAdminMixin[Any], view: View) -> View:
+    """Return an admin view that acts as its user and commits in batches, also with `ATOMIC_REQUESTS`."""
+
+    @require_http_methods(["GET", "HEAD", "POST"])
+    def as_user(request: HttpRequest, **kwargs: Any) -> HttpResponse:
+        with acting_user(request):
+            return view(request, **kwargs)
+
+    wrapped: View = page.admin_site.admin_view(as_user)
+    for alias in connections:
+        wrapped = transaction.non_atomic_requests(using=alias)(wrapped)
+    return wrapped
+
+
+def question_page(page: BoundedAdminMixin[Any], request: HttpRequest, **context: Any) -> TemplateResponse:
+    """Return a page with a question, some facts, and a form that posts to the same address."""
+    return page.render_page(request, "question.html", context)
+
+
+def pause_notes(scope_key: str | None = None) -> list[str]:
+    """Return a sentence for each pause of the domain, of queues, and of this scope or its parent."""
+    default = policy.get_default(using=current_alias())
+    notes = [_("The domain is paused: no run starts.")] if default.paused else []
+    if default.paused_queues:
+        notes.append(_("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)))
+    if scope_key is not None:
+        partitions = Partition.objects.using(current_alias())
+        own = partitions.filter(pk=scope_key)
+        paused = own.filter(paused=True).first()
+        if paused is not None and paused.is_held:
+            notes.append(_("This tenant is moving or has moved: none of its runs starts on this database."))
+        elif paused is not None:
+            notes.append(_("This tenant is paused: none of its runs starts."))
+        elif partitions.filter(pk__in=own.values("group_key"), paused=True).exists():
+            notes.append(_("The parent of this tenant is paused: none of its runs starts."))
+    return notes
+
+
+def explanation_of(access: Access, obj: object) -> Explanation | None:
+    """Return what this member of staff may know about why a run or a tenant waits; None for other objects.
+
+    The page does without it if the run has just been deleted, or if the database role lacks a right.
+    """
+    if not isinstance(obj, Run | Partition):
+        return None
+    found = None
+    with suppress(InvalidTenant, RunNotFound), unless_denied(access.using):
+        if isinstance(obj, Run):
+            found = runs.explain(obj.run_id, using=access.using)
+        else:
+            found = runs.explain_tenant(obj.scope_key or None, using=access.using)
+    return None if found is None else _visible_part(access, found)
+
+
+def _visible_part(access: Access, found: Explanation) -> Explanation:
+    if found.parent is not None and not access.tenants.filter(pk=found.parent).exists():
+        found = replace(found, parent=None)
+    if not access.is_limited:
+        return found
+    if found.limited_by == "parent":
+        # A group's slots and tokens are used by all its members, of which some may be hidden.
+        found = replace(found, running=None, idle_slots=None, cap=None, next_token_at=None)
+    return replace(found, max_other_starts=None, threads=None, workers=0 if found.workers == 0 else None)

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair import monitoring, policy
-from tenantfair.admin.access import Access
-from tenantfair.admin.figures import Links, number
-from tenantfair.admin.markup import duration
-from tenantfair.admin.object_ids import quoted_id, scope_label
+from tenantfair import databases, monitoring, policy
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.counts import number, total
+from tenantfair.admin.base.databases import current_alias, on_others, with_database
+from tenantfair.admin.base.links import Links, quoted_id
+from tenantfair.admin.base.markup import Tile, duration, link, scope_label
+from tenantfair.admin.runs.listing import count_failures
 from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted
-from tenantfair.models import Lease, Partition, Policy, WorkerStatus
+from tenantfair.models import Lease, Partition, Policy, Run, WorkerStatus
 from tenantfair.monitoring import Count, Figures, Problem
 from tenantfair.monitoring.findings import RECENT_MINUTES
 
@@ -36,13 +39,13 @@ class Alert(NamedTuple):
     database: str = ""
 
 
-def of_domain(figures: Figures, links: Links) -> list[Alert]:
+def domain_alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return an alert for each problem of the domain."""
     found = (_alert(problem, figures, links) for problem in monitoring.problems(figures=figures))
     return [alert for alert in found if alert is not None]
 
 
-def of_tenants(figures: Figures, links: Links) -> list[Alert]:
+def tenant_alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return the alerts for staff who see only some tenants."""
     found = []
     if wait := figures.worst_waits().get("no_worker"):
@@ -55,7 +58,7 @@ def of_tenants(figures: Figures, links: Links) -> list[Alert]:
     return found
 
 
-def of_policy(access: Access, links: Links) -> list[Alert]:
+def policy_alerts(access: Access, links: Links) -> list[Alert]:
     """Return the alerts for pauses, and for a domain in which caps do not hold."""
     default = policy.get_default(using=access.using)
     # A new domain is in legacy mode too, until its first worker starts.
@@ -139,3 +142,103 @@ def _expired_leases(count: Count, links: Links) -> Alert:
     detail = _("The worker has died or lost the database, and the run still holds its tenant's slot.")
     url = links.page(Lease) or links.runs(state="running")
     return Alert("expired_leases", "error", headline, detail, _("Show expired leases"), url)
+
+
+def domain_tiles(figures: Figures, links: Links) -> list[Tile]:
+    """Return the totals of the whole domain."""
+    totals = figures.totals
+    poisoned = link(_("%s poisoned") % number(totals.poisoned), links.runs(state="poisoned"))
+    busy = ngettext(
+        "%(busy)s of %(threads)s thread busy", "%(busy)s of %(threads)s threads busy", totals.threads
+    ) % {"busy": number(totals.busy_threads), "threads": number(totals.threads)}
+    counts = (totals.running, totals.expired_leases, totals.due, totals.scheduled)
+    return [
+        *_unfinished(figures, links, totals.tenants, counts),
+        _failed(total(totals.failed, totals.poisoned), links, [poisoned] if totals.poisoned else []),
+        Tile(
+            _("workers"),
+            number(totals.live_workers),
+            links.page(WorkerStatus),
+            [busy] if totals.live_workers else [],
+            is_bad=not totals.live_workers,
+        ),
+    ]
+
+
+def tenant_tiles(figures: Figures, access: Access) -> list[Tile]:
+    """Return the totals of the tenants and runs that limited staff see."""
+    links = Links(access)
+    found = []
+    if access.may_view(Partition):
+        nothing = Count(0, "exact" if figures.is_complete else "at_least")
+        counts = (
+            total(nothing, *(tenant.counts[state] for tenant in figures.tenants))
+            for state in ("running", "expired", "due", "scheduled")
+        )
+        tenants = Count(len(figures.tenants), nothing.kind)
+        found += _unfinished(figures, links, tenants, counts)
+    if access.may_view(Run):
+        found.append(_failed(count_failures(access), links, []))
+    return found
+
+
+def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable[Count]) -> list[Tile]:
+    running, expired, due, scheduled = counts
+    # The lists show a run as running until it is taken over, also after its lease has expired.
+    overdue = [link(_("%s expired") % number(expired), links.page(Lease))] if expired else []
+    longest = max((wait.wait for wait in figures.waits()), default=None)
+    later = link(_("%s scheduled") % number(scheduled), links.runs(state="scheduled"))
+    waited = link(_("longest for %s") % duration(longest), links.tenants_by("oldest_wait"))
+    waits = [text for text, applies in ((waited, longest is not None), (later, scheduled)) if applies]
+    return [
+        Tile(
+            _("tenants"),
+            number(tenants),
+            links.page(Partition, query="load=unfinished"),
+            [_("with unfinished runs")],
+        ),
+        Tile(_("running"), number(total(running, expired)), links.runs(state="running"), overdue),
+        Tile(_("waiting"), number(due), links.runs(state="waiting"), waits),
+    ]
+
+
+def _failed(count: Count, links: Links, details: list[str]) -> Tile:
+    return Tile(_("failed"), number(count), links.runs(state="failed"), details, is_bad=bool(count))
+
+
+Parts = dict[str, Any]
+
+
+class Line(NamedTuple):
+    """One database. One that is down has no tiles."""
+
+    alias: str
+    url: str
+    is_up: bool
+    tiles: Sequence[Tile]
+    alerts: Sequence[Alert]
+
+    @property
+    def problems(self) -> int:
+        """How many of its alerts need action."""
+        return sum(alert.level == "error" for alert in self.alerts)
+
+
+def all_databases(shown: Parts, read_summary: Callable[[], Parts], url: str) -> Parts:
+    """Return the lines, and the alerts of all databases with the errors first."""
+    found = {**on_others(read_summary), current_alias(): shown}
+    lines = [_line(alias, found[alias], with_database(url, alias)) for alias in databases.aliases()]
+    alerts = [alert._replace(database=line.alias) for line in lines for alert in line.alerts]
+    return {
+        "databases": lines,
+        "database_columns": max(([tile.label for tile in line.tiles] for line in lines), key=len),
+        "alerts": sorted(alerts, key=lambda alert: alert.level != "error"),
+    }
+
+
+def _line(alias: str, parts: Parts | None, url: str) -> Line:
+    if parts is None:
+        detail = _("It is down, too slow, or its tables cannot be read.")
+        alert = Alert("database_down", "error", _("This database does not answer."), detail, "", "")
+        return Line(alias, url, False, (), [alert])
+    return Line(alias, url, True, parts.get("tiles", ()), parts["alerts"])

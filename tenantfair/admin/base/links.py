@@ -1,0 +1,142 @@
+"""How a scope is named in an admin URL, a form field and the admin's log.
+
+A scope goes by its key. Two kinds of keys no URL can carry: the tenantless scope's is empty, and one of dots
+alone means a folder, which browsers resolve away. They go by names that no tenant can have: tenant ids do not
+start with white space.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any, Final, Literal
+from urllib.parse import urlencode
+
+from django.contrib.admin.utils import quote
+from django.db.models import Model
+from django.urls import NoReverseMatch
+from django.utils.safestring import SafeString
+
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.databases import admin_url, url_name
+from tenantfair.admin.base.markup import link, scope_label
+from tenantfair.exceptions import InvalidTenant
+from tenantfair.models import Partition, Run
+from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
+
+TENANTLESS_ID: Final = " tenantless"
+BEFORE_DOTS: Final = " "
+
+
+def to_object_id(scope_key: str) -> str:
+    """Return the object id of a scope."""
+    if scope_key == TENANTLESS_SCOPE:
+        return TENANTLESS_ID
+    return BEFORE_DOTS + scope_key if _is_dots(scope_key) else scope_key
+
+
+def quoted_id(scope_key: str) -> str:
+    """Return the object id of a scope as the admin's URLs hold it."""
+    return str(quote(to_object_id(scope_key)))
+
+
+def to_scope_key(object_id: str) -> str | None:
+    """Return the scope that an object id names, or None for what no scope can be called."""
+    if object_id == TENANTLESS_ID:
+        return TENANTLESS_SCOPE
+    dots = object_id.removeprefix(BEFORE_DOTS)
+    try:
+        return validate_tenant(dots if _is_dots(dots) else object_id)
+    except InvalidTenant:
+        return None
+
+
+def _is_dots(text: str) -> bool:
+    return set(text) == {"."}
+
+
+# Maps the words on the pages to values of the parameter `state`. In a URL, `waiting` and `failed` name single
+# states, as they did in 0.1.0.
+_STATE_PARAMETERS: Final = {
+    "running": "claimed",
+    "waiting": "due",
+    "failed": "failed_or_poisoned",
+    "awaiting_signal": "waiting",
+    "failed_only": "failed",
+}
+
+
+def runs_query(
+    *,
+    state: str | None = None,
+    tenant: str | None = None,
+    period: str | tuple[datetime, datetime | None] | None = None,
+    **others: str | None,
+) -> str:
+    """Return the query string of a filtered list of runs. A filter that is None is left out.
+
+    `state` is a key of `_STATE_PARAMETERS` or a state. `tenant` is a scope key, which is empty for the
+    tenantless scope. `period` is "hour", "day", or a start and an end. `others` are parameters of the list,
+    such as `task`.
+    """
+    since, until = period if isinstance(period, tuple) else (None, None)
+    parameters = {
+        "state": state and _STATE_PARAMETERS.get(state, state),
+        "scope": None if tenant is None else to_object_id(tenant),
+        **others,
+        "period": period if isinstance(period, str) else None,
+        "since": since and since.isoformat(),
+        "until": until and until.isoformat(),
+    }
+    return urlencode({name: value for name, value in parameters.items() if value})
+
+
+class Links:
+    """Builds the URLs that one user may follow.
+
+    A URL is empty if the user may not view the model, or if the site does not have the view.
+    """
+
+    def __init__(self, access: Access) -> None:
+        self.access = access
+
+    def named(self, model: type[Model], name: str, *args: object, query: str = "") -> str:
+        """Return the URL of the pattern `name`, which belongs to the admin of `model`."""
+        if not self.access.may_view(model):
+            return ""
+        try:
+            return admin_url(self.access.site, name, *args, query=query)
+        except NoReverseMatch:
+            return ""
+
+    def page(self, model: type[Model], view: str = "changelist", *args: object, query: str = "") -> str:
+        """Return the URL of one of a model's views."""
+        return self.named(model, url_name(model, view), *args, query=query)
+
+    def runs(self, **filters: Any) -> str:
+        """Return the URL of the runs that match. `filters` are the arguments of `runs_query()`."""
+        return self.page(Run, query=runs_query(**filters))
+
+    def bulk(self, action: Literal["cancel", "retry"], **filters: Any) -> str:
+        """Return the URL of the page that confirms an action on all runs that match."""
+        has_permission = getattr(self.access.admin_of(Run), f"has_{action}_permission", None)
+        if has_permission and has_permission(self.access.request):
+            return self.page(Run, f"{action}_matching", query=runs_query(**filters))
+        return ""
+
+    def tenant_page(self, scope_key: str) -> str:
+        """Return the URL of a tenant's page."""
+        return self.page(Partition, "change", quoted_id(scope_key))
+
+    def tenant(self, scope_key: str) -> SafeString:
+        """Return the tenant's name, linked to its page."""
+        return link(scope_label(scope_key), self.tenant_page(scope_key))
+
+    def tenants_by(self, column: str) -> str:
+        """Return the URL of the list of tenants, sorted by one of its columns."""
+        page, request = self.access.admin_of(Partition), self.access.request
+        columns = [] if page is None else list(page.get_list_display(request))
+        if page is None or column not in columns:
+            return self.page(Partition)
+        # The list has a column of checkboxes in front if the user has any action.
+        position = columns.index(column) + bool(page.get_actions(request))
+        return self.page(Partition, query=f"o={position}")

@@ -1,0 +1,350 @@
+"""The filters of a list of runs: read from its address, as a condition, and in words."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any, ClassVar, Final, Self
+from uuid import UUID
+
+from django.conf import settings
+from django.contrib import admin
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.contrib.admin.views.main import PAGE_VAR
+from django.db.models import Case, F, Q, QuerySet, TextField, When
+from django.db.models.fields.json import KeyTextTransform, KeyTransform
+from django.db.models.functions import Cast, Coalesce, Right
+from django.db.models.lookups import Exact, GreaterThanOrEqual, In, LessThan
+from django.http import HttpRequest, QueryDict
+from django.utils import timezone
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from tenantfair.admin.base.forms import typed_tenant
+from tenantfair.admin.base.links import TENANTLESS_ID, to_object_id, to_scope_key
+from tenantfair.admin.base.markup import (
+    SHORT_ID_DIGITS,
+    STATE_LABELS,
+    TENANTLESS_LABEL,
+    exact_time,
+    scope_label,
+)
+from tenantfair.core.display import printable
+from tenantfair.models import Run
+from tenantfair.runs import STATE_EXPRESSION
+
+STATE: Final = "state"
+SCOPE: Final = "scope"
+TASK: Final = "task"
+QUEUE: Final = "queue"
+ERROR: Final = "error"
+WORKER: Final = "worker"
+PERIOD: Final = "period"
+SINCE: Final = "since"
+UNTIL: Final = "until"
+SEARCH: Final = "q"
+PARAMETERS: Final = frozenset({STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, PERIOD, SINCE, UNTIL})
+
+DUE: Final = "due"
+UNSUCCESSFUL: Final = "failed_or_poisoned"
+GROUPS: Final = {DUE: ("queued", "ready"), UNSUCCESSFUL: ("failed", "poisoned")}
+STATE_CHOICES: Final = {
+    "claimed": STATE_LABELS["claimed"],
+    DUE: gettext_lazy("waiting to start"),
+    UNSUCCESSFUL: gettext_lazy("failed or poisoned"),
+    **STATE_LABELS,
+}
+PERIODS: Final = {"hour": timedelta(hours=1), "day": timedelta(days=1)}
+PERIOD_LABELS: Final = {"hour": gettext_lazy("last hour"), "day": gettext_lazy("last 24 hours")}
+_SHORT_ID: Final = re.compile(rf"\s*(?:…|\.\.\.)?([0-9a-fA-F]{{{SHORT_ID_DIGITS}}})\s*")
+
+LAST_ERROR: Final = KeyTransform("-1", "errors")
+ERROR_CLASS: Final = Cast(KeyTextTransform("exception_class_path", LAST_ERROR), TextField())
+# The time that the filters ask about: when the run ended, else when its running attempt or its wait began.
+RUN_TIME: Final = Coalesce(
+    "finished_at",
+    "poisoned_at",
+    Case(When(claim_token__isnull=False, then=F("last_attempted_at"))),
+    "enqueued_at",
+)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RunFilters:
+    """What an address asks for. An empty text or None does not filter, except for an empty `scope_key`."""
+
+    state: str = ""
+    scope_key: str | None = None
+    task: str = ""
+    queue: str = ""
+    error: str = ""
+    worker: str = ""
+    since: datetime | None = None
+    until: datetime | None = None
+    search: str = ""
+
+    @classmethod
+    def parse(cls, query: QueryDict, *, now: datetime | None = None) -> Self:
+        """Read the filters; a period ends at `now`. Raises `IncorrectLookupParameters` for a bad value."""
+        state = query.get(STATE)
+        state = "claimed" if state == "running" else state
+        period = _text(query, PERIOD)
+        if (state is not None and state not in STATE_CHOICES) or (period and period not in PERIODS):
+            raise IncorrectLookupParameters
+        starts = [_moment(query, SINCE), (now or timezone.now()) - PERIODS[period] if period else None]
+        return cls(
+            state=state or "",
+            scope_key=_scope_key(query.get(SCOPE, "")),
+            task=_text(query, TASK),
+            queue=_text(query, QUEUE),
+            error=_text(query, ERROR),
+            worker=_text(query, WORKER),
+            since=max(filter(None, starts), default=None),
+            until=_moment(query, UNTIL),
+            search=_text(query, SEARCH),
+        )
+
+    @property
+    def states(self) -> tuple[str, ...]:
+        """The states that match."""
+        return GROUPS.get(self.state, (self.state,)) if self.state else tuple(STATE_LABELS)
+
+    @property
+    def seeks_one(self) -> bool:
+        """Whether the search is for a whole run id, which an index finds whatever the other filters are."""
+        return bool(self.search) and not _SHORT_ID.fullmatch(self.search)
+
+    def conditions(self) -> dict[str, Q]:
+        """Return the condition of each filter that is set, by its parameter."""
+        found = {
+            STATE: self.state and Q(In(STATE_EXPRESSION, self.states)),
+            SCOPE: self.scope_key is not None and Q(scope_key=self.scope_key),
+            TASK: self.task and Q(task_path=self.task),
+            QUEUE: self.queue and Q(queue_name=self.queue),
+            ERROR: self.error and Q(Exact(ERROR_CLASS, self.error)),
+            WORKER: self.worker and Q(claimed_by=self.worker),
+            SINCE: self.since and Q(GreaterThanOrEqual(RUN_TIME, self.since)),
+            UNTIL: self.until and Q(LessThan(RUN_TIME, self.until)),
+            SEARCH: self.search and _has_id(self.search),
+        }
+        return {name: condition for name, condition in found.items() if isinstance(condition, Q)}
+
+    def in_words(self) -> list[tuple[str, str]]:
+        """Return the name and the value of each filter that is set."""
+        found = [
+            (_("tenant"), self.scope_key is not None and scope_label(self.scope_key)),
+            (_("state"), self.state and STATE_CHOICES[self.state]),
+            (_("task"), printable(self.task)),
+            (_("queue"), printable(self.queue)),
+            (_("last error"), printable(self.error)),
+            (_("worker"), printable(self.worker)),
+            (_("since"), self.since and exact_time(self.since)),
+            (_("until"), self.until and exact_time(self.until)),
+            (_("run id"), printable(self.search)),
+        ]
+        return [(name, str(value)) for name, value in found if value]
+
+
+def _has_id(term: str) -> Q:
+    if short := _SHORT_ID.fullmatch(term):
+        return Q(Exact(Right(Cast("run_id", TextField()), SHORT_ID_DIGITS), short[1].lower()))
+    try:
+        return Q(run_id=UUID(term))
+    except ValueError:
+        return Q(pk__in=[])
+
+
+def _text(query: QueryDict, name: str) -> str:
+    given = query.get(name, "").strip()
+    if "\x00" in given:
+        raise IncorrectLookupParameters
+    return given
+
+
+def _scope_key(given: str) -> str | None:
+    if not given:
+        return None
+    scope_key = to_scope_key(given if given == TENANTLESS_ID else typed_tenant(given))
+    if scope_key is None:
+        raise IncorrectLookupParameters
+    return scope_key
+
+
+def _moment(query: QueryDict, name: str) -> datetime | None:
+    given = _text(query, name)
+    return parse_moment(given) if given else None
+
+
+def parse_moment(text: str) -> datetime:
+    """Read an ISO 8601 date or time; without an offset it is in the reader's time zone."""
+    try:
+        found = datetime.fromisoformat(text)
+        found = found if timezone.is_aware(found) else timezone.make_aware(found)
+        # The conversions overflow at the ends of the calendar.
+        local = timezone.make_naive(found.astimezone(UTC))
+    except (ValueError, OverflowError):
+        raise IncorrectLookupParameters from None
+    return found if settings.USE_TZ else local
+
+
+OLDER: Final = "id__lt"
+MOST_SUGGESTIONS: Final = 6
+
+
+class _Filter(admin.ListFilter):
+    """A list of links that each set one parameter."""
+
+    # Themes expect every filter to have a field path or a parameter name.
+    parameter_name: ClassVar[str]
+    # The parameters that a link removes besides.
+    replaces: ClassVar[tuple[str, ...]] = ()
+
+    def __init__(self, request: HttpRequest, params: dict[str, Any], model: Any, model_admin: Any) -> None:
+        super().__init__(request, params, model, model_admin)
+        self.query = request.GET
+        for name in self.expected_parameters():
+            params.pop(str(name), None)
+
+    def has_output(self) -> bool:
+        return True
+
+    def expected_parameters(self) -> list[str | None]:
+        return [self.parameter_name, *self.replaces]
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Run]) -> QuerySet[Run]:
+        return queryset
+
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        """Return the label of each value that is offered."""
+        raise NotImplementedError
+
+    def choices(self, changelist: Any) -> Iterator[Any]:
+        own = [self.parameter_name, *self.replaces]
+        # The fields that a form must send to keep the other filters.
+        self.others = [pair for pair in changelist.params.items() if pair[0] not in {*own, PAGE_VAR, OLDER}]
+        cleared = dict.fromkeys([*own, OLDER])
+        yield {
+            "selected": not any(self.query.get(name) for name in own),
+            "query_string": changelist.get_query_string(cleared),
+            "display": gettext_lazy("All"),
+        }
+        for value, label in self.labels(changelist).items():
+            yield {
+                "selected": self.query.get(self.parameter_name) == value,
+                "query_string": changelist.get_query_string({**cleared, self.parameter_name: value}),
+                "display": label,
+            }
+
+
+class StateFilter(_Filter):
+    """One state, or a group of states."""
+
+    title = gettext_lazy("state")
+    parameter_name = STATE
+
+    def __init__(self, request: HttpRequest, *args: Any) -> None:
+        super().__init__(request, *args)
+        # django-jazzmin shows this filter as a field of its search form, and must not add a hidden one too.
+        self.used_parameters = {key: value for key, value in self.query.items() if key == self.parameter_name}
+
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        return dict(STATE_CHOICES)
+
+
+class TimeFilter(_Filter):
+    """The last hour, the last day, or a range."""
+
+    title = gettext_lazy("time")
+    parameter_name = PERIOD
+    replaces = (SINCE, UNTIL)
+    template = "tenantfair/admin/time_filter.html"
+
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        return dict(PERIOD_LABELS)
+
+    def ends(self) -> Iterator[tuple[str, Any, str]]:
+        """Yield the name, label and local time of each end of the range."""
+        for name, label in ((SINCE, gettext_lazy("From")), (UNTIL, gettext_lazy("To"))):
+            given = self.query.get(name, "").strip()
+            when = parse_moment(given) if given else None
+            local = timezone.make_naive(when) if when and timezone.is_aware(when) else when
+            yield name, label, local.isoformat(timespec="seconds") if local else ""
+
+
+class _TextFilter(_Filter):
+    """A value that is typed, or chosen from those of the runs on the page: that needs no further query."""
+
+    template = "tenantfair/admin/text_filter.html"
+    attribute: ClassVar[str]
+    placeholder: ClassVar[Any]
+
+    @property
+    def typed(self) -> str:
+        """The value of the text field."""
+        return self.query.get(self.parameter_name, "")
+
+    def values(self, changelist: Any) -> list[str]:
+        """Return the first few values among the runs on the page."""
+        found = dict.fromkeys(getattr(run, self.attribute) for run in changelist.result_list)
+        return sorted([value for value in found if value][:MOST_SUGGESTIONS])
+
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        return {value: printable(value) for value in self.values(changelist)}
+
+
+class ScopeFilter(_TextFilter):
+    """One tenant."""
+
+    title = gettext_lazy("tenant")
+    parameter_name = SCOPE
+    attribute = "scope_key"
+    placeholder = gettext_lazy("The whole tenant id")
+
+    @property
+    def typed(self) -> str:
+        return "" if super().typed == TENANTLESS_ID else super().typed
+
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        keys = self.values(changelist)
+        return {**{to_object_id(key): scope_label(key) for key in keys}, TENANTLESS_ID: TENANTLESS_LABEL}
+
+
+class TaskFilter(_TextFilter):
+    """One task."""
+
+    title = gettext_lazy("task")
+    parameter_name = TASK
+    attribute = "task_path"
+    placeholder = gettext_lazy("The whole dotted path")
+
+
+class ErrorFilter(_TextFilter):
+    """One class of the last error."""
+
+    title = gettext_lazy("last error")
+    parameter_name = ERROR
+    attribute = "error_class"
+    placeholder = gettext_lazy("The whole dotted path")
+
+
+class QueueFilter(_TextFilter):
+    """One queue."""
+
+    title = gettext_lazy("queue")
+    parameter_name = QUEUE
+    attribute = "queue_name"
+    placeholder = gettext_lazy("The name of the queue")
+
+
+class WorkerFilter(_TextFilter):
+    """The runs that one worker runs now."""
+
+    title = gettext_lazy("worker")
+    parameter_name = WORKER
+    attribute = "claimed_by"
+    placeholder = gettext_lazy("The name of the worker")
+
+
+FILTERS: Final = (StateFilter, TimeFilter, TaskFilter, ScopeFilter, ErrorFilter, QueueFilter, WorkerFilter)

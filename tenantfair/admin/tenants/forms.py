@@ -1,0 +1,264 @@
+"""The form fields for a tenant's weight, rate, burst, parent and pause, and what saves them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from django import forms
+from django.core.exceptions import PermissionDenied, ValidationError
+from django.db.models import QuerySet
+from django.utils.html import format_html
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from tenantfair import policy
+from tenantfair.admin.base.databases import current_alias, require_current_database
+from tenantfair.admin.base.forms import (
+    RateField,
+    TenantField,
+    WholeNumberField,
+    cap_field,
+    conflict,
+    require_options_hold,
+    switch_field,
+    values_text,
+    version_field,
+)
+from tenantfair.admin.base.markup import scope_label
+from tenantfair.models import Partition
+from tenantfair.policy.options import MAX_WEIGHT, options_of
+from tenantfair.quantities import MAX_BURST
+from tenantfair.tenants import TENANTLESS_SCOPE
+
+
+def to_tenant(scope_key: str) -> str | None:
+    """Return the tenant id that the policy facade takes for a scope."""
+    return None if scope_key == TENANTLESS_SCOPE else scope_key
+
+
+OPTIONS: Final = ("weight", "rate", "burst", "parent", "paused")
+
+
+class OptionFields(forms.Form):
+    """The options of the partition `instance`. An option that a request leaves out stays as it is.
+
+    A tenant can join or leave only the group of a parent that is `visible`.
+    """
+
+    visible: ClassVar[QuerySet[Partition]]
+    instance: Partition
+
+    weight = WholeNumberField(
+        label=gettext_lazy("Weight"),
+        help_text=gettext_lazy("Starts per turn. A member of a group uses its parent's weight."),
+        required=False,
+        min_value=1,
+        max_value=MAX_WEIGHT,
+    )
+    rate = RateField(
+        label=gettext_lazy("Rate"),
+        help_text=gettext_lazy("Such as 100/m; also /s, /h and /d. Leave it empty to inherit the default."),
+        required=False,
+    )
+    burst = WholeNumberField(
+        label=gettext_lazy("Burst"),
+        help_text=gettext_lazy("How many runs the rate lets start at once after a quiet time."),
+        required=False,
+        min_value=1,
+        max_value=MAX_BURST,
+    )
+    parent = TenantField(
+        label=gettext_lazy("Parent"),
+        help_text=gettext_lazy("Tenants with one parent share its turn, and its cap, rate and pause."),
+        required=False,
+    )
+    paused = switch_field(gettext_lazy("Paused"))
+
+    def load_options(self) -> None:
+        """Show the stored options, and keep those that the request does not carry."""
+        stored = options_of(self.instance)
+        self.initial.update({name: getattr(stored, name) for name in OPTIONS})
+        for name in OPTIONS:
+            # A browser leaves out an empty checkbox, but then it sends the weight.
+            is_sent = name in self.data or (name == "paused" and "weight" in self.data)
+            self.fields[name].disabled = self.is_bound and not is_sent
+
+    @property
+    def changed_options(self) -> list[str]:
+        return [name for name in OPTIONS if name in self.changed_data]
+
+    def clean_weight(self) -> int:
+        return self.cleaned_data["weight"] or 1
+
+    def clean_parent(self) -> str | None:
+        parent: str | None = self.cleaned_data["parent"] or None
+        former = self.initial["parent"]
+        if parent == former:
+            return parent
+        stored = Partition.objects.using(current_alias()).filter(pk__in={parent, former} - {None})
+        groups = dict(stored.values_list("scope_key", "group_key"))
+        if self.visible.filter(pk__in=groups).count() < len(groups):
+            raise PermissionDenied
+        if parent is None:
+            return None
+        require_current_database(parent)
+        if parent == self.instance.scope_key:
+            raise ValidationError(_("A tenant cannot be its own parent."), code="parent")
+        if self.instance.group_key == self.instance.scope_key:
+            raise ValidationError(_("This tenant has members, so it cannot have a parent."), code="parent")
+        if (
+            self.instance.is_held
+            or stored.filter(pk=parent).exclude(moved_to=None, moving_from=None).exists()
+        ):
+            raise ValidationError(
+                _("A tenant that is moving or has moved cannot join a group."), code="parent"
+            )
+        if groups.get(parent) not in {None, parent}:
+            raise ValidationError(_("That tenant has a parent, so it cannot be one."), code="parent")
+        return parent
+
+    def save_options(self, version: int) -> int:
+        """Write the changed options if `version` is the stored one, and return the new version."""
+        tenant = to_tenant(self.instance.scope_key)
+        changes = {name: self.cleaned_data[name] for name in self.changed_options}
+        paused = changes.pop("paused", None)
+        if changes:
+            version = policy.configure(
+                tenant, expected_version=version, using=current_alias(), **changes
+            ).version
+        if changes.get("parent") and not self.visible.filter(pk=changes["parent"]).exists():
+            raise PermissionDenied
+        if paused is not None:
+            write = policy.pause if paused else policy.resume
+            version = write(tenant, expected_version=version, using=current_alias()).version
+        return version
+
+
+if TYPE_CHECKING:
+    _PartitionForm = forms.ModelForm[Partition]
+else:
+    _PartitionForm = forms.ModelForm
+
+
+def require_initialized() -> None:
+    """Raise `ValidationError` where the domain accepts no override yet."""
+    if policy.get_default(using=current_alias()).cap is None:
+        raise ValidationError(
+            _("The policy is not initialised: start a worker once, or set the default cap."),
+            code="not_initialized",
+        )
+
+
+def override_text(cap: int | None) -> str:
+    """Return an override in words."""
+    return _("the default") if cap is None else str(cap)
+
+
+def change_text(before: int | None, partition: Partition) -> str:
+    """Return a change of an override for the log."""
+    now = partition.max_active or "default"
+    return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
+
+
+class OverrideForm(OptionFields, _PartitionForm):
+    """One scope's override and options; an empty override inherits the default."""
+
+    max_active = cap_field(
+        gettext_lazy("Cap override"),
+        gettext_lazy("Leave it empty to inherit the default cap."),
+        required=False,
+    )
+    expected_version = version_field()
+
+    class Meta:
+        model = Partition
+        fields = ("max_active",)
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.initial["expected_version"] = self.instance.partition_version
+        self.load_options()
+
+    def clean(self) -> dict[str, Any]:
+        cleaned: dict[str, Any] = super().clean() or self.cleaned_data
+        require_initialized()
+        _require_here(self.instance)
+        if self.changed_options:
+            require_options_hold(current_alias())
+        if cleaned.get("expected_version") != self.instance.partition_version and not self.errors:
+            raise conflict(
+                stored=self._values(self.initial),
+                wanted=self._values(cleaned),
+                version=self.instance.partition_version,
+            )
+        return cleaned
+
+    def _values(self, of: Mapping[str, Any]) -> str:
+        cap = override_text(of["max_active"])
+        if not self.changed_options:
+            return cap
+        return ", ".join(
+            [f"{self.fields['max_active'].label}: {cap}", *values_text(self, self.changed_options, of)]
+        )
+
+
+class NewOverrideForm(_PartitionForm):
+    """An override for a scope that has none, known or not.
+
+    A scope that is known but not `visible` is refused with `PermissionDenied`: a form error would show its
+    override.
+    """
+
+    visible: ClassVar[QuerySet[Partition]]
+    change_url: ClassVar[Callable[[str], str]]
+
+    tenant = TenantField(
+        label=gettext_lazy("Tenant"),
+        help_text=gettext_lazy("The tenant id, exactly as runs are enqueued with it."),
+        required=False,
+    )
+    tenantless = forms.BooleanField(
+        label=gettext_lazy("No tenant"),
+        help_text=gettext_lazy("Set the cap of the runs that belong to no tenant."),
+        required=False,
+    )
+    max_active = cap_field(gettext_lazy("Cap override"), "", required=True)
+
+    class Meta:
+        model = Partition
+        fields = ("max_active",)
+
+    def clean(self) -> dict[str, Any]:
+        cleaned: dict[str, Any] = super().clean() or self.cleaned_data
+        if self.errors:
+            return cleaned
+        if bool(cleaned["tenant"]) == cleaned["tenantless"]:
+            raise ValidationError(_("Either name a tenant or tick “No tenant”."), code="scope")
+        scope_key = cleaned["tenant"] or TENANTLESS_SCOPE
+        require_current_database(scope_key)
+        require_initialized()
+        stored = Partition.objects.using(current_alias()).filter(scope_key=scope_key).first()
+        if stored is not None and not self.visible.filter(pk=scope_key).exists():
+            raise PermissionDenied
+        _require_here(stored)
+        if stored is not None and stored.max_active is not None:
+            text = _("%(tenant)s already has an override of %(cap)d. Nothing was saved.")
+            raise ValidationError(
+                format_html(
+                    '{} <a href="{}">{}</a>',
+                    text % {"tenant": scope_label(scope_key), "cap": stored.max_active},
+                    type(self).change_url(scope_key),
+                    _("Change that override."),
+                ),
+                code="exists",
+            )
+        self.instance.scope_key = scope_key
+        cleaned["expected_version"] = 0 if stored is None else stored.partition_version
+        return cleaned
+
+
+def _require_here(partition: Partition | None) -> None:
+    if partition is not None and partition.moved_to is not None:
+        text = _("This tenant has moved to another database. Change its limits there.")
+        raise ValidationError(text, code="moved")

@@ -1,27 +1,18 @@
 """A database of 0.1.0 migrates whole, forth and back, while a web process of 0.1.0 goes on using it."""
 
-import io
 import json
-import os
-import shutil
-import subprocess
-import sys
-import tarfile
 from collections import Counter
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 from django.db import connections
 
 from tenantfair import claim, doctor, policy, runs, schema
-from tests.install.project import ROOT
+from tests.install.sites import around_each_commit, running_site
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
-RELEASE = "d72caf1"
 SCHEMA = "tf_upgrade"
 STATES = {
     "queued",
@@ -36,56 +27,18 @@ STATES = {
 }
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    """A folder with the package of 0.1.0 and a project that uses it."""
-    if shutil.which("git") is None:
-        pytest.skip("git is not installed")
-    archive = subprocess.run(
-        ["git", "archive", RELEASE, "tenantfair"], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"this clone has no commit {RELEASE}")
-    folder = tmp_path_factory.mktemp("release")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="data")
-    shutil.copy(ROOT / "tests/settings.py", folder / "base_settings.py")
-    shutil.copy(Path(__file__).with_name("released_site.py"), folder)
-    return folder
-
-
 @pytest.fixture
 def alias():
-    with scratch_alias(SCHEMA) as found:
-        yield found
+    with scratch_alias(SCHEMA) as alias:
+        yield alias
 
 
 @pytest.fixture
-def old(release, alias):
-    """Return a function that calls a function of `released_site` in one long-lived process of 0.1.0."""
-    keys = ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT", "OPTIONS")
-    database = {key: connections[alias].settings_dict[key] for key in keys}
-    environment = {name: value for name, value in os.environ.items() if name != "DJANGO_SETTINGS_MODULE"}
-    with subprocess.Popen(
-        [sys.executable, "-c", "import released_site; released_site.serve()"],
-        cwd=release,
-        env=environment | {"RELEASED_DATABASE": json.dumps(database)},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as process:
-
-        def call(name):
-            print(name, file=process.stdin, flush=True)
-            answer = process.stdout.readline()
-            assert answer, f"the process of 0.1.0 failed in {name}()"
-            return json.loads(answer)
-
-        try:
-            assert Path(call("install")).is_relative_to(release)
-            yield call
-        finally:
-            process.kill()
+def old(tmp_path, alias):
+    """Return a function that calls a function of the site in one long-lived process of 0.1.0."""
+    with running_site("site_0_1_0", tmp_path / "old", "0.1.0", default=alias) as call:
+        call("install")
+        yield call
 
 
 def query(alias, statement):
@@ -96,13 +49,13 @@ def query(alias, statement):
 
 def rows(alias, like=None):
     """Return the rows of the models' tables; only the columns that `like` has, if it is given."""
-    found = {}
+    tables = {}
     for table in ("policy", "partition", "schedule", "run"):
         stored = query(alias, f"SELECT to_jsonb(t)::text FROM tenantfair_{table} AS t ORDER BY t")
-        found[table] = [json.loads(row) for (row,) in stored]
+        tables[table] = [json.loads(row) for (row,) in stored]
         if like:
-            found[table] = [{name: row[name] for name in like[table][0]} for row in found[table]]
-    return found
+            tables[table] = [{name: row[name] for name in like[table][0]} for row in tables[table]]
+    return tables
 
 
 def objects(alias):
@@ -158,27 +111,10 @@ def test_the_released_claim_works_after_going_back(old, alias):
     assert old("drain") == [2]
 
 
-@contextmanager
-def after_each_commit(alias, work):
-    """Call `work` before and after every change of the schema that is not inside a transaction."""
-    connection = connections[alias]
-
-    def wrapper(execute, sql, *rest):
-        if connection.in_atomic_block or sql.lstrip().startswith("SELECT"):
-            return execute(sql, *rest)
-        work()
-        answer = execute(sql, *rest)
-        work()
-        return answer
-
-    with connection.execute_wrapper(wrapper):
-        yield
-
-
 def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(old, alias):
     enqueued = [old("serve_requests")]
 
-    with after_each_commit(alias, lambda: enqueued.append(old("serve_requests"))):
+    with around_each_commit(alias, lambda: enqueued.append(old("serve_requests"))):
         migrate(alias)
     enqueued.append(old("serve_requests"))
 

@@ -1,23 +1,10 @@
-"""A project on tenantfair 0.1.0. `test_upgrade` runs it in a process that imports that version."""
+"""A project on tenantfair 0.1.0. The upgrade test runs it in a process that imports that version."""
 
-import json
-import os
-import sys
 from datetime import timedelta
 
-import base_settings
-import django
-from django.conf import settings
+import serving
 
-settings.configure(
-    **{name: value for name, value in vars(base_settings).items() if name.isupper()}
-    | {
-        "DATABASES": {"default": json.loads(os.environ["RELEASED_DATABASE"])},
-        "ROOT_URLCONF": __name__,
-        "ALLOWED_HOSTS": ["*"],
-    }
-)
-django.setup()
+serving.configure(__name__)
 
 # ruff: noqa: E402
 from django.contrib import admin
@@ -28,7 +15,6 @@ from django.test import Client
 from django.urls import path, reverse
 from django.utils import timezone
 
-import tenantfair
 from tenantfair import policy, runs, testing
 from tenantfair.backend import for_tenant
 from tenantfair.claim import claim_due
@@ -45,17 +31,10 @@ def add(number):
     return number + 1
 
 
-def serve():
-    """Call the function that each line of the input names, and print its result."""
-    for line in sys.stdin:
-        print(json.dumps(globals()[line.strip()]()), flush=True)
-
-
 def install():
     call_command("migrate", verbosity=0)
     policy.synchronize()
     client.force_login(User.objects.create_superuser("operator"))
-    return tenantfair.__file__
 
 
 def enqueue(tenant, **options):
@@ -85,7 +64,7 @@ def populate():
     Run.objects.filter(run_id=enqueue("scheduled")).update(wake_at=now + timedelta(days=1))
     for _ in range(12):
         enqueue("queued")
-    Run.objects.create(task_path="released_site.add", args=[1], wake_at=now)
+    Run.objects.create(task_path="site_0_1_0.add", args=[1], wake_at=now)
     return [runs.get(run_id).state for run_id in Run.objects.values_list("run_id", flat=True)]
 
 

@@ -1,0 +1,172 @@
+"""Databases that 0.2.0 filled migrate whole, and processes of 0.2.0 go on using them."""
+
+from typing import get_args
+
+import pytest
+from django.db import connections
+
+from tenantfair import runs, schema
+from tests.install.sites import around_each_commit, running_site
+from tests.support.db.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.snapshot import dump
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+
+LAST_MIGRATION = "0010"
+
+
+@pytest.fixture
+def aliases():
+    with scratch_alias("tf_upgrade") as default, scratch_alias("tf_upgrade_east") as east:
+        yield {"default": default, "east": east}
+
+
+@pytest.fixture
+def old(tmp_path, aliases):
+    with running_site("site_0_2_0", tmp_path / "old", "0.2.0", **aliases) as call:
+        call("install")
+        yield call
+
+
+@pytest.fixture
+def new(tmp_path, aliases):
+    with running_site("site_0_2_0", tmp_path / "new", None, **aliases) as call:
+        yield call
+
+
+def migrate_both(aliases, target=None):
+    for alias in aliases.values():
+        migrate(alias, target)
+
+
+def without_additions(current, released):
+    """Return `current` without the keys that `released` lacks, at any depth: a release may add fields."""
+    if isinstance(current, dict) and isinstance(released, dict):
+        return {key: without_additions(current[key], released[key]) for key in released if key in current}
+    if isinstance(current, list) and isinstance(released, list) and len(current) == len(released):
+        return [without_additions(*pair) for pair in zip(current, released, strict=True)]
+    return current
+
+
+def row_counts(alias):
+    """Count the rows of each table of the app, also of those that have no model."""
+    with connections[alias].cursor() as cursor:
+        tables = connections[alias].introspection.table_names(cursor)
+        return {
+            table: cursor.execute(f"SELECT count(*) FROM {table}").fetchone()[0]
+            for table in tables
+            if table.startswith("tenantfair_")
+        }
+
+
+def objects(alias):
+    """Return the app's part of the schema, without the policy row."""
+    parts = dump(alias).strip().split("\n\n")
+    return [part for part in parts if "tenantfair_" in part and not part.startswith("-- ROW")]
+
+
+def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_going_back(old, new, aliases):
+    alias = aliases["default"]
+    raised = old("populate")
+    released, released_objects, released_counts = old("read_back"), objects(alias), row_counts(alias)
+    assert {run["state"] for run in released["default"]["runs"]} == set(get_args(runs.State))
+    assert set(raised) <= {path for result in released["default"]["results"] for path, _ in result["errors"]}
+    # Pending deltas exist only inside a transaction.
+    assert [table for table, count in released_counts.items() if not count] == ["tenantfair_pending"]
+
+    migrate_both(aliases)
+
+    with scratch_domain("tf_fresh") as fresh:
+        assert objects(alias) == objects(fresh)
+    assert [schema.problems(each) for each in aliases.values()] == [[], []]
+    assert without_additions(row_counts(alias), released_counts) == released_counts
+    assert without_additions(new("read_back"), released) == released
+    assert new("grave_findings") == []
+    assert new("open_the_admin") == [200]
+
+    migrate_both(aliases, LAST_MIGRATION)
+
+    assert objects(alias) == released_objects
+    assert old("read_back") == released
+
+
+def test_a_new_worker_finishes_the_runs_that_the_release_left_unfinished(old, new, aliases):
+    raised = old("populate")
+    pickled, keyed = old("pickled_tasks"), old("enqueue_the_key_again")
+
+    migrate_both(aliases)
+
+    assert new("enqueue_the_key_again") == keyed
+    assert new("work") == 0
+    finished_by_the_release = {
+        "completed": [2],
+        "failed": ["failed"] * len(raised),
+        "cancelled": ["cancelled"],
+        "row": [2],  # neither tick fires again
+        "ticked": [29],
+    }
+    due = {
+        "": [2],
+        "42": [2],
+        "expired": ["survived"],
+        "keyed": [2],
+        "member": [2, 2, 2],
+        "ordered": [51, 1, -4],
+        "rated": [2],
+        "ready": [2],
+        "traced": [2],
+    }
+    held_back = {
+        "claimed": ["claimed"],
+        "paused": ["queued"],
+        "poisoned": ["poisoned"],
+        "queues": [2, 2, 2, "queued"],
+        "reaped": ["scheduled"],
+        "retried": ["scheduled"],
+        "scheduled": ["scheduled"],
+        "snoozed": ["scheduled"],
+        "waiting": ["waiting"],
+    }
+    assert new("outcomes") == {
+        "default": finished_by_the_release | due | held_back | {"held": [2]},
+        "east": {"moved": ["queued", "queued"]},
+    }
+
+    old("finish_the_held_lease")
+    new("lift_every_hold")
+    assert new("work") == 0
+
+    let_go = {
+        "claimed": ["by its first worker"],
+        "paused": [2],
+        "poisoned": [2],
+        "queues": [2, 2, 2, 2],
+        "reaped": [2],
+        "retried": [2],
+        "scheduled": [2],
+        "snoozed": [{"slept": True}],
+        "waiting": [[{"step": 1}, ["go"]]],
+    }
+    assert new("outcomes") == {
+        "default": finished_by_the_release | due | let_go | {"held": [2]},
+        "east": {"moved": [2, 2]},
+    }
+    assert new("enqueue_pickled", pickled) == [
+        ["site_0_2_0.fail_first", "pickled", "mail", 5, 7],
+        ["site_0_2_0.snooze_first", None, "default", 0, 0],
+    ]
+
+
+def test_a_running_process_of_the_release_works_at_every_step_of_the_upgrade_and_after_it(old, new, aliases):
+    assert old("claim_and_finish") == 2
+    enqueued = old("serve_requests")
+
+    with around_each_commit(aliases["default"], lambda: enqueued.extend(old("serve_requests"))):
+        migrate_both(aliases)
+    enqueued += old("serve_requests")
+
+    assert old("open_the_admin") == [200]
+    assert new("work") == 0
+    assert old("results", enqueued) == [2] * len(enqueued)
+    assert old("claim_and_finish") == 2
+    assert new("grave_findings") == []

@@ -24,82 +24,13 @@ from django.db.backends.signals import connection_created
 from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.rows import tuple_row
 
+from tenantfair.db import Database
 from tenantfair.db.deadlines import shut_down
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.sql import statement
+from tenantfair.telemetry.logs import EventLog, log_safely
 
 logger = logging.getLogger("tenantfair.worker")
-
-
-class _State(NamedTuple):
-    atomic_blocks: int = 0
-    in_transaction: bool = False
-
-
-class OpenTransactions:
-    """This thread's transactions before a task: none in a worker, the test's own under `drain()`."""
-
-    def __init__(self) -> None:
-        self._before = {
-            connection.alias: _State(len(connection.atomic_blocks), in_transaction(connection))
-            for connection in connections.all(initialized_only=True)
-        }
-
-    def roll_back_new(self) -> list[str]:
-        """Roll back what was begun since and not ended; return the aliases on which work was lost."""
-        lost = []
-        for connection in connections.all(initialized_only=True):
-            before = self._before.get(connection.alias, _State())
-            blocks = connection.atomic_blocks[before.atomic_blocks :]
-            if not blocks and (before.in_transaction or not in_transaction(connection)):
-                continue
-            log_left_open(connection)
-            try:
-                if blocks or not _has_only_read(connection):
-                    lost.append(connection.alias)
-                for block in reversed(blocks):
-                    connection.set_rollback(True)
-                    block.__exit__(None, None, None)
-                if not before.in_transaction and in_transaction(connection):
-                    connection.rollback()
-                    connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
-            except Error:
-                connection.close()
-        return lost
-
-
-def log_left_open(connection: BaseDatabaseWrapper) -> None:
-    """Warn that a task's open transaction on `connection` is being rolled back."""
-    log_safely(
-        logger,
-        logging.WARNING,
-        "A transaction was left open on %r after a task; it is rolled back",
-        connection.alias,
-        extra={"event": "transaction_left_open"},
-    )
-
-
-def in_transaction(connection: BaseDatabaseWrapper) -> bool:
-    """Return whether a transaction is open: by `atomic()`, with autocommit off, or by a plain BEGIN."""
-    session = connection.connection
-    if connection.in_atomic_block or session is None:
-        return connection.in_atomic_block
-    if connection.vendor != "postgresql":
-        manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
-        return bool(getattr(session, "in_transaction", manual))
-    # A closed session has the status UNKNOWN.
-    return session.pgconn.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}
-
-
-def _has_only_read(connection: BaseDatabaseWrapper) -> bool:
-    """Return whether this is the transaction that any read begins on an alias with AUTOCOMMIT off."""
-    if connection.settings_dict["AUTOCOMMIT"] or connection.vendor != "postgresql":
-        return False
-    try:
-        with connection.cursor() as cursor:
-            cursor.execute("SELECT pg_current_xact_id_if_assigned() IS NULL")
-            return bool(cursor.fetchone()[0])
-    except Error:
-        return False
+log = EventLog(logger)
 
 
 _CANCEL_SECONDS: Final = 5.0
@@ -121,7 +52,7 @@ class _Idle:
 
 
 class TaskConnections:
-    """The persistent sessions of tasks that run one after another, in whichever thread."""
+    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads."""
 
     def __init__(self) -> None:
         self._idle: dict[str, _Idle] = {}
@@ -138,7 +69,7 @@ class TaskConnections:
                 vars(connection)["get_new_connection"] = partial(self._resume, connection)
 
     def after_task(self) -> None:
-        """Discard this thread's connections; keep, reset, the sessions that Django would keep."""
+        """Discard this thread's connections. Reset and keep the sessions that Django would keep."""
         opened = _opened.get(threading.get_ident(), [])
         for connection in dict.fromkeys([*connections.all(initialized_only=True), *opened]):
             with suppress(AttributeError):  # a connection that the task has made itself is not listed there
@@ -150,7 +81,7 @@ class TaskConnections:
                 log_safely(
                     logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True
                 )
-        # Last, because a reset also waits for the server.
+        # Removed last, so that `disconnect_waiting()` can also cut a reset that waits for the server.
         _opened.pop(threading.get_ident(), None)
 
     def close(self) -> None:
@@ -166,7 +97,7 @@ class TaskConnections:
             if (
                 idle.target == _target(connection)
                 and not _is_obsolete(idle.close_at)
-                and _answers(idle.session)
+                and _is_alive(idle.session)
             ):
                 connection.close_at, connection.isolation_level = idle.close_at, idle.isolation_level
                 return idle.session
@@ -174,8 +105,8 @@ class TaskConnections:
         return connection.get_new_connection(params)
 
     def _release(self, connection: Any) -> None:
-        if in_transaction(connection):
-            log_left_open(connection)
+        if _in_transaction(connection):
+            _log_left_open(connection)
         elif _is_persistent(connection) and _reset(connection):
             if (unused := self._idle.get(connection.alias)) is not None:
                 unused.session.close()
@@ -184,6 +115,74 @@ class TaskConnections:
             )
             connection.connection = None
         connection.close()
+
+
+class _State(NamedTuple):
+    atomic_blocks: int = 0
+    in_transaction: bool = False
+
+
+class OpenTransactions:
+    """Rolls back the transactions that a task leaves open. Create it before the task.
+
+    Transactions that are open at that time are left alone. Only a test's `drain()` has any.
+    """
+
+    def __init__(self) -> None:
+        self._before = {
+            connection.alias: _State(len(connection.atomic_blocks), _in_transaction(connection))
+            for connection in connections.all(initialized_only=True)
+        }
+
+    def roll_back_new(self) -> list[str]:
+        """Roll back the transactions that the task began, and return the aliases on which work was lost."""
+        lost = []
+        for connection in connections.all(initialized_only=True):
+            before = self._before.get(connection.alias, _State())
+            blocks = connection.atomic_blocks[before.atomic_blocks :]
+            if not blocks and (before.in_transaction or not _in_transaction(connection)):
+                continue
+            _log_left_open(connection)
+            try:
+                if blocks or not _has_only_read(connection):
+                    lost.append(connection.alias)
+                for block in reversed(blocks):
+                    connection.set_rollback(True)
+                    block.__exit__(None, None, None)
+                if not before.in_transaction and _in_transaction(connection):
+                    connection.rollback()
+                    connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
+            except Error:
+                connection.close()
+        return lost
+
+
+def _log_left_open(connection: BaseDatabaseWrapper) -> None:
+    """Warn that a task's open transaction on `connection` is being rolled back."""
+    message = "A transaction was left open on %r after a task; it is rolled back"
+    log.warning("transaction_left_open", message, connection.alias)
+
+
+def _in_transaction(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether a transaction is open: by `atomic()`, with autocommit off, or by a plain BEGIN."""
+    session = connection.connection
+    if connection.in_atomic_block or session is None:
+        return connection.in_atomic_block
+    if connection.vendor != "postgresql":
+        manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
+        return bool(getattr(session, "in_transaction", manual))
+    # A closed session has the status UNKNOWN.
+    return session.pgconn.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}
+
+
+def _has_only_read(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether this is the transaction that any read begins on an alias with AUTOCOMMIT off."""
+    if connection.settings_dict["AUTOCOMMIT"] or connection.vendor != "postgresql":
+        return False
+    try:
+        return bool(Database(connection.alias).value("has_only_read"))
+    except Error:
+        return False
 
 
 def busy_sessions(thread: int) -> list[psycopg.Connection[Any]]:
@@ -268,10 +267,10 @@ def _reset(connection: Any) -> bool:
 
 
 def _has_cursors(session: psycopg.Connection[Any]) -> bool:
-    return session.execute("SELECT 1 FROM pg_cursors WHERE name <> ''", prepare=False).rowcount > 0
+    return session.execute(statement("named_cursors"), prepare=False).rowcount > 0
 
 
-def _answers(session: psycopg.Connection[Any]) -> bool:
+def _is_alive(session: psycopg.Connection[Any]) -> bool:
     try:
         _send(session, b"")
     except psycopg.Error:

@@ -1,4 +1,4 @@
-"""The context that a task with `takes_context` receives.
+"""What a running task sees of its run: the context of `takes_context`, and the framework's `TaskResult`.
 
 `snooze()`, `wait()` and `yield_()` raise a `BaseException`, so a task's own `except Exception` does not catch
 it. It rolls back a `transaction.atomic()` block like any exception, so call them outside one.
@@ -55,7 +55,7 @@ class LeaseMonitor:
 
 
 class AttemptEnded(BaseException):
-    """A task has ended its attempt through its context; `outcome` says how. Tasks let it pass."""
+    """Ends an attempt with `outcome` when a task snoozes, waits or yields. Tasks must not catch it."""
 
     def __init__(self, outcome: Outcome) -> None:
         self.outcome = outcome
@@ -63,14 +63,14 @@ class AttemptEnded(BaseException):
 
 
 class Attempt:
-    """One attempt at a run: its lease as checkpoints move it, and how many signals the task has taken."""
+    """One attempt at a run: its lease, which checkpoints update, and how many signals the task has read."""
 
     def __init__(self, lease: Lease, *, using: str | None, monitor: LeaseMonitor) -> None:
         self.using = using or lease.database or get_settings().database
         self.monitor = monitor
         self.taken = 0
         self._lease = self._committed = lease
-        # The connection of the last checkpoint, also when a coroutine's thread asks.
+        # The connection of the last checkpoint. It is kept because a coroutine's thread has another one.
         self._saved_on: BaseDatabaseWrapper | None = None
         # The leases from checkpoints in an atomic block, by number, until it commits or rolls back.
         self._unsettled: dict[int, Lease] = {}
@@ -80,7 +80,7 @@ class Attempt:
     def lease(self) -> Lease:
         """The lease as the last checkpoint left it; one whose transaction was rolled back does not count."""
         if self._unsettled and self._saved_on is not None and not self._saved_on.in_atomic_block:
-            self._find_out()
+            self._read_checkpoint()
         return self._lease
 
     def save(self, state: Any) -> None:
@@ -97,29 +97,29 @@ class Attempt:
         if self._saved_on.in_atomic_block:
             self._unsettled[sequence] = self._lease
             self._saved_on.on_commit(partial(self._keep, self._lease))
-            # The row was locked until now, and no heartbeat could renew it. Robust, since the block has
-            # been committed: the heartbeat's next try does as well.
+            # No heartbeat can renew the lease while the block locks its row, so renew it at the commit. An
+            # error there is harmless, because the next heartbeat renews it too.
             self._saved_on.on_commit(partial(self._renew_old, saved_at), robust=True)
         else:
             self._keep(self._lease)
 
     def _checkpoint(self, stored: Any) -> int:
-        """Save; where checkpoints were rolled back with a block or a savepoint, go on from the one before."""
+        """Save a checkpoint. If earlier ones were rolled back, continue from the last one that is stored."""
         try:
             return runs.checkpoint(self.lease, stored, using=self.using)
         except StaleClaim:
             known = {self._committed.checkpoint_seq: self._committed, **self._unsettled}
-            found = known.get(saved_checkpoint(self._committed, using=self.using))
-            if found is None or found is self._lease:
+            saved = known.get(saved_checkpoint(self._committed, using=self.using))
+            if saved is None or saved is self._lease:
                 raise
-            self._lease = found
-        return runs.checkpoint(found, stored, using=self.using)
+            self._lease = saved
+        return runs.checkpoint(saved, stored, using=self.using)
 
     def _keep(self, lease: Lease) -> None:
         self._committed = lease
         self._unsettled.pop(lease.checkpoint_seq, None)
 
-    def _find_out(self) -> None:
+    def _read_checkpoint(self) -> None:
         """Read the checkpoint number from the database after a block whose commit hook did not run.
 
         Usually the block was rolled back. But the hook is also skipped if an earlier one raises, or if the
@@ -208,7 +208,7 @@ class RunContext(AnyTaskContext):
     ) -> NoReturn:
         """End the attempt; the run starts again at `until` or after `delay`, not as a failure.
 
-        `InvalidRun`, and the attempt goes on, when that is not exactly one time that can be stored.
+        Raises `InvalidRun`, and the attempt continues, unless exactly one valid time is given.
         """
         raise AttemptEnded(
             runs.Snoozed(
@@ -250,7 +250,7 @@ def from_lease(task: AnyTask, lease: Lease) -> AnyTaskResult:
 
 
 def task_errors(records: list[Any]) -> list[TaskError]:
-    """Return stored error records as the framework's objects; what does not look like one is left out."""
+    """Return stored error records as the framework's objects, and skip malformed ones."""
     return [
         TaskError(exception_class_path=record["exception_class_path"], traceback=record["traceback"])
         for record in records

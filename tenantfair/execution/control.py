@@ -18,13 +18,13 @@ from tenantfair.exceptions import TaskTimeout
 
 
 class TaskInterrupted(BaseException):
-    """Raised inside a task that is past its time limit or has lost its run. Clean up and let it pass."""
+    """Raised inside a task that is past its time limit or has lost its run. Clean up and re-raise it."""
 
 
 class CallControl:
     """The state of one task's call, shared by the task's thread and the worker.
 
-    `on_deadline` is told the deadline when the call begins (infinity without a limit), and 0 when it ends.
+    `on_deadline` receives the deadline when the call begins (infinity without a limit), and 0 when it ends.
     """
 
     __slots__ = (
@@ -50,7 +50,7 @@ class CallControl:
         self.is_asked = False
         # The worker has recorded an outcome without waiting for the call to end.
         self.is_abandoned = False
-        # The error record of a failure for good, once the task's thread has begun to report it.
+        # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
         self._lock = threading.Lock()
         self._is_coroutine = False
@@ -124,24 +124,24 @@ class CallControl:
 
     def stack(self) -> TracebackType | None:
         """Return where the task's thread is now, as a traceback."""
-        frame, found = sys._current_frames().get(self.thread or 0), None
+        frame, traceback = sys._current_frames().get(self.thread or 0), None
         while frame is not None and frame.f_code is not CallControl._interruptible.__code__:
-            found = TracebackType(found, frame, frame.f_lasti, frame.f_lineno or 0)
+            traceback = TracebackType(traceback, frame, frame.f_lasti, frame.f_lineno or 0)
             frame = frame.f_back
-        return found
+        return traceback
 
 
 def _raise_in(thread: int) -> None:
-    """Raise `TaskInterrupted` in `thread`, and take one in this thread too.
+    """Raise `TaskInterrupted` in `thread`, and also raise and catch one in this thread.
 
-    That lowers the flag that says one is pending, which all threads share before Python 3.13. It would stay
-    up while the task sleeps, and 3.11 then spins in any traced thread. The task's thread raises the flag
-    again when it takes the GIL.
+    Before Python 3.13, all threads share the flag that marks an exception as pending. It would stay set while
+    the task sleeps, and 3.11 then spins in any traced thread. Catching one here clears it. The task's thread
+    sets it again when it takes the GIL.
     """
     with suppress(TaskInterrupted):
-        for each in (thread, threading.get_ident()):
+        for target in (thread, threading.get_ident()):
             ctypes.pythonapi.PyThreadState_SetAsyncExc(
-                ctypes.c_ulong(each), ctypes.py_object(TaskInterrupted)
+                ctypes.c_ulong(target), ctypes.py_object(TaskInterrupted)
             )
         while True:
             time.sleep(0)

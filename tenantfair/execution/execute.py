@@ -63,15 +63,15 @@ def execute(
     monitor: LeaseMonitor | None = None,
     caches: SharedCaches | None = None,
 ) -> Outcome:
-    """Run a lease in this thread and return what became of it; never raises for what the task does.
+    """Run a lease in this thread and return its outcome. No exception of the task is raised.
 
     - A task that this host cannot find: `Abandoned`.
-    - Stored arguments that are no list and mapping, or do not fit the task: `Failed`, without a call.
+    - Stored arguments that are not a list and a mapping, or do not fit the task: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
     - It ends after its time limit, in whatever way: as if it had raised `TaskTimeout`.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
-    - It returns what JSON or PostgreSQL cannot hold: `Failed`, for a second attempt would end the same.
+    - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
 
@@ -131,7 +131,7 @@ class _Execution:
         self.result = from_lease(task, attempt.lease)
 
     def outcome(self, caches: SharedCaches | None, failure: Exception | None) -> Outcome:
-        """Set up the empty context for the run's tenant, and make the attempt in it or count `failure`."""
+        """Set up the run's tenant in the empty context. Then call the task, or else count `failure`."""
         tenant_id = self.attempt.lease.tenant_id
         set_run_tenant(tenant_id)
         with ExitStack() as stack:
@@ -163,7 +163,7 @@ class _Execution:
             value = self._call(positional, named)
         except BaseException as error:  # whatever a task raises is one failed attempt
             if self.attempt.monitor.control.is_abandoned or self._was_stopped_as_lost():
-                return Released(self.attempt.lease, started=True)  # dropped, and no failure to report
+                return Released(self.attempt.lease, started=True)  # the outcome is dropped
             if (ended := _ended_by(error)) is None:
                 return self._retry(error)
             # Use the current lease: this exception may have rolled back a block with checkpoints.
@@ -179,9 +179,9 @@ class _Execution:
         return Completed(self.attempt.lease, value)
 
     def _call(self, positional: list[Any], named: dict[str, Any]) -> Any:
-        """Call the task; `TransactionLeftOpen` if it ends without an error while its writes are uncommitted.
+        """Call the task. Raise `TransactionLeftOpen` if it ends without an error but with uncommitted writes.
 
-        A forked child that returns from the task exits here: it would go on with this process's sessions.
+        A forked child that returns from the task exits here, or it would share this process's sessions.
         """
         process, transactions, callers_error = os.getpid(), OpenTransactions(), sys.exception()
         try:
@@ -211,7 +211,7 @@ class _Execution:
         return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()
 
     def _arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """Return the call's arguments; TypeError when the stored ones do not fit the task's signature."""
+        """Return the call's arguments. Raise `TypeError` if they do not fit the task's signature."""
         positional, named = self.result.args, self.result.kwargs
         if not isinstance(positional, list) or not isinstance(named, dict):
             raise TypeError("the stored arguments are not a list and a mapping")
@@ -222,9 +222,9 @@ class _Execution:
 
     def _fail(self, error: BaseException) -> Outcome:
         """End the run as failed; call it while `error` is being handled."""
-        shown = errors.bounded(error)
-        record = errors.error_record(shown)
-        self._finish_failed(shown, record)
+        safe_error = errors.bounded(error)
+        record = errors.error_record(safe_error)
+        self._finish_failed(safe_error, record)
         return Failed(self.attempt.lease, record)
 
     def _retry(self, error: BaseException) -> Outcome:
@@ -233,10 +233,10 @@ class _Execution:
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):
             return self._fail(error)
-        shown = errors.bounded(error)
-        lease, record, delay = self.attempt.lease, errors.error_record(shown), None
+        safe_error = errors.bounded(error)
+        lease, record, delay = self.attempt.lease, errors.error_record(safe_error), None
         if lease.failures + 1 > lease.retry_limit:
-            self._finish_failed(shown, record)
+            self._finish_failed(safe_error, record)
         else:
             delay = self._retry_delay()
             log_safely(
@@ -246,7 +246,7 @@ class _Execution:
                 lease.run_id,
                 lease.failures + 1,
                 lease.retry_limit,
-                exc_info=shown,
+                exc_info=safe_error,
                 extra=about("attempt_failed", lease, self.worker_id),
             )
         return Retry(lease, record, delay)
@@ -267,7 +267,7 @@ class _Execution:
             )
             return None
 
-    def _finish_failed(self, shown: BaseException, record: dict[str, str]) -> None:
+    def _finish_failed(self, safe_error: BaseException, record: dict[str, str]) -> None:
         lease, monitor = self.attempt.lease, self.attempt.monitor
         if monitor.lost.is_set() or monitor.control.is_abandoned:
             return  # this outcome will be dropped, so the run has not failed
@@ -277,7 +277,7 @@ class _Execution:
             "Run %s of %s failed",
             lease.run_id,
             lease.task_path,
-            error=shown,
+            error=safe_error,
             extra=about("run_failed", lease, self.worker_id),
             tenant_id=lease.tenant_id,
         )
@@ -287,7 +287,7 @@ class _Execution:
             finished_at=timezone.now(),
             errors=[*self.result.errors, *task_errors([record])],
         )
-        with already_reported(logger, shown):
+        with already_reported(logger, safe_error):
             self._send(signals.task_finished)
 
     def _send(self, signal: Signal) -> None:
@@ -296,7 +296,7 @@ class _Execution:
             return
         try:
             signal.send_robust(sender=type(self.backend), task_result=self.result)
-        except BaseException:  # send_robust lets SystemExit and its like pass
+        except BaseException:  # send_robust lets SystemExit and other base exceptions pass
             log_safely(
                 logger,
                 logging.ERROR,
@@ -315,6 +315,6 @@ def _ended_by(error: BaseException | None) -> AttemptEnded | None:
 
 
 def _exit_status(error: BaseException | None) -> int:
-    """Return what an interpreter that ended by `error` would exit with."""
+    """Return the exit status of an interpreter that ends with `error`."""
     status = error.code if isinstance(error, SystemExit) else error
     return status & 0xFF if isinstance(status, int) else int(status is not None)

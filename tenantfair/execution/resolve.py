@@ -12,6 +12,8 @@ from tenantfair.exceptions import TenantFairError
 
 _REASON_BYTES = 1024
 _MOST_COPIES = 1000
+# By path, backend and queue: a task and its bound copy. Every run of a task needs the same copy.
+_copies: Final[dict[tuple[str, str, str], tuple[AnyTask, AnyTask]]] = {}
 
 
 class UnknownTask(TenantFairError):
@@ -28,16 +30,16 @@ class UnknownTask(TenantFairError):
 def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyTask:
     """Return the task named by `task_path`, bound to the backend alias and the queue name of the run.
 
-    The path is a module and one attribute of it, which must be a `Task` object. `UnknownTask` says what is
-    in the way: the path, `TASK_MODULES`, whatever the import raised (`SystemExit` included), or a backend
-    alias that this host does not have.
+    The path is a module and one attribute of it, which must be a `Task` object. Raises `UnknownTask` if the
+    path is invalid or outside `TASK_MODULES`, if the import raises anything (`SystemExit` included), or if
+    this host does not have the backend alias.
     """
-    found = find_task(task_path)
+    task = find_task(task_path)
     try:
         task_backends[backend]
     except Exception as error:  # the constructor of any class that TASKS may name
         raise UnknownTask(f"no task backend {backend!r} on this host: {_describe(error)}") from error
-    return _bound(found, task_path, backend, found.queue_name if queue_name is None else queue_name)
+    return _bound(task, task_path, backend, task.queue_name if queue_name is None else queue_name)
 
 
 def find_task(task_path: str) -> AnyTask:
@@ -49,27 +51,23 @@ def find_task(task_path: str) -> AnyTask:
     if allowed is not None and not any(_is_within(module_name, prefix) for prefix in allowed):
         raise UnknownTask(f"{module_name!r} is not among TASK_MODULES")
     try:
-        found = getattr(import_module(module_name), name)
+        task = getattr(import_module(module_name), name)
     except BaseException as error:  # a module's body may raise anything
         raise UnknownTask(f"{task_path!r} cannot be imported: {_describe(error)}") from error
-    if not isinstance(found, Task):
-        raise UnknownTask(f"{task_path!r} is not a Task but a {type(found).__name__}")
-    return found
+    if not isinstance(task, Task):
+        raise UnknownTask(f"{task_path!r} is not a Task but a {type(task).__name__}")
+    return task
 
 
-# The task as last found under a path, and the copy made of it. Every run of a task asks for the same one.
-_copies: Final[dict[tuple[str, str, str], tuple[AnyTask, AnyTask]]] = {}
-
-
-def _bound(found: AnyTask, task_path: str, backend: str, queue_name: str) -> AnyTask:
+def _bound(task: AnyTask, task_path: str, backend: str, queue_name: str) -> AnyTask:
     key = (task_path, backend, queue_name)
     known = _copies.get(key)
-    if known is not None and known[0] is found:
+    if known is not None and known[0] is task:
         return known[1]
     if len(_copies) >= _MOST_COPIES:
         _copies.clear()
-    copy = copy_task(found, backend=backend, queue_name=queue_name)
-    _copies[key] = (found, copy)
+    copy = copy_task(task, backend=backend, queue_name=queue_name)
+    _copies[key] = (task, copy)
     return copy
 
 
@@ -78,6 +76,6 @@ def _is_within(module_name: str, prefix: str) -> bool:
 
 
 def _describe(error: BaseException) -> str:
-    """Return `type: message`, also of an exception whose own code hangs or raises."""
-    shown = bounded(error)
-    return f"{type(shown).__name__}: {shown}"
+    """Return `type: message`, even for an exception whose own code hangs or raises."""
+    safe_error = bounded(error)
+    return f"{type(safe_error).__name__}: {safe_error}"

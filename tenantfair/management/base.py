@@ -1,16 +1,13 @@
-"""What the commands share: exit codes, the choice of databases, tables."""
+"""The base of the commands: exit codes, shared flags, and the choice of databases and of a tenant."""
 
 from __future__ import annotations
 
 import getpass
-import json
-from argparse import ArgumentParser
+import unicodedata
+from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import asdict
-from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
-from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
@@ -18,7 +15,7 @@ from django.db import InterfaceError, InternalError, OperationalError, Programmi
 
 from tenantfair import audit, databases, schema
 from tenantfair.conf import get_settings
-from tenantfair.core.display import is_visible, printable, width
+from tenantfair.core.display import printable, quoted
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import (
     ConfigurationError,
@@ -32,7 +29,10 @@ from tenantfair.exceptions import (
     TenantFairError,
     UnknownDatabase,
 )
+from tenantfair.management.output import as_json
 from tenantfair.management.values import integer
+from tenantfair.policy.similar import is_known, similar_tenants
+from tenantfair.tenants import validate_tenant
 
 EXIT_USAGE: Final = 2
 EXIT_CONFIG: Final = 78
@@ -50,6 +50,13 @@ _USAGE_ERRORS: Final = (
 )
 
 
+# Words that name something other than a tenant in the commands' output.
+_MEANT_INSTEAD: Final = {
+    "default": "For the default cap use `tenantfair_caps default`.",
+    "tenantless": "For the tenantless scope use --tenantless.",
+}
+
+
 @contextmanager
 def exit_codes() -> Iterator[None]:
     """Turn expected errors into a `CommandError` of one line; `--traceback` shows the cause.
@@ -59,11 +66,11 @@ def exit_codes() -> Iterator[None]:
     try:
         yield
     except _USAGE_ERRORS as error:
-        raise CommandError(_one_line(error), returncode=EXIT_USAGE) from error
+        raise command_error(error, EXIT_USAGE) from error
     except (ConfigurationError, ImproperlyConfigured, SchemaMismatch) as error:
-        raise CommandError(_one_line(error), returncode=EXIT_CONFIG) from error
+        raise command_error(error, EXIT_CONFIG) from error
     except TenantFairError as error:
-        raise CommandError(_one_line(error)) from error
+        raise command_error(error, 1) from error
     except (InterfaceError, InternalError, OperationalError) as error:
         raise CommandError(f"cannot use the database: {_one_line(error)}") from error
     except ProgrammingError as error:
@@ -71,6 +78,11 @@ def exit_codes() -> Iterator[None]:
             raise
         message = f"{_one_line(error)}. Use the role that owns the tables."
         raise CommandError(message, returncode=EXIT_CONFIG) from error
+
+
+def command_error(error: Exception, exit_code: int) -> CommandError:
+    """Return a `CommandError` with the message of `error` on one line."""
+    return CommandError(_one_line(error), returncode=exit_code)
 
 
 def _one_line(error: Exception) -> str:
@@ -104,7 +116,7 @@ def add_actor_argument(parser: ArgumentParser) -> None:
 
 
 def acting(options: Mapping[str, Any]) -> AbstractContextManager[None]:
-    """Record changes as those of `--actor`, or of the operating system's user; use it inside `exit_codes`."""
+    """Attribute changes to `--actor`, or else to the system's user. Use it inside `exit_codes()`."""
     if options.get("actor") is not None:
         return audit.acting_as(options["actor"])
     try:
@@ -138,14 +150,14 @@ class DomainCommand(BaseCommand):
         super().run_from_argv(argv)
 
     def warn(self, message: str | None) -> None:
-        """Write `message`, if there is one, to standard error, where it disturbs no reader of the result."""
+        """Write `message`, if there is one, to standard error, so that it does not mix with the result."""
         if message:
             self.stderr.write(message, self.style.WARNING)
 
     def on_each(self, options: Mapping[str, Any], action: Callable[[str], Answer]) -> None:
         """Print what `action` answers for `--database`, or else for each database.
 
-        A database that fails keeps no other from its turn. The command then ends with the highest exit code.
+        If one database fails, the others are still tried, and the command ends with the highest exit code.
         """
         with exit_codes():
             chosen = aliases_of(options["database"])
@@ -226,54 +238,58 @@ def aliases_of(given: str | None) -> tuple[str, ...]:
 
 
 def alias_of(given: str | None) -> str:
-    """Return the alias to work on; `CommandError` unless it is one of tenantfair's databases.
+    """Return the alias to work on, or raise `CommandError` if it is not one of tenantfair's databases.
 
-    `ConfigurationError` when the settings cannot work, whatever alias was given.
+    Invalid settings raise `ConfigurationError`, whatever alias was given.
     """
     settings = get_settings()
     alias = given or settings.database
-    if alias not in connections:
-        raise CommandError(f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE)
+    require_alias(alias)
     try:
         return databases.known(alias)
     except UnknownDatabase as error:
         raise CommandError(f"--database: {error}", returncode=EXIT_USAGE) from error
 
 
+def require_alias(alias: str) -> None:
+    """Raise `CommandError` unless `alias` is in Django's DATABASES."""
+    if alias not in connections:
+        raise CommandError(f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE)
+
+
 def checked_alias(given: str | None) -> str:
-    """Return the alias to work on, its schema verified; for use inside `exit_codes`."""
+    """Return the alias to work on, after verifying its schema. Use it inside `exit_codes()`."""
     alias = alias_of(given)
     schema.verify(alias)
     return alias
 
 
-def as_json(value: Any) -> str:
-    """Return `value` as indented JSON text, with invisible characters as JSON escapes."""
-    text = json.dumps(value, indent=2, ensure_ascii=False)
-    return "".join(char if char == "\n" or is_visible(char) else json.dumps(char)[1:-1] for char in text)
+def parse_option(value: Any, read: Callable[[str], Any], prefix: str = "") -> Any:
+    """Return `read(value)` if `value` is text, for values that argparse has not read.
+
+    `call_command()` passes keywords on as they are. An invalid value raises `CommandError`.
+    """
+    try:
+        return read(value) if isinstance(value, str) else value
+    except ArgumentTypeError as error:
+        raise CommandError(f"{prefix}{error}", returncode=EXIT_USAGE) from error
 
 
-def json_value(value: object) -> object:
-    """Return a time or an id as text, a duration in seconds, and anything else as it is."""
-    if isinstance(value, timedelta):
-        return value.total_seconds()
-    if isinstance(value, datetime):
-        return value.isoformat()
-    return str(value) if isinstance(value, UUID) else value
+def typed_tenant(text: str) -> str:
+    """Return `text` as a tenant id, in NFC because some terminals send an accent as a separate character."""
+    return validate_tenant(unicodedata.normalize("NFC", text))
 
 
-def json_fields(record: Any) -> dict[str, Any]:
-    """Return the fields of a dataclass as JSON values."""
-    return {name: json_value(value) for name, value in asdict(record).items()}
+def unknown_tenant_warning(tenant_id: str | None, alias: str) -> str | None:
+    """Return a warning with a suggestion if no run has named this tenant."""
+    if tenant_id is None or is_known(tenant_id, using=alias):
+        return None
+    return f"Warning: no run has named the tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}"
 
 
-def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
-    """Return aligned columns, the first to the left and the others to the right; None prints as a dash."""
-    cells = [header, *(["-" if value is None else printable(str(value)) for value in row] for row in rows)]
-    widths = [max(map(width, column)) for column in zip(*cells, strict=True)]
-    lines = []
-    for line in cells:
-        gaps = [" " * (most - width(cell)) for cell, most in zip(line, widths, strict=True)]
-        right = (gap + cell for gap, cell in zip(gaps[1:], line[1:], strict=True))
-        lines.append("  ".join([line[0] + gaps[0], *right]).rstrip())
-    return "\n".join(lines)
+def suggestion(tenant_id: str, alias: str) -> str:
+    """Return a sentence to append that suggests what a mistyped `tenant_id` may mean, or ""."""
+    if instead := _MEANT_INSTEAD.get(tenant_id.strip("()").lower()):
+        return f" {instead}"
+    near = similar_tenants(tenant_id, using=alias)
+    return f" Did you mean {' or '.join(map(quoted, near))}?" if near else ""

@@ -1,48 +1,136 @@
-"""The base of the commands that cancel or retry the runs that match some filters."""
+"""The base classes of the commands that change many runs: confirmation, progress, Ctrl-C and filters."""
 
 from __future__ import annotations
 
-from argparse import ArgumentTypeError
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+import signal
+import threading
+from argparse import ArgumentParser
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, TypeVar
 
 from django.core.management.base import CommandError, CommandParser
-from django.utils import timezone
-from django.utils.dateparse import parse_datetime
+from tqdm import tqdm
 
 from tenantfair.core.values import queue_problem
 from tenantfair.management.base import (
     EXIT_INTERRUPTED,
     EXIT_USAGE,
     Answer,
+    DomainCommand,
     acting,
+    add_actor_argument,
+    add_common_arguments,
     aliases_of,
     checked_alias,
     exit_codes,
+    parse_option,
+    typed_tenant,
+    unknown_tenant_warning,
 )
-from tenantfair.management.confirming import ConfirmedCommand, counted
-from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
-from tenantfair.management.values import DAY, duration
+from tenantfair.management.output import counted
+from tenantfair.management.values import DAY, duration, time_or_age
 from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs.selection import databases_with_runs, scope_key_of
 from tenantfair.runs.states import Transition
 from tenantfair.tenants import tenant_text
 
-_age_in_seconds: Final = duration(0, 36_500 * DAY, unit_required=True)
+R = TypeVar("R")
+
+_STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
-def time_or_age(text: str) -> datetime | timedelta:
-    """Read an ISO 8601 date or time, by default in the project's time zone, or an age with a unit."""
-    if text[4:5] != "-":
-        return timedelta(seconds=_age_in_seconds(text))
-    with suppress(ValueError):
-        if moment := parse_datetime(text):
-            return timezone.make_aware(moment) if timezone.is_naive(moment) else moment
-    raise ArgumentTypeError(f"{text!r} is not a time; write it as 2026-03-01 or '2026-03-01 04:00'")
+def add_timeout_argument(parser: ArgumentParser) -> None:
+    """Add `--timeout`, the wait for a tenant's running work."""
+    parser.add_argument(
+        "--timeout",
+        type=duration(0, 365 * DAY),
+        default=60,
+        metavar="DURATION",
+        help="how long to wait for running work (default: 60s)",
+    )
+
+
+class ConfirmedCommand(DomainCommand):
+    """A command that asks before it changes many runs, and shows its progress."""
+
+    def add_shared_arguments(self, parser: ArgumentParser) -> None:
+        """Add `--dry-run`, `--noinput`, `--actor`, `--database` and `--format`."""
+        parser.add_argument("--dry-run", action="store_true", help="count only, change nothing")
+        parser.add_argument(
+            "--noinput", "--no-input", action="store_false", dest="interactive", help="do not ask first"
+        )
+        add_actor_argument(parser)
+        add_common_arguments(parser)
+
+    def confirm(self, question: str) -> None:
+        """Ask on standard error, and raise `CommandError` unless the answer is yes."""
+        self.stderr.write(f"{question} Type 'yes' to continue: ", style_func=str, ending="")
+        self.stderr.flush()
+        try:
+            answer = input()
+        except (EOFError, OSError, RuntimeError, ValueError):  # standard input is empty, closed or missing
+            message = "there is no input to confirm with; pass --noinput"
+            raise CommandError(message, returncode=EXIT_USAGE) from None
+        except KeyboardInterrupt:
+            raise CommandError("interrupted; nothing was changed", returncode=EXIT_INTERRUPTED) from None
+        if answer.strip().lower() != "yes":
+            raise CommandError("not confirmed; nothing was changed")
+
+    def with_progress(
+        self,
+        work: Callable[..., R],
+        nothing: R,
+        measure: Callable[[R], tuple[int, int, int]],
+        options: Mapping[str, Any],
+    ) -> tuple[R, bool]:
+        """Call `work(progress=...)`, and return what it committed and whether a signal stopped it.
+
+        On a terminal it shows a progress bar. `measure` turns a partial result into the number of runs that
+        are done, their total, and the number of running ones that the work waits for. Ctrl-C and SIGTERM take
+        effect between batches, so the result is exact; before the first batch it is `nothing`. A second
+        signal interrupts at once.
+        """
+        latest = nothing
+
+        def show(result: R) -> None:
+            nonlocal latest
+            latest = result
+            done, bar.total, running = measure(result)
+            bar.set_postfix_str(f"waiting for {counted(running)}" if running else "", refresh=False)
+            bar.update(done - bar.n)
+            if stop.is_set():
+                raise KeyboardInterrupt
+
+        has_bar = options["verbosity"] > 0 and self.stderr.isatty()
+        # Django's wrapper would end each refresh with a newline.
+        with (
+            suppress(KeyboardInterrupt),
+            _deferred_signals() as stop,
+            tqdm(file=self.stderr._out, unit=" runs", disable=not has_bar) as bar,
+        ):
+            return work(progress=show), False
+        return latest, True
+
+
+@contextmanager
+def _deferred_signals() -> Iterator[threading.Event]:
+    stop = threading.Event()
+
+    def handle(*_: object) -> None:
+        if stop.is_set():
+            raise KeyboardInterrupt
+        stop.set()
+
+    is_main = threading.current_thread() is threading.main_thread()
+    previous = {number: signal.signal(number, handle) for number in _STOP_SIGNALS if is_main}
+    try:
+        yield stop
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
 
 
 class BulkCommand(ConfirmedCommand):
@@ -124,11 +212,7 @@ class BulkCommand(ConfirmedCommand):
 
     def _filters(self, options: Mapping[str, Any]) -> dict[str, Any]:
         filters = {name: options[name] for name in ("task", "state", "queue", "before")}
-        if isinstance(filters["before"], str):
-            try:
-                filters["before"] = time_or_age(filters["before"])
-            except ArgumentTypeError as error:
-                raise CommandError(f"--before: {error}", returncode=EXIT_USAGE) from error
+        filters["before"] = parse_option(filters["before"], time_or_age, "--before: ")
         if options["tenantless"]:
             filters["tenant_id"] = TENANTLESS
         elif options["tenant"] is not None:

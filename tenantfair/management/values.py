@@ -1,4 +1,4 @@
-"""Read the durations and numbers that people type after an option.
+"""Reads the durations, times, sizes and numbers that people type after an option.
 
 `duration()` and `integer()` build the `type=` of an option. A text that cannot be read, or that could mean
 two things, raises `ArgumentTypeError` with what to write instead.
@@ -10,9 +10,11 @@ import re
 from argparse import ArgumentTypeError
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime, timedelta
 from typing import Final
 
-from django.utils.dateparse import parse_duration
+from django.utils import timezone
+from django.utils.dateparse import parse_datetime, parse_duration
 
 MINUTE: Final = 60
 HOUR: Final = 60 * MINUTE
@@ -58,6 +60,21 @@ def duration(low: float, high: float, *, unit_required: bool = False) -> Callabl
     return read
 
 
+def age(text: str) -> timedelta:
+    """Read an age of up to 100 years. It needs a unit, because a wrong guess deletes or changes runs."""
+    return timedelta(seconds=duration(0, 36_500 * DAY, unit_required=True)(text))
+
+
+def time_or_age(text: str) -> datetime | timedelta:
+    """Read an ISO 8601 date or time, by default in the project's time zone, or an age with a unit."""
+    if text[4:5] != "-":
+        return age(text)
+    with suppress(ValueError):
+        if moment := parse_datetime(text):
+            return timezone.make_aware(moment) if timezone.is_naive(moment) else moment
+    raise ArgumentTypeError(f"{text!r} is not a time; write it as 2026-03-01 or '2026-03-01 04:00'")
+
+
 def integer(low: int | None = None, high: int | None = None) -> Callable[[str], int]:
     """Return a reader of integers within the given bounds."""
 
@@ -77,10 +94,10 @@ def integer(low: int | None = None, high: int | None = None) -> Callable[[str], 
 
 def size(text: str) -> int:
     """Read an amount of memory as bytes. Units are powers of 1024, and a bare number is megabytes."""
-    found = _SIZE.fullmatch(text.strip())
-    if found is None or _THOUSANDS.search(text):
+    match = _SIZE.fullmatch(text.strip())
+    if match is None or _THOUSANDS.search(text):
         raise ArgumentTypeError(f"{text!r} is not a size; write a number and a unit, such as 512M or 1.5G")
-    amount = int(float(found[1]) * 1024 ** " KMG".index((found[2] or "M").upper()))
+    amount = int(float(match[1]) * 1024 ** " KMG".index((match[2] or "M").upper()))
     if not 1024**2 <= amount <= 1024**4:
         raise ArgumentTypeError(f"{text!r} is not between 1M and 1024G; a bare number is megabytes")
     return amount
@@ -116,8 +133,8 @@ def _seconds(text: str, unit_required: bool) -> float:
         )
     if _STANDARD_FORM.fullmatch(words):
         with suppress(OverflowError):
-            if (found := parse_duration(words)) is not None:
-                return found.total_seconds()
+            if (parsed := parse_duration(words)) is not None:
+                return parsed.total_seconds()
     if not words or _TERM.sub("", words):
         raise ArgumentTypeError(f"{text!r} is not a duration; {_ADVICE}")
     return sum(float(number) * _unit(name) for number, name in _TERM.findall(words))

@@ -9,14 +9,14 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair.core.values import queue_problem
+from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.sql import load
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.config import WorkerConfig
 
-logger = logging.getLogger("tenantfair.worker")
+log = EventLog(logging.getLogger("tenantfair.worker"))
 
-# Dispatcher, completer, heartbeat, listener, timekeeper, reporter and watchdog.
+# Dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
 _OWN_CONNECTIONS: Final = 7
 
 
@@ -83,10 +83,7 @@ def check_reserve(config: WorkerConfig) -> None:
 
 def check_rights(config: WorkerConfig) -> None:
     """Raise `ConfigurationError` with the GRANT statements that the role lacks on the claim's own tables."""
-    with connections[config.using].cursor() as cursor:
-        cursor.execute(load("missing_grants"))
-        grants = [grant for (grant,) in cursor.fetchall()]
-    if grants:
+    if grants := [grant for (grant,) in Database(config.using).rows("missing_grants")]:
         raise ConfigurationError(
             f"the database role lacks rights that a claim needs. Run as the tables' owner: {' '.join(grants)}"
         )
@@ -94,9 +91,7 @@ def check_rights(config: WorkerConfig) -> None:
 
 def check_server(config: WorkerConfig) -> None:
     """Warn when the server allows fewer connections than this worker can use, or hides runs from it."""
-    with connections[config.using].cursor() as cursor:
-        cursor.execute(load("server_limits"))
-        limit, has_row_security = cursor.fetchone()
+    limit, has_row_security = Database(config.using).one("server_limits")
     if limit < (needed := config.concurrency + _OWN_CONNECTIONS):
         _warn(
             config,
@@ -108,5 +103,4 @@ def check_server(config: WorkerConfig) -> None:
 
 
 def _warn(config: WorkerConfig, problem: str) -> None:
-    extra = {"event": "settings_doubtful", "worker_id": config.worker_id}
-    log_safely(logger, logging.WARNING, "Check the settings: %s", problem, extra=extra)
+    log.warning("settings_doubtful", "Check the settings: %s", problem, worker_id=config.worker_id)

@@ -12,7 +12,8 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 
 from tenantfair import policy
-from tenantfair.management.commands.tenantfair_prune import age, positive
+from tenantfair.management.commands.tenantfair_prune import positive
+from tenantfair.management.values import age
 from tenantfair.models import Run
 from tests.support.db.domains import scratch_alias, scratch_domain
 

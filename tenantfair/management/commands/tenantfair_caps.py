@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentTypeError
-from contextlib import suppress
+from argparse import SUPPRESS, ArgumentParser
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
@@ -21,19 +22,27 @@ from tenantfair.management.base import (
     Answer,
     DomainCommand,
     acting,
+    add_actor_argument,
+    add_common_arguments,
     aliases_of,
-    as_table,
     checked_alias,
     exit_codes,
+    parse_option,
+    row_limit,
+    suggestion,
+    typed_tenant,
+    unknown_tenant_warning,
 )
-from tenantfair.management.caps_arguments import OPTIONS, add_actions
-from tenantfair.management.options import OPTION_HEADER, domain_lines, option_cells, table_of_used
-from tenantfair.management.scopes import new_parent_warning, suggestion, typed_tenant, unknown_tenant_warning
+from tenantfair.management.output import OPTION_HEADER, as_table, domain_lines, option_cells, table_of_used
 from tenantfair.management.values import integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override, TenantOptions
-from tenantfair.policy.options import CONFIGURED, options_of
+from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, options_of
+from tenantfair.policy.similar import is_known
 
+_OPTION_NAMES: Final = tuple(option.name for option in CONFIGURABLE)
+# By the kind of an option.
+_METAVARS: Final = {"integer": "N", "rate": "RATE", "tenant": "TENANT"}
 OVERRIDE_HEADER: Final = ("SCOPE", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
@@ -46,7 +55,7 @@ class Command(DomainCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_actions(parser)
+        _add_actions(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
@@ -88,9 +97,8 @@ class Command(DomainCommand):
 
     def _set(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id, cap = _tenant_and_cap(options)
-        with transaction.atomic(using=alias):
-            _initialize(alias)
-            # Asked first: once it has an override, a tenant whose runs were all deleted looks new.
+        with _initialized(alias):
+            # Checked before the write: with an override, a tenant whose runs were all deleted looks new.
             warning = unknown_tenant_warning(tenant_id, alias)
             entry = policy.put_override(
                 tenant_id, cap, expected_version=options["expected_version"], using=alias
@@ -101,8 +109,7 @@ class Command(DomainCommand):
     def _reset(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="has no override")
-        with transaction.atomic(using=alias):
-            _initialize(alias)
+        with _initialized(alias):
             entry = policy.reset_override(
                 tenant_id, expected_version=options["expected_version"], using=alias
             )
@@ -119,20 +126,17 @@ class Command(DomainCommand):
         if options["budget"] is None:
             return _default_answer(policy.get_default(using=alias))
         expected = options["expected_version"]
-        with transaction.atomic(using=alias):
-            if expected is None:  # Initialising changes the version that would be compared.
-                _initialize(alias)
+        with _initialized(alias, policy_version=expected):
             return _default_answer(
                 policy.put_scan_budget(options["budget"], expected_version=expected, using=alias)
             )
 
     def _configure(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id, changes = _tenant(options["values"], options), _changes(options)
-        with transaction.atomic(using=alias):
-            _initialize(alias)
+        with _initialized(alias):
             warnings = [
                 unknown_tenant_warning(tenant_id, alias),
-                new_parent_warning(changes.get("parent"), alias),
+                _new_parent_warning(changes.get("parent"), alias),
             ]
             # Not `alias`: only without `using` is a parent on another database refused.
             entry = policy.configure(
@@ -146,8 +150,7 @@ class Command(DomainCommand):
         if _names_no_scope(options):
             return self._pause_in_policy(alias, options, paused=True)
         tenant_id = _tenant(options["values"], options)
-        with transaction.atomic(using=alias):
-            _initialize(alias)
+        with _initialized(alias):
             warning = unknown_tenant_warning(tenant_id, alias)
             entry = policy.pause(tenant_id, expected_version=options["expected_version"], using=alias)
         self.warn(warning)
@@ -158,22 +161,17 @@ class Command(DomainCommand):
             return self._pause_in_policy(alias, options, paused=False)
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="is not paused")
-        with transaction.atomic(using=alias):
-            _initialize(alias)
+        with _initialized(alias):
             entry = policy.resume(tenant_id, expected_version=options["expected_version"], using=alias)
-        if (
-            policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key].held_by
-            == "paused"
-        ):
+        inspection = policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key]
+        if inspection.held_by == "paused":
             self.warn("Warning: a pause of its parent, its queue or the domain still holds this scope back.")
         return _options_answer(entry)
 
     def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
         """Pause or resume the queue that the command line names, or else the domain."""
         (queue,), expected = options["queues"] or [None], options["expected_version"]
-        with transaction.atomic(using=alias):
-            if expected is None:  # Initialising changes the version that would be compared.
-                _initialize(alias)
+        with _initialized(alias, policy_version=expected):
             if queue is None:
                 write: Any = policy.pause_domain if paused else policy.resume_domain
             else:
@@ -187,12 +185,24 @@ class Command(DomainCommand):
         return Answer("\n".join(lines), _domain_document(default))
 
 
-def _initialize(alias: str) -> None:
-    """Store the default cap of the settings if no worker has done so yet. The mode is left to the worker."""
-    settings, stored = get_settings(), policy.get_default(using=alias)
-    if stored.cap is None and settings.engine == "tenant_fair" and settings.default_max_active_runs:
-        with suppress(StaleVersion):  # A worker started meanwhile.
-            policy.put_default(settings.default_max_active_runs, expected_version=stored.version, using=alias)
+@contextmanager
+def _initialized(alias: str, *, policy_version: int | None = None) -> Iterator[None]:
+    """Open a transaction, and store the default cap of the settings if no worker has done so yet.
+
+    The mode is left to the worker. Nothing is stored if the caller expects a `policy_version`, because that
+    would change the version.
+    """
+    with transaction.atomic(using=alias):
+        if policy_version is None:
+            settings, stored = get_settings(), policy.get_default(using=alias)
+            if (
+                stored.cap is None
+                and settings.engine == "tenant_fair"
+                and (cap := settings.default_max_active_runs)
+            ):
+                with suppress(StaleVersion):  # a worker started meanwhile
+                    policy.put_default(cap, expected_version=stored.version, using=alias)
+        yield
 
 
 def _tenant(names: list[str], options: dict[str, Any]) -> str | None:
@@ -211,22 +221,21 @@ def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
             "the cap or the scope is missing: write `set SCOPE CAP` or `set --tenantless CAP`",
             returncode=EXIT_USAGE,
         )
-    try:
-        return _tenant(values[:-1], options), integer()(values[-1])
-    except ArgumentTypeError as error:
-        raise CommandError(f"the cap {error}", returncode=EXIT_USAGE) from error
+    return _tenant(values[:-1], options), parse_option(values[-1], integer(), "the cap ")
 
 
 def _changes(options: dict[str, Any]) -> dict[str, Any]:
     """Return the arguments for `policy.configure` that the command line gives."""
-    given = {name: options[name] for name in OPTIONS if options[name] is not None}
+    given = {name: options[name] for name in _OPTION_NAMES if options[name] is not None}
     resets = dict.fromkeys(options["reset"] or ())
     if both := sorted(given.keys() & resets):
         raise CommandError(f"--{both[0]} and --reset {both[0]} contradict each other", returncode=EXIT_USAGE)
     if not given and not resets:
-        raise CommandError("give --weight, --rate, --burst, --parent or --reset", returncode=EXIT_USAGE)
-    if "parent" in given:
-        given["parent"] = typed_tenant(given["parent"])
+        flags = ", ".join(f"--{name}" for name in _OPTION_NAMES)
+        raise CommandError(f"give {flags} or --reset", returncode=EXIT_USAGE)
+    for option in CONFIGURABLE:
+        if option.kind == "tenant" and option.name in given:
+            given[option.name] = typed_tenant(given[option.name])
     return given | resets
 
 
@@ -237,13 +246,20 @@ def _is_about_domain(options: dict[str, Any]) -> bool:
 
 
 def _names_no_scope(options: dict[str, Any]) -> bool:
-    """Return whether a pause is about a queue or the domain; `CommandError` unless it names one thing."""
+    """Return whether a pause is for a queue or the domain. Raise `CommandError` unless it names one thing."""
     scopes = len(options["values"]) + (options["scope"] is not None) + options["tenantless"]
     if scopes + len(options["queues"] or ()) + options["domain"] != 1:
         raise CommandError(
             "name one SCOPE, --tenantless, one --queue NAME, or --domain", returncode=EXIT_USAGE
         )
     return not scopes
+
+
+def _new_parent_warning(parent: str | None, alias: str) -> str | None:
+    """Return a warning with a suggestion if this parent has neither members nor runs."""
+    if parent is None or is_known(parent, using=alias):
+        return None
+    return f"Warning: the parent {quoted(parent)} starts a new group.{suggestion(parent, alias)}"
 
 
 def _require_partition(tenant_id: str | None, alias: str, *, tenantless: str) -> None:
@@ -285,3 +301,111 @@ def _default_document(default: DefaultPolicy) -> dict[str, Any]:
 def _default_answer(default: DefaultPolicy) -> Answer:
     document = _default_document(default)
     return Answer(as_table(DEFAULT_HEADER, [list(document.values())]), document)
+
+
+def _add_actions(parser: CommandParser) -> None:
+    """Add one subcommand for each action."""
+    actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
+
+    listing = actions.add_parser("list", help="the defaults, and every scope with a cap or another option")
+    listing.add_argument(
+        "--limit", type=row_limit, default=1000, metavar="N", help="at most this many (default: 1000)"
+    )
+    add_common_arguments(listing)
+
+    change = actions.add_parser(
+        "set", help="give one scope its own cap", usage="%(prog)s (SCOPE | --tenantless) CAP [options]"
+    )
+    change.add_argument(
+        "values", nargs="+", metavar="SCOPE CAP", help="the tenant, and its cap in 1..2147483647"
+    )
+    _add_write_arguments(change, scoped=True)
+
+    reset = actions.add_parser(
+        "reset",
+        help="let one scope inherit the default cap",
+        usage="%(prog)s (SCOPE | --tenantless) [options]",
+    )
+    reset.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    _add_write_arguments(reset, scoped=True)
+
+    default = actions.add_parser(
+        "default", help="show or set the default cap", usage="%(prog)s [CAP] [options]"
+    )
+    default.add_argument("cap", nargs="?", type=integer(), metavar="CAP", help="a cap in 1..2147483647")
+    _add_write_arguments(default)
+
+    budget = actions.add_parser(
+        "budget", help="show or set the scan budget", usage="%(prog)s [BUDGET] [options]"
+    )
+    budget.add_argument(
+        "budget", nargs="?", type=integer(), metavar="BUDGET", help="inspections per claim, 32..4096"
+    )
+    _add_write_arguments(budget)
+
+    _add_option_arguments(
+        actions.add_parser(
+            "configure",
+            help="set one scope's weight, rate, burst or parent",
+            usage="%(prog)s (SCOPE | --tenantless) [options]",
+        )
+    )
+    for name, purpose in (("pause", "start no more runs of"), ("resume", "end the pause of")):
+        _add_pause_arguments(
+            actions.add_parser(
+                name,
+                help=f"{purpose} one scope, one queue or the domain",
+                usage="%(prog)s (SCOPE | --tenantless | --queue NAME | --domain) [options]",
+            )
+        )
+
+    for action in actions.choices.values():
+        _add_django_arguments(action)
+
+
+def _add_option_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    for option in CONFIGURABLE:
+        read = integer() if option.kind == "integer" else None
+        parser.add_argument(
+            f"--{option.name}", type=read, metavar=_METAVARS[option.kind], help=option.flag_help
+        )
+    parser.add_argument(
+        "--reset",
+        action="append",
+        choices=_OPTION_NAMES,
+        help="reset this option; may be given more than once",
+    )
+    _add_write_arguments(parser, scoped=True)
+
+
+def _add_pause_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    # Collected, because argparse would silently drop all but the last.
+    parser.add_argument(
+        "--queue", action="append", dest="queues", metavar="NAME", help="one queue, for all tenants"
+    )
+    parser.add_argument("--domain", action="store_true", help="all tenants and queues")
+    _add_write_arguments(parser, scoped=True)
+
+
+def _add_write_arguments(parser: ArgumentParser, *, scoped: bool = False) -> None:
+    if scoped:
+        # Without an option of this name, argparse would take --tenant as short for --tenantless.
+        parser.add_argument("--scope", "--tenant", metavar="TENANT", help="another way to give SCOPE")
+        parser.add_argument("--tenantless", action="store_true", help="the tenantless scope")
+    parser.add_argument(
+        "--expected-version", type=integer(), metavar="N", help="change only if this is the stored version"
+    )
+    add_actor_argument(parser)
+    add_common_arguments(parser)
+
+
+def _add_django_arguments(parser: ArgumentParser) -> None:
+    """Accept Django's own options after the action too, as the other commands do."""
+    hidden: dict[str, Any] = {"default": SUPPRESS, "help": SUPPRESS}
+    parser.add_argument("-v", "--verbosity", type=integer(0, 3), **hidden)
+    for name in ("--settings", "--pythonpath"):
+        parser.add_argument(name, **hidden)
+    for name in ("--traceback", "--no-color", "--force-color"):
+        parser.add_argument(name, action="store_true", **hidden)

@@ -1,4 +1,4 @@
-"""`manage.py tenantfair_certify`: how often were scopes passed over, against the bound?"""
+"""`manage.py tenantfair_certify`: record claims and compare each wait with the bound."""
 
 from __future__ import annotations
 
@@ -17,16 +17,15 @@ from tenantfair.management.base import (
     DomainCommand,
     add_common_arguments,
     aliases_of,
-    as_json,
-    as_table,
     checked_alias,
     exit_codes,
     row_limit,
 )
+from tenantfair.management.output import as_json, as_table
 from tenantfair.management.values import HOUR, duration, integer
 from tenantfair.worker.process.signals import StopRequests
 
-# Nothing was proven, which must not look like a passed certificate.
+# For a recording that proves nothing, which must not look like a passed certificate.
 EXIT_NOTHING: Final = EXIT_USAGE
 _HEADER: Final = ("SCOPE", "WINDOWS", "GRANTS", "OUTCOMES", "CALLS", "RATIO", "A", "H", "S", "L")
 
@@ -100,22 +99,22 @@ class Command(DomainCommand):
                     left = certify.clean(alias)
                     self.stdout.write("the recording was removed" if left else "nothing to remove")
                     return
-                found = _certificate(alias, options)
+                certificate = _record(alias, options)
             except (RecordingFailed, RecordingLeft) as error:
                 raise CommandError(str(error), returncode=EXIT_NOTHING) from error
         named = _json_label if options["format"] == "json" else scope_label
         label = _anonymous() if options["anonymous"] else named
         if options["format"] == "json":
-            self.stdout.write(as_json(_document(found, label, options["limit"])))
+            self.stdout.write(as_json(_document(certificate, label, options["limit"])))
         else:
-            self.stdout.write("\n".join(_lines(found, label, options["limit"])))
-        if found.violations:
-            raise CommandError(_summary(found), returncode=1)
-        if not found.holds:
-            raise CommandError(_summary(found), returncode=EXIT_NOTHING)
+            self.stdout.write("\n".join(_lines(certificate, label, options["limit"])))
+        if certificate.violations:
+            raise CommandError(_summary(certificate), returncode=1)
+        if not certificate.holds:
+            raise CommandError(_summary(certificate), returncode=EXIT_NOTHING)
 
 
-def _certificate(alias: str, options: dict[str, Any]) -> Certificate:
+def _record(alias: str, options: dict[str, Any]) -> Certificate:
     limits = Limits(seconds=options["seconds"], calls=options["calls"], rows=options["rows"])
     stop = StopRequests()
     try:
@@ -135,42 +134,44 @@ def _anonymous() -> Callable[[str], str]:
     return lambda scope: blake2b(scope.encode(), key=key, digest_size=6).hexdigest()
 
 
-def _summary(found: Certificate) -> str:
-    if found.violations:
-        return f"NOT certified: {len(found.violations)} times a rule was broken"
-    if not found.holds:
+def _summary(certificate: Certificate) -> str:
+    if certificate.violations:
+        return f"NOT certified: {len(certificate.violations)} times a rule was broken"
+    if not certificate.holds:
         return "nothing to certify: no judged wait of a scope with competitors"
-    shares = ", ".join(f"{what} {share:.2f}" for what, share in found.ratios.items())
-    return f"certified: {found.judged} of {found.waits} waits judged, of the bound at most {shares}"
-
-
-def _lines(found: Certificate, label: Callable[[str], str], limit: int) -> Iterator[str]:
-    yield (
-        f"recorded {found.calls} claims in {found.seconds:.1f} s ({found.rows} rows, ended by"
-        f" {found.ended_by})"
+    shares = ", ".join(f"{what} {share:.2f}" for what, share in certificate.ratios.items())
+    return (
+        f"certified: {certificate.judged} of {certificate.waits} waits judged, of the bound at most {shares}"
     )
-    worst = found.worst()
+
+
+def _lines(certificate: Certificate, label: Callable[[str], str], limit: int) -> Iterator[str]:
+    yield (
+        f"recorded {certificate.calls} claims in {certificate.seconds:.1f} s ({certificate.rows} rows,"
+        f" ended by {certificate.ended_by})"
+    )
+    worst = certificate.worst()
     if worst:
         yield as_table(_HEADER, [_cells(window, number, label) for window, number in worst[:limit]])
     if len(worst) > limit:
         yield f"and {len(worst) - limit} more scopes, each further from its bound"
-    alone = len(found.windows) - len(found.contended)
+    alone = len(certificate.windows) - len(certificate.contended)
     if alone:
         yield f"judged and not shown: {alone} waits of a scope alone on the walk"
-    for reason, number in sorted(found.ineligible.items(), key=lambda item: -item[1]):
+    for reason, number in sorted(certificate.ineligible.items(), key=lambda item: -item[1]):
         yield f"not judged: {number}, {reason}"
-    for scope, peak in _peaks(found, limit):
+    for scope, peak in _peaks(certificate, limit):
         yield f"most admitted at a time: {peak.admitted} of {peak.cap}, {label(scope)}"
-    for violation in found.violations[:limit]:
-        yield f"BROKEN: {_told(violation, label)}"
-    if len(found.violations) > limit:
-        yield f"and {len(found.violations) - limit} more"
-    yield _summary(found)
+    for violation in certificate.violations[:limit]:
+        yield f"BROKEN: {_describe(violation, label)}"
+    if len(certificate.violations) > limit:
+        yield f"and {len(certificate.violations) - limit} more"
+    yield _summary(certificate)
 
 
-def _peaks(found: Certificate, limit: int) -> list[tuple[str, Any]]:
+def _peaks(certificate: Certificate, limit: int) -> list[tuple[str, Any]]:
     """Return the scope that came nearest to its cap, or went furthest above it."""
-    return sorted(found.peaks.items(), key=lambda item: item[1].cap - item[1].admitted)[: min(1, limit)]
+    return sorted(certificate.peaks.items(), key=lambda item: item[1].cap - item[1].admitted)[: min(1, limit)]
 
 
 def _cells(window: Window, number: int, label: Callable[[str], str]) -> list[object]:
@@ -179,31 +180,31 @@ def _cells(window: Window, number: int, label: Callable[[str], str]) -> list[obj
     return [label(window.scope), number, *shares, f"{window.ratio:.2f}", *sizes]
 
 
-def _told(violation: Violation, label: Callable[[str], str]) -> str:
+def _describe(violation: Violation, label: Callable[[str], str]) -> str:
     where = "" if violation.call is None else f", claim {violation.call}"
     whose = "" if violation.scope is None else f", {label(violation.scope)}"
     return f"{violation.rule}: {violation.detail}{whose}{where}"
 
 
-def _document(found: Certificate, label: Callable[[str], str], limit: int) -> dict[str, Any]:
+def _document(certificate: Certificate, label: Callable[[str], str], limit: int) -> dict[str, Any]:
     return {
-        "database": found.database,
-        "started_at": found.started_at.isoformat(),
-        "seconds": round(found.seconds, 3),
-        "ended_by": found.ended_by,
-        "calls": found.calls,
-        "rows": found.rows,
-        "failures": found.failures,
-        "claim_function": found.claim_function,
-        "certified": found.holds,
-        "ratio": round(found.ratio, 4),
-        "ratios": {what: round(share, 4) for what, share in found.ratios.items()},
-        "waits": found.waits,
-        "judged": found.judged,
+        "database": certificate.database,
+        "started_at": certificate.started_at.isoformat(),
+        "seconds": round(certificate.seconds, 3),
+        "ended_by": certificate.ended_by,
+        "calls": certificate.calls,
+        "rows": certificate.rows,
+        "failures": certificate.failures,
+        "claim_function": certificate.claim_function,
+        "certified": certificate.holds,
+        "ratio": round(certificate.ratio, 4),
+        "ratios": {what: round(share, 4) for what, share in certificate.ratios.items()},
+        "waits": certificate.waits,
+        "judged": certificate.judged,
         "windows": {
-            "eligible": len(found.windows),
-            "with_competitors": len(found.contended),
-            "ineligible": {reason.name.lower(): number for reason, number in found.ineligible.items()},
+            "eligible": len(certificate.windows),
+            "with_competitors": len(certificate.contended),
+            "ineligible": {reason.name.lower(): number for reason, number in certificate.ineligible.items()},
         },
         "scopes": [
             {
@@ -217,11 +218,11 @@ def _document(found: Certificate, label: Callable[[str], str], limit: int) -> di
                 "S": window.budget,
                 "L": window.failures,
             }
-            for window, number in found.worst()[:limit]
+            for window, number in certificate.worst()[:limit]
         ],
         "peaks": [
             {"scope": label(scope), "admitted": peak.admitted, "cap": peak.cap}
-            for scope, peak in _peaks(found, limit)
+            for scope, peak in _peaks(certificate, limit)
         ],
         "violations": [
             {
@@ -231,7 +232,7 @@ def _document(found: Certificate, label: Callable[[str], str], limit: int) -> di
                 "call": violation.call,
                 "detail": violation.detail,
             }
-            for violation in found.violations[:limit]
+            for violation in certificate.violations[:limit]
         ],
-        "violation_count": len(found.violations),
+        "violation_count": len(certificate.violations),
     }

@@ -39,11 +39,7 @@ class Command(DomainCommand):
         )
         for name, default, what in (
             ("stalled", Limits().stalled_after, "work could have started for so long and has not"),
-            (
-                "snapshot",
-                Limits().snapshot_after,
-                "a transaction this old keeps vacuum from its work",
-            ),
+            ("snapshot", Limits().snapshot_after, "a transaction this old keeps vacuum from its work"),
         ):
             parser.add_argument(
                 f"--{name}-after",

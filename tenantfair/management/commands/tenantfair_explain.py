@@ -18,12 +18,13 @@ from tenantfair.management.base import (
     alias_of,
     checked_alias,
     exit_codes,
-    json_fields,
+    typed_tenant,
+    unknown_tenant_warning,
 )
-from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
+from tenantfair.management.output import json_fields
 from tenantfair.tenants import TENANTLESS_SCOPE
 
-# The table leaves out what the sentence has said in words.
+# The fields in the table. The sentence above it states the others.
 _ROWS = (
     "reason",
     "run_id",
@@ -61,8 +62,9 @@ class Command(DomainCommand):
             raise CommandError("give exactly one of RUN_ID, --tenant and --tenantless", returncode=EXIT_USAGE)
         with exit_codes():
             if run_id is not None:
-                alias, found = _explain_run(run_id, options["database"] and alias_of(options["database"]))
-                self.on_one(options, alias, lambda _: _answer(found))
+                using = options["database"] and alias_of(options["database"])
+                alias, explanation = _explain_run(run_id, using)
+                self.on_one(options, alias, lambda _: _answer(explanation))
             else:
                 tenant_id = None if tenant is None else typed_tenant(tenant)
                 self.on_tenant(options, tenant_id, partial(self._explain_tenant, tenant_id))
@@ -72,21 +74,21 @@ class Command(DomainCommand):
         return _answer(runs.explain_tenant(tenant_id, using=alias))
 
 
-def _answer(found: runs.Explanation) -> Answer:
-    values = json_fields(found)
-    document = {**values, "sentence": found.sentence, "advice": found.advice}
-    return Answer(f"{found}\n\n{_table(values)}", document)
+def _answer(explanation: runs.Explanation) -> Answer:
+    values = json_fields(explanation)
+    document = {**values, "sentence": explanation.sentence, "advice": explanation.advice}
+    return Answer(f"{explanation}\n\n{_table(values)}", document)
 
 
 def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
     """Return the database that has the run, and the explanation."""
 
     def explain_on(alias: str) -> tuple[str, runs.Explanation]:
-        found = runs.explain(text.strip(), using=checked_alias(alias))
-        if found.moved_to is not None and found.run_id is not None:
+        explanation = runs.explain(text.strip(), using=checked_alias(alias))
+        if explanation.moved_to is not None and explanation.run_id is not None:
             # The tenant has left, so another database may have a newer copy.
-            raise databases.InTransit(found.run_id, (alias, found))
-        return alias, found
+            raise databases.InTransit(explanation.run_id, (alias, explanation))
+        return alias, explanation
 
     try:
         return databases.search(explain_on, using)
@@ -99,9 +101,9 @@ def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
 
 
 def _table(values: dict[str, Any]) -> str:
-    shown = values | {"tenant_id": scope_label(values["tenant_id"] or TENANTLESS_SCOPE)}
+    cells = values | {"tenant_id": scope_label(values["tenant_id"] or TENANTLESS_SCOPE)}
     if not values["ahead_is_exact"]:
-        shown["ahead"] = f"{values['ahead']}+"
-    rows = [(name.replace("_", " "), shown[name]) for name in _ROWS if shown[name] is not None]
+        cells["ahead"] = f"{values['ahead']}+"
+    rows = [(name.replace("_", " "), cells[name]) for name in _ROWS if cells[name] is not None]
     width = max(len(label) for label, _ in rows)
     return "\n".join(f"{label:{width}}  {printable(str(value))}" for label, value in rows)

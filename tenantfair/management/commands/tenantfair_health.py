@@ -12,16 +12,10 @@ from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import monitoring, schema
 from tenantfair.core.display import printable, scope_label
+from tenantfair.db import Database
 from tenantfair.db.dedicated import reading_within
-from tenantfair.management.base import (
-    Answer,
-    DomainCommand,
-    add_common_arguments,
-    as_table,
-    exit_codes,
-    json_value,
-    row_limit,
-)
+from tenantfair.management.base import Answer, DomainCommand, add_common_arguments, exit_codes, row_limit
+from tenantfair.management.output import as_table, json_value
 from tenantfair.management.values import DAY, HOUR, duration
 from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait
 from tenantfair.monitoring.findings import DURATIONS, RECENT_MINUTES
@@ -51,13 +45,15 @@ class Command(DomainCommand):
         for name, what in _HELP.items():
             default = getattr(Thresholds(), name)
             is_time = name in DURATIONS
-            shown = "off" if default is None else f"{default.total_seconds():g}s" if is_time else default
+            default_text = (
+                "off" if default is None else f"{default.total_seconds():g}s" if is_time else default
+            )
             parser.add_argument(
                 f"--{name.replace('_', '-')}",
                 type=_or_off(_seconds if is_time else row_limit),
                 default=default,
                 metavar="DURATION" if is_time else "N",
-                help=f"{what}, or 'off' (default: {shown})",
+                help=f"{what}, or 'off' (default: {default_text})",
             )
         parser.add_argument(
             "--timeout",
@@ -76,7 +72,7 @@ class Command(DomainCommand):
 
 
 def _probe(thresholds: Thresholds, options: dict[str, Any], alias: str) -> Answer:
-    schema.require_postgresql(alias)
+    Database(alias).require_postgresql()
     with reading_within(options["timeout"], alias):
         schema.verify(alias)
         figures = monitoring.read(using=alias)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from datetime import datetime, timedelta
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -19,9 +19,10 @@ from tenantfair.management.base import (
     checked_alias,
     exit_codes,
     row_limit,
+    typed_tenant,
+    unknown_tenant_warning,
 )
-from tenantfair.management.options import OPTION_HEADER, domain_lines, option_cells, table_of_used
-from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
+from tenantfair.management.output import OPTION_HEADER, domain_lines, json_value, option_cells, table_of_used
 from tenantfair.policy import DefaultPolicy, Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.tenants import TENANTLESS_SCOPE
@@ -75,10 +76,10 @@ class Command(DomainCommand):
         scope_keys = policy.list_scopes(options["limit"], using=alias) if only is None else [only]
         default = policy.get_default(using=alias)
         count_limit = None if options["exact"] else COUNT_LIMIT
-        found = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
-        inspections = [found[scope_key] for scope_key in scope_keys]
+        by_scope = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
+        inspections = [by_scope[scope_key] for scope_key in scope_keys]
         header = (*HEADER, *OPTION_HEADER, "HELD BY", "UNTIL")
-        table = table_of_used(header, [_cells(one) for one in inspections], always=len(HEADER))
+        table = table_of_used(header, [_cells(inspection) for inspection in inspections], always=len(HEADER))
         text = "\n".join([_summary(default), *domain_lines(default), table])
         return Answer(text, _document(default, inspections))
 
@@ -98,39 +99,35 @@ def _seconds(wait: timedelta | None) -> float | None:
     return None if wait is None else round(wait.total_seconds(), 3)
 
 
-def _time(when: datetime | None) -> str | None:
-    return None if when is None else when.isoformat()
-
-
-def _cells(one: Inspection) -> list[object]:
-    wait = _seconds(one.oldest_due_wait)
+def _cells(inspection: Inspection) -> list[object]:
+    wait = _seconds(inspection.oldest_due_wait)
     return [
-        scope_label(one.scope_key),
-        one.cap,
-        one.source,
-        one.queued if one.queued_is_exact else f"{one.queued}+",
-        one.admitted_ready,
-        one.admitted_claimed,
-        one.debt,
-        one.unfinished,
+        scope_label(inspection.scope_key),
+        inspection.cap,
+        inspection.source,
+        inspection.queued if inspection.queued_is_exact else f"{inspection.queued}+",
+        inspection.admitted_ready,
+        inspection.admitted_claimed,
+        inspection.debt,
+        inspection.unfinished,
         None if wait is None else f"{wait:.1f} s",
-        one.ring_position,
-        one.admission_epoch,
-        *option_cells(one),
-        one.held_by,
-        None if one.held_until is None else one.held_until.isoformat(timespec="seconds"),
+        inspection.ring_position,
+        inspection.admission_epoch,
+        *option_cells(inspection),
+        inspection.held_by,
+        None if inspection.held_until is None else inspection.held_until.isoformat(timespec="seconds"),
     ]
 
 
 def _document(default: DefaultPolicy, inspections: list[Inspection]) -> dict[str, Any]:
     return {
-        "policy": {**asdict(default), "updated_at": _time(default.updated_at)},
+        "policy": {**asdict(default), "updated_at": json_value(default.updated_at)},
         "scopes": [
             {
-                **asdict(one),
-                "oldest_due_wait": _seconds(one.oldest_due_wait),
-                "held_until": _time(one.held_until),
+                **asdict(inspection),
+                "oldest_due_wait": _seconds(inspection.oldest_due_wait),
+                "held_until": json_value(inspection.held_until),
             }
-            for one in inspections
+            for inspection in inspections
         ],
     }

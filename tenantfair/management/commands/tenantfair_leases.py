@@ -22,12 +22,12 @@ from tenantfair.management.base import (
     DomainCommand,
     acting,
     add_common_arguments,
-    as_table,
     checked_alias,
     exit_codes,
-    json_fields,
+    typed_tenant,
+    unknown_tenant_warning,
 )
-from tenantfair.management.scopes import typed_tenant, unknown_tenant_warning
+from tenantfair.management.output import as_table, json_fields
 from tenantfair.management.values import integer
 from tenantfair.models import Run
 
@@ -107,15 +107,15 @@ class Command(DomainCommand):
         expired = leases.stale(**selection)
         rows = [
             (
-                each.run_id,
-                scope_label(each.tenant_id or ""),
-                each.task_path,
-                each.owner,
-                f"{each.attempts}/{each.max_attempts}",
-                timedelta(seconds=int(each.overdue.total_seconds())),
-                each.would_action,
+                lease.run_id,
+                scope_label(lease.tenant_id or ""),
+                lease.task_path,
+                lease.owner,
+                f"{lease.attempts}/{lease.max_attempts}",
+                timedelta(seconds=int(lease.overdue.total_seconds())),
+                lease.would_action,
             )
-            for each in expired
+            for lease in expired
         ]
         header = ("RUN", "TENANT", "TASK", "OWNER", "ATTEMPTS", "OVERDUE", "WOULD")
         if len(expired) == selection["limit"] and options["format"] != "json":
@@ -125,18 +125,24 @@ class Command(DomainCommand):
         )
 
     def _reap(self, options: Mapping[str, Any], alias: str) -> Answer:
-        result = leases.reap(options["actor"], **self._selection(options, alias))
-        facts = {name: getattr(result, name) for name in ("refused", "reason", "retried", "dead_lettered")}
-        document = {**facts, "actions": list(map(json_fields, result.actions))}
-        if result.reason is not None:
-            message = f"refused ({result.reason}): {_REMEDIES[result.reason]}"
+        reap = leases.reap(options["actor"], **self._selection(options, alias))
+        facts = {name: getattr(reap, name) for name in ("refused", "reason", "retried", "dead_lettered")}
+        document = {**facts, "actions": list(map(json_fields, reap.actions))}
+        if reap.reason is not None:
+            message = f"refused ({reap.reason}): {_REMEDIES[reap.reason]}"
             return Answer("", document, CommandError(message))
         rows = [
-            (each.run_id, scope_label(each.tenant_id or ""), each.attempts, each.action, each.backoff)
-            for each in result.actions
+            (
+                reaped.run_id,
+                scope_label(reaped.tenant_id or ""),
+                reaped.attempts,
+                reaped.action,
+                reaped.backoff,
+            )
+            for reaped in reap.actions
         ]
         table = [as_table(("RUN", "TENANT", "ATTEMPTS", "ACTION", "BACK-OFF"), rows)] if rows else []
-        summary = f"{result.retried} to be retried, {result.dead_lettered} poisoned"
+        summary = f"{reap.retried} to be retried, {reap.dead_lettered} poisoned"
         return Answer("\n".join([*table, summary]), document)
 
     def _gates(self, options: Mapping[str, Any], alias: str) -> Answer:

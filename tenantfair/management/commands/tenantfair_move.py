@@ -16,11 +16,12 @@ from tenantfair.management.base import (
     acting,
     add_actor_argument,
     add_format_argument,
-    as_json,
     exit_codes,
+    suggestion,
+    typed_tenant,
 )
-from tenantfair.management.confirming import ConfirmedCommand, add_timeout_argument, counted
-from tenantfair.management.scopes import suggestion, typed_tenant
+from tenantfair.management.bulk import ConfirmedCommand, add_timeout_argument
+from tenantfair.management.output import as_json, counted
 from tenantfair.models import Partition
 from tenantfair.moving import MoveResult, move_tenant
 
@@ -49,24 +50,24 @@ class Command(ConfirmedCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes(), acting(options):
             tenant, source, target = typed_tenant(options["tenant"]), options["source"], options["target"]
-            way = f"{quoted(tenant)} from {source} to {target}"
+            route = f"{quoted(tenant)} from {source} to {target}"
             move = partial(move_tenant, tenant, source=source, target=target, timeout=options["timeout"])
             plan = move(dry_run=True)
             if not Partition.objects.using(source).filter(scope_key=tenant).exists():
                 self.warn(f"Warning: {source} has no tenant {quoted(tenant)}.{suggestion(tenant, source)}")
             if options["dry_run"]:
-                said = f"would move {way}: {_rows(plan)}; wait for {plan.running:,} running"
-                self._print(plan, said, options, is_interrupted=False)
+                summary = f"would move {route}: {_rows(plan)}; wait for {plan.running:,} running"
+                self._print(plan, summary, options, is_interrupted=False)
                 return
             result, is_interrupted = self.with_progress(
                 partial(move, hold_only=options["hold_only"]), MoveResult(), partial(_progress, plan), options
             )
             is_mapped = databases.for_tenant(tenant) == target
         if is_held := options["hold_only"] and result.held:
-            said = f"held {quoted(tenant)} on {target}; switch the map, then run this without --hold-only"
+            summary = f"held {quoted(tenant)} on {target}; switch the map, then run this without --hold-only"
         else:
-            said = f"{'moved' if result.moved else 'did not finish moving'} {way}: {_rows(result)}"
-        self._print(result, said, options, is_interrupted=is_interrupted)
+            summary = f"{'moved' if result.moved else 'did not finish moving'} {route}: {_rows(result)}"
+        self._print(result, summary, options, is_interrupted=is_interrupted)
         if result.moved and not is_mapped:
             self.warn(f"Warning: DATABASE_FOR_TENANT does not name {target} for this tenant yet.")
         if result.moved or is_held:
@@ -76,10 +77,10 @@ class Command(ConfirmedCommand):
         raise CommandError(f"{_obstacle(result, options)}; run it again to resume")
 
     def _print(
-        self, result: MoveResult, said: str, options: Mapping[str, Any], *, is_interrupted: bool
+        self, result: MoveResult, summary: str, options: Mapping[str, Any], *, is_interrupted: bool
     ) -> None:
         flags = {"dry_run": options["dry_run"], "interrupted": is_interrupted}
-        self.stdout.write(as_json(asdict(result) | flags) if options["format"] == "json" else said)
+        self.stdout.write(as_json(asdict(result) | flags) if options["format"] == "json" else summary)
 
 
 def _progress(plan: MoveResult, result: MoveResult) -> tuple[int, int, int]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentTypeError
 from dataclasses import asdict
 from datetime import timedelta
 from functools import partial
@@ -11,17 +10,18 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import runs
-from tenantfair.management.base import EXIT_USAGE, Answer, DomainCommand, add_common_arguments, checked_alias
-from tenantfair.management.values import DAY, duration, integer, spell_duration
+from tenantfair.management.base import (
+    EXIT_USAGE,
+    Answer,
+    DomainCommand,
+    add_common_arguments,
+    checked_alias,
+    parse_option,
+)
+from tenantfair.management.values import age, integer, spell_duration
 from tenantfair.runs.pruning import cutoff
 
 positive: Final = integer(1)
-_age_in_seconds: Final = duration(0, 36_500 * DAY, unit_required=True)
-
-
-def age(text: str) -> timedelta:
-    """Read an age of up to 100 years. It needs a unit, because a wrong guess deletes runs."""
-    return timedelta(seconds=_age_in_seconds(text))
 
 
 class Command(DomainCommand):
@@ -48,28 +48,23 @@ class Command(DomainCommand):
         add_common_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        older_than = options["older_than"]
+        older_than = parse_option(options["older_than"], age)
         if older_than is None:
             raise CommandError("--older-than is required", returncode=EXIT_USAGE)
-        if isinstance(older_than, str):  # from call_command()
-            try:
-                older_than = age(older_than)
-            except ArgumentTypeError as error:
-                raise CommandError(str(error), returncode=EXIT_USAGE) from error
         self.on_each(options, partial(self._prune, older_than, options))
 
     def _prune(self, older_than: timedelta, options: dict[str, Any], alias: str) -> Answer:
         before = cutoff(older_than, using=checked_alias(alias))
         if options["format"] == "table":
-            # Said first: the oldest runs go first, so there may be time to interrupt a mistake.
+            # Printed before the work: the oldest runs are deleted first, so a mistake can be interrupted.
             age_in_words = spell_duration(older_than.total_seconds())
             self.stdout.write(f"cut-off: {before:%Y-%m-%d %H:%M:%S} UTC, {age_in_words} ago")
             self.stdout.flush()
-        result = runs.prune(
+        pruned = runs.prune(
             older_than=older_than, batch_size=options["batch_size"], dry_run=options["dry_run"], using=alias
         )
         verb = "would delete" if options["dry_run"] else "deleted"
         return Answer(
-            f"{verb} {result.deleted} finished runs; {result.protected} protected by other tables",
-            {**asdict(result), "dry_run": options["dry_run"], "cutoff": before.isoformat(timespec="seconds")},
+            f"{verb} {pruned.deleted} finished runs; {pruned.protected} protected by other tables",
+            {**asdict(pruned), "dry_run": options["dry_run"], "cutoff": before.isoformat(timespec="seconds")},
         )

@@ -11,9 +11,17 @@ from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import runs
 from tenantfair.core.display import quoted
-from tenantfair.management.base import EXIT_INTERRUPTED, Answer, acting, checked_alias, exit_codes
-from tenantfair.management.confirming import ConfirmedCommand, add_timeout_argument, counted
-from tenantfair.management.scopes import suggestion, typed_tenant
+from tenantfair.management.base import (
+    EXIT_INTERRUPTED,
+    Answer,
+    acting,
+    checked_alias,
+    exit_codes,
+    suggestion,
+    typed_tenant,
+)
+from tenantfair.management.bulk import ConfirmedCommand, add_timeout_argument
+from tenantfair.management.output import counted
 from tenantfair.runs import RemovalResult
 
 
@@ -41,14 +49,14 @@ class Command(ConfirmedCommand):
         if plan.removed:
             self.warn(f"Warning: there is no tenant {quoted(tenant)}.{suggestion(tenant, alias)}")
         if plan.removed or options["dry_run"]:
-            said = "nothing to remove" if plan.removed else f"would {_describe(plan, tenant)}"
-            return Answer(said, asdict(plan) | {"dry_run": options["dry_run"], "interrupted": False})
+            summary = "nothing to remove" if plan.removed else f"would {_describe(plan, tenant)}"
+            return Answer(summary, asdict(plan) | {"dry_run": options["dry_run"], "interrupted": False})
         if options["interactive"]:
             self.confirm(f"This will {_describe(plan, tenant)}. It cannot be undone.")
         result, is_interrupted = self.with_progress(
             remove, RemovalResult(), partial(_progress, plan), options
         )
-        said = (
+        summary = (
             f"{'removed' if result.removed else 'did not remove'} {quoted(tenant)}: cancelled"
             f" {counted(result.cancelled)}, deleted {_rows(result)}"
         )
@@ -58,7 +66,7 @@ class Command(ConfirmedCommand):
             failure = CommandError("interrupted; run it again to resume", returncode=EXIT_INTERRUPTED)
         else:
             failure = CommandError(f"{_obstacle(result)}; run it again to resume")
-        return Answer(said, asdict(result) | {"dry_run": False, "interrupted": is_interrupted}, failure)
+        return Answer(summary, asdict(result) | {"dry_run": False, "interrupted": is_interrupted}, failure)
 
 
 def _progress(plan: RemovalResult, result: RemovalResult) -> tuple[int, int, int]:

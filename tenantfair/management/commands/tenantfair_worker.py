@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 import os
 import sys
-import time
-from argparse import RawDescriptionHelpFormatter
+from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any, Final
 
 from django.conf import settings as django_settings
@@ -15,15 +15,32 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
-from tenantfair.management import worker_options
-from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, exit_codes
+from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
+from tenantfair.management.values import DAY, HOUR, duration, integer, size
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
-from tenantfair.worker.process import exit
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
+from tenantfair.worker.process.exit import command_line, is_own_command_line
+from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
-from tenantfair.worker.process.supervisor import Supervisor, SupervisorLink
+from tenantfair.worker.process.supervisor import Supervisor
 
-_SWITCH_SECONDS: Final = 0.001
+_LONGEST_WORKER_ID: Final = 63
+# The options that a supervisor hands to its children as they are.
+_CHILD_OPTIONS: Final = (
+    "batch",
+    "concurrency",
+    "database",
+    "drain_timeout",
+    "interval",
+    "max_rss",
+    "max_tasks",
+    "no_listen",
+    "queue",
+    "reload",
+    "reserve",
+    "verbosity",
+)
+
 
 HELP: Final = """\
 Claim runs and run them until told to stop.
@@ -43,18 +60,16 @@ a database, 2 wrong usage, 75 tasks still ran at the drain timeout, 78 settings 
 
 
 class _HelpFormatter(DjangoHelpFormatter, RawDescriptionHelpFormatter):
-    """Django's order of options, and paragraphs kept as they are."""
+    """Orders the options as Django does, and keeps the paragraphs of the description."""
 
 
 class Command(BaseCommand):
     help = HELP
     # The worker verifies what it needs itself, and has an exit code of its own for it.
     requires_system_checks = ()
-    _last_worker: Worker | None = None
+    # Whether the process was started for this command. Under `call_command()` it belongs to the caller.
     _owns_process = False
-    # How this process is replaced: by its supervisor, by itself, or, if it is a host's, not at all.
-    _link: SupervisorLink | None = None
-    _replacer: exit.Replacer | None = None
+    _process: WorkerProcess | None = None
 
     def run_from_argv(self, argv: list[str]) -> None:
         self._owns_process = True
@@ -66,175 +81,140 @@ class Command(BaseCommand):
             code = end.code if isinstance(end.code, int) else code
             raise
         finally:
-            if self._last_worker is not None:
-                exit.limit_exit(code, self._exit_deadline())
+            if self._process is not None:
+                self._process.limit_exit(code)
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         kwargs.setdefault("formatter_class", _HelpFormatter)
         return super().create_parser(prog_name, subcommand, **kwargs)
 
     def add_arguments(self, parser: CommandParser) -> None:
-        worker_options.add_arguments(parser)
+        _add_flags(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        if (link := SupervisorLink.inherited()) is not None:
-            self._link = link
-            options |= link.options
+        process = self._process = WorkerProcess()
+        if process.link is not None:
+            options |= process.link.options
         options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
         if options["reload"] is None:
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
             options["reload"] = django_settings.DEBUG and not ends_by_itself
+        can_repeat = self._owns_process and is_own_command_line()
         if options["processes"] is not None:
-            self._supervise(options)
+            _supervise(options, repeat_command_line=can_repeat)
             return
-        if self._link is None and self._owns_process and exit.is_own_command_line():
-            options["max_tasks"] = exit.take_over(options["max_tasks"])
-            self._replacer = exit.Replacer()
-            self._replacer.when_frozen(self._end_frozen)
-        if options["reload"] and self._link is not None:
-            self._work_until_changed(options)
-        elif options["reload"]:
-            if is_first_start():
-                _require_settings()
-            self._work_until_reloaded(options)
+        if process.link is None and can_repeat:
+            options["max_tasks"] = process.allow_replacing(options["max_tasks"])
+        if not options["reload"]:
+            process.leave(_run(process, _worker(process, options)), self.stderr.write)
+        elif process.link is not None:
+            # A supervisor's child ends when code changes, and its successor loads the new code.
+            with Reloader() as reloader:
+                code = _run_until_changed(process, reloader, options)
+            process.leave(code, self.stderr.write)
         else:
-            self._leave(self._run(self._worker(options)))
-        # Under `call_command()` the exit is the caller's business, unless a signal has asked for it.
-        if not self._owns_process and self._last_worker and self._last_worker.drain_deadline is not None:
-            exit.limit_exit(EXIT_DRAINED, self._exit_deadline())
+            self._work_and_reload(process, options)
+        # The caller of `call_command()` decides when to exit, unless a signal has asked for it.
+        if not self._owns_process and process.was_stopped:
+            process.limit_exit(EXIT_DRAINED)
 
-    def _supervise(self, options: dict[str, Any]) -> None:
-        if os.name != "posix":
-            raise CommandError("--processes needs a POSIX system", returncode=EXIT_USAGE)
-        _require_settings()
-        command, environment = exit.command_line(), dict(os.environ)
-        if not (self._owns_process and exit.is_own_command_line()):
-            if "DJANGO_SETTINGS_MODULE" not in environment:
-                raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
-            command = [sys.executable, "-m", "django", "tenantfair_worker"]
-            environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-        drain_timeout = options["drain_timeout"]
-        with exit_codes():
-            code = Supervisor(
-                processes=options["processes"],
-                command=command,
-                environment=environment,
-                options=lambda number: worker_options.of_child(options, number),
-                drain_timeout=get_settings().drain_timeout if drain_timeout is None else drain_timeout,
-                until_idle=options["batch"],
-                health_file=options["health_file"],
-                metrics_address=options["metrics_port"],
-                using=options["database"],
-            ).run()
-        if code != EXIT_DRAINED:
-            raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
-
-    def _exit_deadline(self) -> float:
-        """Return when the process must be gone: at the end of the drain, else a drain timeout from now."""
-        if (worker := self._last_worker) is None:
-            return time.monotonic()
-        return worker.drain_deadline or time.monotonic() + worker.config.drain_timeout
-
-    def _worker(self, options: dict[str, Any]) -> Worker:
-        # `call_command()` passes a keyword on as it is.
-        queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
-        with exit_codes():
-            return Worker(
-                using=options["database"],
-                concurrency=options["concurrency"],
-                interval=options["interval"],
-                drain_timeout=options["drain_timeout"],
-                worker_id=options["worker_id"],
-                until_idle=options["batch"],
-                max_tasks=options["max_tasks"],
-                listen=False if options["no_listen"] else None,
-                health_file=options["health_file"],
-                metrics_address=options["metrics_port"],
-                queues=queues,
-                reserve=options["reserve"],
-                max_rss=options["max_rss"],
-                owns_process=self._link is not None or self._replacer is not None,
-                supervisor_pid=self._link.supervisor_pid if self._link else None,
-            )
-
-    def _run(self, worker: Worker) -> int:
-        # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
-        sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
-        self._last_worker = worker
-        worker.on_drain = lambda: exit.abort_if_frozen(worker.config.drain_timeout)
-        if self._link is not None:
-            self._link.attach(worker)
-        try:
-            with exit_codes():
-                return worker.run()
-        except CommandError as error:
-            # A legacy worker in a domain that was switched is a setting that cannot work.
-            if isinstance(error.__cause__, InactiveEngine):
-                raise CommandError(str(error), returncode=EXIT_CONFIG) from error.__cause__
-            raise
-        finally:
-            if worker.drain_deadline is not None:
-                exit.cancel_abort()
-            if self._link is not None:
-                self._link.report(worker)
-
-    def _work_until_changed(self, options: dict[str, Any]) -> None:
-        """Work as a supervisor's child, which ends at a change of code: its successor loads the new code."""
-        with Reloader() as reloader:
-            worker = self._worker(options)
-            code = reloader.supervise(lambda: self._run(worker), worker.stop)
-        self._leave(code)
-
-    def _work_until_reloaded(self, options: dict[str, Any]) -> None:
+    def _work_and_reload(self, process: WorkerProcess, options: dict[str, Any]) -> None:
+        if is_first_start():
+            _require_settings()
         code = EXIT_DRAINED
         with Reloader() as reloader:
             try:
-                worker = self._worker(options)
-                code = reloader.supervise(lambda: self._run(worker), worker.stop)
+                code = _run_until_changed(process, reloader, options)
             except CommandError as error:
                 self.stderr.write(self.style.ERROR(f"{error} Waiting for a change."))
             if not reloader.should_restart:
-                self._leave(code)
+                process.leave(code, self.stderr.write)
             reloader.wait()
         if reloader.should_restart:
-            reloader.restart(is_drained=code == EXIT_DRAINED, deadline=self._exit_deadline())
+            reloader.restart(is_drained=code == EXIT_DRAINED, deadline=process.exit_deadline)
 
-    def _end_frozen(self) -> None:
-        """End all tasks at the watchdog's signal; the watchdog then records their outcomes."""
-        worker = self._last_worker
-        if self._replacer is None or worker is None or worker.is_asked_to_stop or worker.tasks_left == 0:
-            os._exit(EXIT_UNDRAINED)
-        self._replacer.replace_now(worker.tasks_left)
 
-    def _leave(self, code: int) -> None:
-        if (worker := self._last_worker) is not None and code in (EXIT_DRAINED, EXIT_UNDRAINED):
-            if self._replacer is not None and worker.wants_successor and worker.tasks_left != 0:
-                if code == EXIT_DRAINED:
-                    self._replacer.replace_after_hooks(self._exit_deadline(), worker.tasks_left)
-                self._replacer.replace(worker.tasks_left)
-            if worker.has_cut_off:
-                exit.exit_now(EXIT_DRAINED, self._link.kill_group_if_orphaned if self._link else None)
-        if code == EXIT_DRAINED:
-            return
-        # Tasks still run in threads that nothing can end; an ordinary exit would wait or crash under them.
-        if code == EXIT_FORCED:
-            message = "Forced to stop; running tasks were cut off."
-        else:
-            message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
-        exit.exit_now(code, lambda: self.stderr.write(message))
+def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
+    # `call_command()` passes a keyword on as it is.
+    queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
+    with exit_codes():
+        return Worker(
+            using=options["database"],
+            concurrency=options["concurrency"],
+            interval=options["interval"],
+            drain_timeout=options["drain_timeout"],
+            worker_id=options["worker_id"],
+            until_idle=options["batch"],
+            max_tasks=options["max_tasks"],
+            listen=False if options["no_listen"] else None,
+            health_file=options["health_file"],
+            metrics_address=options["metrics_port"],
+            queues=queues,
+            reserve=options["reserve"],
+            max_rss=options["max_rss"],
+            owns_process=process.is_replaceable,
+            supervisor_pid=process.link.supervisor_pid if process.link else None,
+        )
+
+
+def _run(process: WorkerProcess, worker: Worker) -> int:
+    with exit_codes():
+        try:
+            return process.run(worker)
+        except InactiveEngine as error:
+            # A legacy worker cannot work in a domain that was switched, so its settings are at fault.
+            raise command_error(error, EXIT_CONFIG) from error
+
+
+def _run_until_changed(process: WorkerProcess, reloader: Reloader, options: dict[str, Any]) -> int:
+    worker = _worker(process, options)
+    return reloader.supervise(lambda: _run(process, worker), worker.stop)
+
+
+def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
+    if os.name != "posix":
+        raise CommandError("--processes needs a POSIX system", returncode=EXIT_USAGE)
+    _require_settings()
+    command, environment = command_line(), dict(os.environ)
+    if not repeat_command_line:
+        if "DJANGO_SETTINGS_MODULE" not in environment:
+            raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
+        command = [sys.executable, "-m", "django", "tenantfair_worker"]
+        environment["PYTHONPATH"] = os.pathsep.join(sys.path)
+    drain_timeout = options["drain_timeout"]
+    with exit_codes():
+        code = Supervisor(
+            processes=options["processes"],
+            command=command,
+            environment=environment,
+            options=lambda number: _child_options(options, number),
+            drain_timeout=get_settings().drain_timeout if drain_timeout is None else drain_timeout,
+            until_idle=options["batch"],
+            health_file=options["health_file"],
+            metrics_address=options["metrics_port"],
+            using=options["database"],
+        ).run()
+    if code != EXIT_DRAINED:
+        raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
+
+
+def _child_options(options: dict[str, Any], number: int) -> dict[str, Any]:
+    """Return the options of a supervisor's child. The health file and the metrics port are not passed on."""
+    worker_id, suffix = options["worker_id"], f"-{number}"
+    return {name: options[name] for name in _CHILD_OPTIONS} | {
+        "worker_id": worker_id and worker_id[: _LONGEST_WORKER_ID - len(suffix)] + suffix,
+        "processes": None,
+        "health_file": None,
+        "metrics_port": None,
+    }
 
 
 def _aliases(given: str | Iterable[str] | None) -> list[str] | None:
     """Return the aliases of `--database`, which `call_command()` may pass on as one string."""
-    if given is None:
-        return None
-    aliases = [given] if isinstance(given, str) else list(given)
+    aliases = [given] if isinstance(given, str) else list(given or ())
     for alias in aliases:
-        if alias not in django_settings.DATABASES:
-            raise CommandError(
-                f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE
-            )
+        require_alias(alias)
     return aliases or None
 
 
@@ -258,3 +238,113 @@ def _show_log(verbosity: int) -> None:
     handler.setFormatter(logging.Formatter("{asctime} {levelname} {message}", style="{"))
     logger.addHandler(handler)
     logger.setLevel(logging.DEBUG if verbosity > 1 else logging.INFO)
+
+
+def _add_flags(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--concurrency",
+        type=integer(1, 1000),
+        metavar="N",
+        help='tasks at once; TENANTFAIR["CONCURRENCY"] unless given',
+    )
+    parser.add_argument(
+        "--processes",
+        type=integer(1, 256),
+        metavar="N",
+        help="supervise N worker processes, each with --concurrency threads (default: work in this one)",
+    )
+    parser.add_argument(
+        "--queue",
+        action="append",
+        type=_queue,
+        metavar="NAME",
+        help="serve only this queue; repeat it for several (default: all queues)",
+    )
+    parser.add_argument(
+        "--reserve",
+        type=integer(0, 999),
+        default=0,
+        metavar="N",
+        help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"',
+    )
+    parser.add_argument(
+        "--batch",
+        action="store_true",
+        help="end with 0 once nothing in its queues can start; throttled and paused runs stay",
+    )
+    parser.add_argument(
+        "--max-tasks",
+        type=integer(1),
+        metavar="N",
+        help="start N tasks, then drain and end with 0; with --processes, replace each after N tasks",
+    )
+    parser.add_argument(
+        "--max-rss",
+        type=size,
+        metavar="SIZE",
+        help="replace a worker process that uses more memory than this, such as 512M or 2G",
+    )
+    parser.add_argument(
+        "--interval",
+        type=duration(0.01, HOUR),
+        metavar="DURATION",
+        help='longest pause between polls; TENANTFAIR["POLL_INTERVAL"] unless given',
+    )
+    parser.add_argument(
+        "--drain-timeout",
+        type=duration(0, DAY),
+        metavar="DURATION",
+        help='how long running tasks may go on after a signal; TENANTFAIR["DRAIN_TIMEOUT"] unless given',
+    )
+    parser.add_argument(
+        "--worker-id",
+        type=_worker_id,
+        metavar="ID",
+        help="name in logs and in the database; information only (default: host:pid:random)",
+    )
+    parser.add_argument(
+        "--database",
+        action="append",
+        metavar="ALIAS",
+        help="serve only this database; repeat it for several (default: all of tenantfair's)",
+    )
+    parser.add_argument("--no-listen", action="store_true", help="only poll; hold no connection for LISTEN")
+    parser.add_argument(
+        "--health-file",
+        type=Path,
+        metavar="PATH",
+        help="file touched once a second, while the database answers and takes writes",
+    )
+    parser.add_argument(
+        "--metrics-port",
+        type=_address,
+        metavar="[HOST:]PORT",
+        help="serve metrics at /metrics, on 127.0.0.1 unless a host is given",
+    )
+    parser.add_argument(
+        "--reload",
+        action=BooleanOptionalAction,
+        default=None,
+        help="start again when code changes (default: as DEBUG, unless --batch or --max-tasks)",
+    )
+    # Abbreviations that 0.1.0 accepted and that newer flags made ambiguous. This keeps them out of the help.
+    flags = parser._option_string_actions
+    flags |= dict.fromkeys(("--ma", "--max", "--max-"), flags["--max-tasks"])
+    flags |= dict.fromkeys(("--r", "--re"), ArgumentParser().add_argument("--reload", action="store_true"))
+
+
+def _worker_id(text: str) -> str:
+    if not (text.isascii() and text.isprintable() and 1 <= len(text) <= _LONGEST_WORKER_ID):
+        raise ArgumentTypeError(f"{text!r} is not 1..63 printable ASCII characters")
+    return text
+
+
+def _queue(text: str) -> str:
+    if not (text and text.isprintable()):
+        raise ArgumentTypeError(f"{text!r} is not the name of a queue")
+    return text
+
+
+def _address(text: str) -> tuple[str, int]:
+    host, _, port = text.rpartition(":")
+    return host.strip("[]") or "127.0.0.1", integer(1, 65_535)(port)

@@ -1,7 +1,10 @@
-"""Ending a worker's process on time, whatever its tasks have left behind.
+"""Ends or replaces a worker's process on time, whatever its tasks have left behind.
 
 An ordinary exit waits for non-daemon threads, thread and process pools, and `atexit` hooks. They get what is
-left of the drain timeout. The interpreter's private exit functions are used here alone, each with a fallback.
+left of the drain timeout. The interpreter's private exit functions are used only here, each with a fallback.
+
+A process replaces itself by executing its command line again. That ends every thread and keeps the process
+id.
 """
 
 from __future__ import annotations
@@ -21,21 +24,23 @@ from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from tenantfair.telemetry.failures import flush_reports
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.process.watchdog_process import REPLACE_SIGNAL
 
-logger = logging.getLogger("tenantfair.worker")
+log = EventLog(logging.getLogger("tenantfair.worker"))
 
-# What exit hooks get at least, and what flushing the logs gets at most.
+# The least time that exit hooks get, and the most that flushing the output gets.
 _GRACE_SECONDS: Final = 1.0
-# How much later than its deadline a process is ended in which no Python code can run.
+# How long after its deadline a process is aborted if no Python code can run in it.
 _FROZEN_SECONDS: Final = 5.0
 _STDERR: Final = 2
+# Tells a successor what is left of --max-tasks; empty without that flag.
+_TASKS_LEFT: Final = "TENANTFAIR_TASKS_LEFT"
 
 
 def abort_if_frozen(seconds: float) -> None:
-    """End the process with 1 and all tracebacks some time after `seconds`, even if a task holds the GIL."""
-    with suppress(RuntimeError):  # the system has no thread
+    """Print all tracebacks and exit with 1 shortly after `seconds`, even if a task holds the GIL."""
+    with suppress(RuntimeError):  # no thread can be started
         faulthandler.dump_traceback_later(seconds + _FROZEN_SECONDS, exit=True, file=_STDERR)
 
 
@@ -47,7 +52,7 @@ def cancel_abort() -> None:
 def exit_now(code: int, last: Callable[[], None] | None = None) -> NoReturn:
     """End the process and its `multiprocessing` children without exit hooks, after calling `last`."""
     try:
-        # A task's thread may hold the lock of a log handler or of a stream for good.
+        # A task's thread may hold the lock of a log handler or of a stream for ever.
         call_later(_GRACE_SECONDS, lambda: os._exit(code))
         kill_children()
         if last is not None:
@@ -61,13 +66,13 @@ def exit_now(code: int, last: Callable[[], None] | None = None) -> NoReturn:
 
 
 def limit_exit(code: int, deadline: float) -> None:
-    """When the interpreter exits, end the process with `code` at `deadline` or at a signal at the latest."""
+    """Limit the interpreter's exit: end the process with `code` at `deadline`, or earlier at a signal."""
     exiting = threading.Event()
     process = os.getpid()
 
-    def say() -> None:
+    def warn() -> None:
         message = "Threads, processes or exit hooks that tasks left behind have not ended; they are cut off"
-        log_safely(logger, logging.WARNING, message, extra={"event": "exit_forced"})
+        log.warning("exit_forced", message)
 
     def begin() -> None:
         if os.getpid() == process:
@@ -79,9 +84,9 @@ def limit_exit(code: int, deadline: float) -> None:
     def watch() -> None:
         exiting.wait()
         time.sleep(seconds_left(deadline))
-        exit_now(code, say)
+        exit_now(code, warn)
 
-    # Started now: no thread can be started once the interpreter exits.
+    # Started now, because no thread can be started once the interpreter exits.
     call_later(0.0, watch)
     # Unlike `atexit` hooks, these run before threads and pools are joined, the latest first.
     if (register := getattr(threading, "_register_atexit", None)) is None:
@@ -117,11 +122,6 @@ def call_later(seconds: float, function: Callable[[], object]) -> None:
         timer.start()
 
 
-# What is left of --max-tasks, or "" without it.
-_TASKS_LEFT: Final = "TENANTFAIR_TASKS_LEFT"
-_FLUSH_SECONDS: Final = 1.0
-
-
 def is_own_command_line() -> bool:
     """Return whether running this process's command line again starts the worker and nothing else."""
     return os.name == "posix" and "tenantfair_worker" in sys.argv[1:] and "tenantfair_worker" in sys.orig_argv
@@ -146,12 +146,12 @@ def take_over(max_tasks: int | None) -> int | None:
 
 
 class Replacer:
-    """Remembers the directory and the environment as they are before any task has run."""
+    """Replaces the process. It restores the directory and the environment from before any task has run."""
 
     def __init__(self, environment: Mapping[str, str] | None = None) -> None:
         self._folder = os.getcwd()
         self._environment = {**os.environ, **(environment or {})}
-        # The C library only borrows it.
+        # Keeps the signal handler alive, because the C library holds no reference to it.
         self._handler: Any = None
 
     def replace_after_hooks(self, deadline: float, tasks_left: int | None = None) -> NoReturn:
@@ -162,8 +162,8 @@ class Replacer:
 
     def replace(self, tasks_left: int | None = None) -> NoReturn:
         """Flush the output and replace the process; exit hooks do not run."""
-        # A task's thread may hold the lock of a stream for good.
-        call_later(_FLUSH_SECONDS, lambda: self.replace_now(tasks_left))
+        # A task's thread may hold the lock of a stream for ever.
+        call_later(_GRACE_SECONDS, lambda: self.replace_now(tasks_left))
         with suppress(OSError, ValueError):
             sys.stdout.flush()
             sys.stderr.flush()

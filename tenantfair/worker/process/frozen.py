@@ -24,12 +24,12 @@ def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, 
 
     `held` has the run id of each claim token.
     """
-    found = Run.objects.using(using).filter(run_id__in=held.values(), claim_token__in=held)
+    rows = Run.objects.using(using).filter(run_id__in=held.values(), claim_token__in=held)
     outcomes = [
         fail_attempt(lease, timeout_error(None), using=using, worker_id=worker_id)
         if lease.claim_token in overdue
         else runs.Released(lease, started=False, interrupted=True)
-        for lease in map(_lease, found)
+        for lease in map(_lease, rows)
     ]
     runs.finish(outcomes, using=using)
     flush_reports(_FLUSH_SECONDS)

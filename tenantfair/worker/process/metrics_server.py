@@ -14,11 +14,11 @@ from tenantfair.monitoring.prometheus import DomainCollector
 
 
 class MetricsServer:
-    """Serves `collectors` from now until `stop()`; `ConfigurationError` when the port cannot be opened."""
+    """Serves `collectors` until `stop()`. Raises `ConfigurationError` if the port cannot be opened."""
 
     def __init__(self, host: str, port: int, *collectors: Collector) -> None:
         try:
-            # A name means its IPv4 address. The library would take whichever the resolver lists first.
+            # Resolve a name to its IPv4 address. The library would take whichever the resolver lists first.
             address = host if ":" in host else socket.gethostbyname(host)
             self._server, thread = start_http_server(port, address, registry_of(*collectors))
         except (OSError, UnicodeError) as error:
@@ -27,11 +27,11 @@ class MetricsServer:
 
     @property
     def port(self) -> int:
-        """The port in use, also when it was left to the system by 0."""
+        """The port in use. The system chooses one if 0 was given."""
         return self._server.server_port
 
     def stop(self) -> None:
-        """Stop answering and give the port back."""
+        """Stop answering and release the port."""
         self._server.shutdown()
         self._server.server_close()
 

@@ -17,11 +17,11 @@ from django.utils import autoreload
 from tenantfair.worker.process.exit import Replacer
 from tenantfair.worker.process.signals import StopRequests
 
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 
 
 def is_first_start() -> bool:
-    """Return whether no change of code has started this command."""
+    """Return whether this is the first start of the command, and not a reload."""
     return os.environ.get(autoreload.DJANGO_AUTORELOAD_ENV) != "true"
 
 
@@ -33,7 +33,7 @@ class Reloader:
 
     def __init__(self) -> None:
         self._signals = StopRequests()
-        # What has ended the watcher: SystemExit is how Django's tells of a change.
+        # The exception that ended the watcher. Django's watcher raises SystemExit when code changes.
         self._watcher_end: BaseException | None = None
         self._replacer = Replacer({autoreload.DJANGO_AUTORELOAD_ENV: "true"})
 
@@ -55,9 +55,9 @@ class Reloader:
         return isinstance(self._watcher_end, SystemExit) and self._signals.count == 0
 
     def supervise(self, work: Callable[[], int], stop: Callable[[], None]) -> int:
-        """Return or raise what `work` does, run in a thread; `stop` is called once for each signal.
+        """Run `work` in a thread and return its result. Call `stop` once for each signal.
 
-        A change of code stands for the first signal, so it never makes one the second, which forces.
+        A change of code and the first signal count as one request, because a second request forces the exit.
         """
         with ThreadPoolExecutor(1, thread_name_prefix="tenantfair-worker") as pool:
             code = pool.submit(work)
@@ -67,13 +67,13 @@ class Reloader:
                 while passed_on < self._requests:
                     passed_on += 1
                     stop()
-                self._signals.wait(_LOOK_SECONDS)
+                self._signals.wait(_POLL_SECONDS)
         return code.result()
 
     def wait(self) -> None:
-        """Return once there has been a signal or a change."""
+        """Wait for a signal or a change of code."""
         while self._requests == 0:
-            self._signals.wait(_LOOK_SECONDS)
+            self._signals.wait(_POLL_SECONDS)
 
     def restart(self, *, is_drained: bool, deadline: float) -> NoReturn:
         """Replace this process, and any thread that still runs, by the same command line.

@@ -3,7 +3,7 @@
 A handler can run between any two instructions of the main thread, even inside a lock or a COMMIT. So it only
 counts, and the interpreter's wake-up pipe wakes the waiting thread.
 
-A child that a task forks is no worker: SIGTERM ends it and SIGINT interrupts it, as in any other process.
+A child that a task forks is not a worker: SIGTERM ends it and SIGINT interrupts it, as in any other process.
 """
 
 from __future__ import annotations
@@ -58,12 +58,12 @@ class StopRequests:
         self._own += 1
 
     def add(self) -> None:
-        """Count one request and wake the waiter; for any thread."""
+        """Count one request and wake the waiter. Any thread may call it."""
         self._own += 1
         self.poke()
 
     def pass_on(self, count: int) -> None:
-        """Note that there were `count` requests elsewhere, and wake the waiter; for any thread."""
+        """Record that `count` requests arrived elsewhere, and wake the waiter. Any thread may call it."""
         self._passed_on = max(self._passed_on, count)
         self.poke()
 
@@ -80,14 +80,14 @@ class StopRequests:
                 pass
 
     def close(self) -> None:
-        """Give the pipe back."""
-        # A late poke must not reach a file that has taken over the number.
+        """Close the pipe."""
+        # A late poke must not reach a file that has reused the descriptor.
         reader, writer, self._writer = self._reader, self._writer, -1
         os.close(reader)
         os.close(writer)
 
 
-def _obey_in_child() -> None:
+def _restore_in_child() -> None:
     """In a forked child, remove the worker's handlers and the pipe that it shares with the parent."""
     for number, handler in _CHILD_HANDLERS.items():
         if isinstance(getattr(signal.getsignal(number), "__self__", None), StopRequests):
@@ -96,4 +96,4 @@ def _obey_in_child() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_obey_in_child)
+    os.register_at_fork(after_in_child=_restore_in_child)

@@ -1,4 +1,4 @@
-"""Keeps a number of worker processes running, and speaks for them (decision 0036).
+"""Keeps a number of worker processes running, and reports their health and metrics (decision 0036).
 
 Children are new interpreters, not forks: the host may have started threads and opened connections by now.
 Each leads a session of its own, so a terminal's signals reach it only through the supervisor, and whatever
@@ -26,14 +26,30 @@ from typing import Any, Final, Self
 from tenantfair import metrics
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.metrics.store import Key, export
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT, Worker
 from tenantfair.worker.backoff import backoff
 from tenantfair.worker.process.metrics_server import open_server
 from tenantfair.worker.process.signals import StopRequests
 
-# Holds the number of the connection's file descriptor.
-VARIABLE: Final = "TENANTFAIR_SUPERVISOR"
+log = EventLog(logging.getLogger("tenantfair.worker"))
+
+_CHECK_SECONDS: Final = 0.1
+_TOUCH_SECONDS: Final = 1.0
+# How long a healthy report stays valid. This covers the start of a successor.
+_HEALTHY_SECONDS: Final = 5.0
+_LONGEST_BACKOFF: Final = 30.0
+# A child that has lived this long resets the back-off.
+_STABLE_SECONDS: Final = 30.0
+# How long to wait for a retiring child before its successor starts beside it.
+_OVERLAP_SECONDS: Final = 5.0
+# How long children get before they are killed: after the drain timeout, and after a second signal.
+_LATE_SECONDS: Final = 10.0
+_FORCED_SECONDS: Final = 2.0
+# Exit codes that another start would only repeat.
+_FATAL: Final = (2, EXIT_UNFIT)
+# The environment variable that gives a child the file descriptor of its connection to the supervisor.
+_LINK_VARIABLE: Final = "TENANTFAIR_SUPERVISOR"
 _REPORT_SECONDS: Final = 0.5
 
 
@@ -50,7 +66,7 @@ class Report:
 
 
 class SupervisorLink:
-    """Receives the options and the requests to stop, and sends reports.
+    """A child's end of its connection: receives the options and the requests to stop, and sends reports.
 
     The supervisor sends the options first, then the number of its signals so far whenever that changes.
     """
@@ -63,8 +79,8 @@ class SupervisorLink:
 
     @classmethod
     def inherited(cls) -> Self | None:
-        """Return the link of a process that a supervisor has started. Its own children inherit none."""
-        if (number := os.environ.pop(VARIABLE, None)) is None:
+        """Return the link if a supervisor has started this process. Its own children do not inherit it."""
+        if (number := os.environ.pop(_LINK_VARIABLE, None)) is None:
             return None
         os.set_inheritable(int(number), False)
         try:
@@ -97,24 +113,6 @@ class SupervisorLink:
             worker.retire()
 
 
-logger = logging.getLogger("tenantfair.worker")
-
-_LOOK_SECONDS: Final = 0.1
-_TOUCH_SECONDS: Final = 1.0
-# How long a healthy report counts. It bridges the start of a successor.
-_HEALTHY_SECONDS: Final = 5.0
-_LONGEST_BACKOFF: Final = 30.0
-# A child that has lived this long starts the back-off anew.
-_STABLE_SECONDS: Final = 30.0
-# How long a retiring child is waited for before its successor starts beside it.
-_OVERLAP_SECONDS: Final = 5.0
-# How long children get before they are killed: after the drain timeout, and after a second signal.
-_LATE_SECONDS: Final = 10.0
-_FORCED_SECONDS: Final = 2.0
-# Exit codes that another start would only repeat.
-_FATAL: Final = (2, EXIT_UNFIT)
-
-
 class _Child:
     """One worker process and its last report."""
 
@@ -123,7 +121,7 @@ class _Child:
         with theirs:
             self.process = subprocess.Popen(  # noqa: S603 - this command again
                 command,
-                env={**environment, VARIABLE: str(theirs.fileno())},
+                env={**environment, _LINK_VARIABLE: str(theirs.fileno())},
                 stdin=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
@@ -133,11 +131,11 @@ class _Child:
         self.report = Report({})
 
     def send(self, message: object) -> None:
-        with suppress(OSError):  # it has ended, which the next look finds
+        with suppress(OSError):  # it has ended, which the next check notices
             self._connection.send(message)
 
     def receive(self) -> bool:
-        """Take the reports that have come, and return whether there were any."""
+        """Read the reports that have arrived, and return whether there were any."""
         before = self.report
         with suppress(EOFError, OSError):
             while self._connection.poll():
@@ -185,10 +183,10 @@ class Supervisor:
         environment: Mapping[str, str],
         options: Callable[[int], dict[str, Any]],
         drain_timeout: float,
-        until_idle: bool = False,
-        health_file: Path | None = None,
-        metrics_address: tuple[str, int] | None = None,
-        using: Sequence[str] | None = None,
+        until_idle: bool,
+        health_file: Path | None,
+        metrics_address: tuple[str, int] | None,
+        using: Sequence[str] | None,
     ) -> None:
         self._slots = [_Slot(number) for number in range(1, processes + 1)]
         self._command = command
@@ -204,37 +202,36 @@ class Supervisor:
         self._kill_at = math.inf
         self._touch_at = 0.0
         self._codes: set[int] = set()
-        # The counters of the children that have ended; and of all, replaced whole for the metrics thread.
+        # The counters of the children that have ended.
         self._ended: dict[Key, float] = {}
+        # The counters of all children. The metrics thread reads them, so they are replaced and not updated.
         self._totals: dict[Key, float] = {}
 
     def run(self) -> int:
-        """Supervise until all children have ended for good, and return the gravest of their exit codes.
+        """Supervise until no child runs or will be started, and return the most serious exit code.
 
         Raises `ConfigurationError` when the metrics port cannot be opened.
         """
         server = open_server(self._metrics_address, LocalCollector(lambda: self._totals), self._using)
         try:
             with self._requests:
-                self._log(
-                    logging.INFO, "supervisor_started", "Supervising %d worker processes", len(self._slots)
-                )
-                while self._look():
-                    self._requests.wait(_LOOK_SECONDS)
+                log.info("supervisor_started", "Supervising %d worker processes", len(self._slots))
+                while self._check():
+                    self._requests.wait(_CHECK_SECONDS)
         finally:
             for child in self._children():
                 child.close()
             if server:
                 server.stop()
             self._requests.close()
-        gravest = (*_FATAL, EXIT_FORCED, EXIT_UNDRAINED)
-        return next((code for code in gravest if code in self._codes), EXIT_DRAINED)
+        by_severity = (*_FATAL, EXIT_FORCED, EXIT_UNDRAINED)
+        return next((code for code in by_severity if code in self._codes), EXIT_DRAINED)
 
     def _children(self) -> list[_Child]:
         return [child for slot in self._slots for child in (slot.child, slot.predecessor) if child]
 
-    def _look(self) -> bool:
-        """Do what is due, and return whether there is anything left to supervise."""
+    def _check(self) -> bool:
+        """Pass on signals, replace ended children, and return whether any is left to supervise."""
         self._pass_on_signals()
         for slot in self._slots:
             self._collect(slot)
@@ -301,7 +298,7 @@ class Supervisor:
             self._codes.add(code)
             self._requests.pass_on(1)
             message = "Worker process %d %s; all are stopped"
-            self._log(logging.CRITICAL, "process_unfit", message, child.process.pid, _describe(code))
+            log.critical("process_unfit", message, child.process.pid, _describe(code))
         elif not self._is_stopping:
             event = "recycled" if code == EXIT_DRAINED else "crashed"
             if code != EXIT_DRAINED or child.report.is_retiring:
@@ -324,7 +321,7 @@ class Supervisor:
         slot.failures += 1
         pause = backoff(slot.failures + 2, longest=_LONGEST_BACKOFF)
         slot.start_at = time.monotonic() + pause
-        self._log(logging.ERROR, "process_died", "%s; starting another in %.1f s", reason, pause)
+        log.error("process_died", "%s; starting another in %.1f s", reason, pause)
 
     def _touch_health_file(self) -> None:
         now = time.monotonic()
@@ -335,10 +332,7 @@ class Supervisor:
             try:
                 self._health_file.touch()
             except OSError as error:
-                self._log(logging.ERROR, "health_file_failed", "The health file cannot be touched: %s", error)
-
-    def _log(self, level: int, event: str, message: str, *arguments: object) -> None:
-        log_safely(logger, level, message, *arguments, extra={"event": event})
+                log.error("health_file_failed", "The health file cannot be touched: %s", error)
 
 
 def _sum(*counters: Mapping[Key, float]) -> dict[Key, float]:
@@ -356,7 +350,7 @@ def _describe(code: int) -> str:
 def _reap_orphans(children: set[int]) -> None:
     """Reap the ended processes that PID 1 inherits. The exit codes of `children` are left to `Popen`."""
     with suppress(ChildProcessError):
-        while found := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            if found.si_pid in children:
+        while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            if ended.si_pid in children:
                 return
-            os.waitpid(found.si_pid, 0)
+            os.waitpid(ended.si_pid, 0)

@@ -1,9 +1,9 @@
 """The worker's side of the watchdog: a small process that renews leases while this one cannot.
 
-A C call that keeps the interpreter's lock stops every thread here, the heartbeat included, and would lose the
-leases of healthy work. So leases are also written into memory shared with a child process, together with the
-time of the last renewal; `watchdog_process` renews them when that falls silent and this process is still
-given CPU time. A stopped, dead or deadlocked worker uses none: its leases end as they should (decision 0006).
+A C call that holds the GIL stops every thread here, the heartbeat included, so healthy work would lose its
+leases. The worker therefore writes its leases and the time of their last renewal into a table in shared
+memory. `watchdog_process` renews them when that time is stale and this process still uses CPU time. A
+stopped, dead or deadlocked worker uses none, so its leases expire as they should (decision 0006).
 
 The table also holds the deadline of each running task, so that the watchdog can end a process that such a
 call keeps frozen past a time limit or a cancellation (decision 0036).
@@ -26,12 +26,12 @@ from typing import Any, Final, NamedTuple
 
 from tenantfair.claim.base import Lease
 from tenantfair.sql import load
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.process import watchdog_process
 
 logger = logging.getLogger("tenantfair.worker")
 
-# How long a process may take to see that it is not wanted any more; one that is connecting does not look.
+# How long the watchdog gets to exit after its input is closed. It does not notice that while it connects.
 _CLOSING_SECONDS: Final = 0.5
 
 
@@ -46,7 +46,7 @@ class Ending(NamedTuple):
 
 
 class Watchdog:
-    """Starts the watchdog process and gives it what it needs; `supported` is False where it cannot run."""
+    """Starts the watchdog process and writes its table. `supported` is False where it cannot run."""
 
     supported: Final = os.name == "posix"
 
@@ -68,10 +68,11 @@ class Watchdog:
         self._deadline_seconds = deadline_seconds
         self._ending = ending
         self._worker_id = worker_id
+        self.log = EventLog(logger, worker_id=worker_id)
         self._process: subprocess.Popen[bytes] | None = None
-        # The parameters that the process has, and until when they are not compared again.
-        self._told: dict[str, Any] = {}
-        self._told_until = 0.0
+        # The connection parameters last sent to the process, and when to compare them again.
+        self._sent_params: dict[str, Any] = {}
+        self._compare_at = 0.0
         size = watchdog_process.row_start(rows)
         self._file = tempfile.TemporaryFile()  # noqa: SIM115 - closed by stop()
         self._file.truncate(size)
@@ -79,15 +80,15 @@ class Watchdog:
         self.renewed(time.monotonic())
 
     def renewed(self, began: float) -> None:
-        """Note that a renewal of all leases, which began at `began`, has succeeded."""
+        """Record that a renewal of all leases, which began at `began`, has succeeded."""
         self._write_time(watchdog_process.RENEWED_AT, began)
 
     def alive(self) -> None:
-        """Note that Python code can run in this process."""
+        """Record that Python code can run in this process."""
         self._write_time(watchdog_process.ALIVE_AT, time.monotonic())
 
     def write_deadline(self, row: int, deadline: float) -> None:
-        """Note the deadline of the task in `row`: infinity if it has none, 0 if it does not run."""
+        """Record the deadline of the task in `row`: infinity if it has none, 0 if it does not run."""
         self._write_time(watchdog_process.row_start(row) + watchdog_process.DEADLINE_AT, deadline)
 
     def _write_time(self, offset: int, moment: float) -> None:
@@ -97,7 +98,7 @@ class Watchdog:
     def write_row(self, row: int, lease: Lease | None) -> None:
         """Put a lease into `row`, or clear it."""
         if self._table.closed:
-            return  # stopped; a task that outlives its worker ends late
+            return  # a task has outlived its worker
         ids = (b"", b"") if lease is None else (lease.run_id.bytes, lease.claim_token.bytes)
         watchdog_process.ROW.pack_into(self._table, watchdog_process.row_start(row), *ids, 0.0)
 
@@ -107,38 +108,29 @@ class Watchdog:
         return self._process.pid if self._process is not None and self._process.poll() is None else None
 
     def ensure_running(self) -> None:
-        """Start the process, again if it has died. Without it the heartbeat thread still renews.
+        """Start the process, or restart it if it has died. Without it, the heartbeat thread still renews.
 
-        One that runs is told, once per interval, when connections are made with other parameters by now, as
-        with credentials that last for minutes.
+        Once per interval, send a running process the connection parameters if they have changed, as
+        short-lived credentials do.
         """
         try:
             self._ensure_running()
         except Exception:  # the host's database backend makes the parameters, and may raise anything
-            log_safely(
-                logger,
-                logging.WARNING,
-                "The watchdog process cannot be given what it needs",
-                exc_info=True,
-                extra=self._extra("keeper_failed"),
+            self.log.warning(
+                "keeper_failed", "The watchdog process cannot be given what it needs", exc_info=True
             )
 
     def _ensure_running(self) -> None:
         if self.pid is not None:
-            if time.monotonic() >= self._told_until:
-                self._told_until = time.monotonic() + self._interval
-                self._tell()
+            if time.monotonic() >= self._compare_at:
+                self._compare_at = time.monotonic() + self._interval
+                self._send_params()
             return
         if self._process is not None:
             self._close_process()
-            log_safely(
-                logger,
-                logging.WARNING,
-                "The watchdog process has died; starting another",
-                extra=self._extra("keeper_died"),
-            )
+            self.log.warning("keeper_died", "The watchdog process has died; starting another")
         configuration = self._configuration()
-        self._told_until = time.monotonic() + self._interval
+        self._compare_at = time.monotonic() + self._interval
         command = [sys.executable, "-P", str(Path(watchdog_process.__file__))]
         shared_file = self._ending.shared_file if self._ending else None
         try:
@@ -147,7 +139,7 @@ class Watchdog:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[self._file.fileno(), *([] if shared_file is None else [shared_file])],
-                # Signals meant for the worker must not reach it, or leases would end with the first of them.
+                # Signals meant for the worker must not reach it, or leases would expire during a drain.
                 start_new_session=True,
             )
             assert self._process.stdin is not None  # noqa: S101 - a pipe was asked for
@@ -156,17 +148,11 @@ class Watchdog:
             # Later writes must not block, even if the watchdog is slow to read.
             os.set_blocking(self._process.stdin.fileno(), False)
         except OSError:
-            log_safely(
-                logger,
-                logging.WARNING,
-                "The watchdog process cannot be started",
-                exc_info=True,
-                extra=self._extra("keeper_failed"),
-            )
+            self.log.warning("keeper_failed", "The watchdog process cannot be started", exc_info=True)
 
-    def _tell(self) -> None:
+    def _send_params(self) -> None:
         params = self._storable_params()
-        if params == self._told:
+        if params == self._sent_params:
             return
         assert self._process is not None  # noqa: S101 - it runs
         assert self._process.stdin is not None  # noqa: S101 - a pipe was asked for
@@ -176,13 +162,13 @@ class Watchdog:
         except OSError:  # full or closed
             written = 0
         if written == len(line):
-            self._told = params
+            self._sent_params = params
         else:
-            # It does not read, or has half a line now: the next look starts another, with these.
+            # It does not read, or it has half a line now. The next call starts another with these parameters.
             self._process.kill()
 
     def stop(self) -> None:
-        """End the process; it notices that its input has closed."""
+        """End the process by closing its input."""
         self._close_process()
         self._table.close()
         self._file.close()
@@ -208,15 +194,15 @@ class Watchdog:
         }
 
     def _configuration(self) -> dict[str, Any]:
-        # Passed through the pipe, because the password must not be in the list of processes.
-        self._told = self._storable_params()
+        # Passed through the pipe, because the password must not appear in the list of processes.
+        self._sent_params = self._storable_params()
         return {
             "path": sys.path,
             "worker": os.getpid(),
             "table": self._file.fileno(),
             "rows": self._rows,
             "interval": self._interval,
-            "params": self._told,
+            "params": self._sent_params,
             "settings": self._session_settings,
             "deadline": self._deadline_seconds,
             "sql": load("heartbeat_leases"),
@@ -224,9 +210,6 @@ class Watchdog:
             "ending": self._ending and self._ending._asdict(),
             "worker_id": self._worker_id,
         }
-
-    def _extra(self, event: str) -> dict[str, str]:
-        return {"event": event, "worker_id": self._worker_id}
 
 
 def _line(value: Any) -> bytes:

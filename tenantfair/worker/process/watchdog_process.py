@@ -1,14 +1,14 @@
 """Watchdog process: renews leases while a task holds the GIL. Runs as a script.
 
-Reads one line of JSON from its input, then looks at the shared table once per heartbeat interval. Further
-lines are connection parameters, for the next connection. It renews only when the worker's last renewal is
-more than one and a half intervals old and the worker has used CPU time since the last look. It connects when
-that first happens, and ends when its input closes or its parent is another process.
+It reads its configuration as one line of JSON, then checks the shared table once per heartbeat interval.
+Further lines are parameters for the next connection. It renews only if the worker's last renewal is more than
+one and a half intervals old and the worker has used CPU time since the last check. It connects when that
+first happens, and exits when its input closes or its parent process changes.
 
 Renewals are fenced by run id and claim token: a stale or half written row of the table renews nothing.
 
-Where the worker owns its process, this also ends it when it stays frozen a grace past a task's time limit or
-cancellation. Only then is Django set up here, to record the outcomes that the worker no longer can.
+If the worker owns its process, the watchdog also ends it when it is still frozen `STOP_GRACE` after a task's
+time limit or cancellation. Only then is Django set up here, to record the outcomes in the worker's place.
 A worker has a watchdog for each database. The one that ends it tells the others; each records its own runs.
 """
 
@@ -35,9 +35,10 @@ DEADLINE_AT = ROW.size - TIME.size
 # Makes a frozen worker replace its process: a signal that hardly any program uses. Windows has no watchdog.
 REPLACE_SIGNAL = getattr(signal, "SIGVTALRM", signal.SIGTERM)
 
+# After how many heartbeat intervals without a renewal the watchdog renews.
 _SILENCE = 1.5
-_LOOK_SECONDS = 0.5
-_FROZEN_LOOKS = 3
+_CHECK_SECONDS = 0.5
+_FROZEN_CHECKS = 3
 _SIGNAL_SECONDS = 0.001
 _REPLACE_SECONDS = 10.0
 
@@ -55,40 +56,42 @@ def row_start(row: int) -> int:
 
 
 def main() -> None:
-    """Keep the leases of the worker that the configuration names, as long as it lives."""
+    """Read the configuration, and watch the worker for as long as it lives."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     lines = _Lines(sys.stdin.fileno())
-    while lines.open and not lines.found:
+    while lines.open and not lines.pending:
         lines.read()
-    if lines.found:
-        _Watch(json.loads(lines.found.pop(0)), lines).run()
+    if lines.pending:
+        _Watch(json.loads(lines.pending.pop(0)), lines).run()
 
 
 class _Lines:
-    """What comes from the worker, unbuffered, so that waiting for input sees all there is."""
+    """Reads the worker's lines without a buffer, so that `select()` sees all unread input."""
 
-    def __init__(self, number: int) -> None:
-        self.number = number
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
         self.open = True
-        self.found: list[bytes] = []
+        self.pending: list[bytes] = []
         self._rest = b""
 
     def read(self) -> None:
-        """Wait for something and take it, or note that the worker has closed its end."""
-        received = os.read(self.number, 65_536)
+        """Wait for input and read it, or record that the worker has closed its end."""
+        received = os.read(self._descriptor, 65_536)
         self.open = bool(received)
         *lines, self._rest = (self._rest + received).split(b"\n")
-        self.found += lines
+        self.pending += lines
 
     def wait(self, seconds: float) -> bool:
-        """Take what comes within `seconds`, and return whether the worker's end is still open."""
-        if select.select([self.number], [], [], seconds)[0]:
+        """Read what arrives within `seconds`, and return whether the worker's end is still open."""
+        if select.select([self._descriptor], [], [], seconds)[0]:
             self.read()
         return self.open
 
 
 class _Watch:
+    """Renews the leases of one worker while it is frozen, and ends it if a task is overdue."""
+
     def __init__(self, configuration: dict[str, Any], lines: _Lines) -> None:
         self._lines = lines
         self._worker: int = configuration["worker"]
@@ -101,7 +104,7 @@ class _Watch:
         self._ending: dict[str, Any] = configuration["ending"] or {}
         self._worker_id: str = configuration["worker_id"]
         self._alive_at = 0.0
-        self._silent_looks = 0
+        self._silent_checks = 0
         # When this process first saw that a claim token is lost, and that the supervisor is gone.
         self._lost_at: dict[UUID, float] = {}
         self._orphaned_at = math.inf
@@ -109,7 +112,7 @@ class _Watch:
         self._table = mmap.mmap(configuration["table"], size, access=mmap.ACCESS_READ)
         self._connection: Any = None
         self._failing = False
-        # What the worker can import, so can this.
+        # Import from the same path as the worker.
         sys.path[:] = configuration["path"]
 
     def run(self) -> None:
@@ -125,9 +128,9 @@ class _Watch:
         used = cpu_time(self._worker)
         due = time.monotonic() + self._interval
         while os.getppid() == self._worker:
-            while self._lines.found:
-                self._params = json.loads(self._lines.found.pop(0))
-            pause = min(max(0.0, due - time.monotonic()), _LOOK_SECONDS if self._ending else math.inf)
+            while self._lines.pending:
+                self._params = json.loads(self._lines.pending.pop(0))
+            pause = min(max(0.0, due - time.monotonic()), _CHECK_SECONDS if self._ending else math.inf)
             if not self._lines.wait(pause):
                 return
             if self._ending and self._must_end():
@@ -140,17 +143,17 @@ class _Watch:
                 self._query(self._sql)
 
     def _must_end(self) -> bool:
-        """Return whether the worker is frozen, and one of its tasks should have stopped a grace ago."""
+        """Return whether the worker is frozen, and one of its tasks is past its grace period."""
         now, grace = time.monotonic(), float(self._ending["grace"])
         before, self._alive_at = self._alive_at, self._time(ALIVE_AT)
-        # Counted in looks, not by the clock: after a pause of the whole container both processes wake up.
-        self._silent_looks = self._silent_looks + 1 if self._alive_at == before else 0
-        if self._silent_looks < _FROZEN_LOOKS or is_stopped(self._worker):
+        # Count checks and not time: if the whole container was paused, the worker is not frozen.
+        self._silent_checks = self._silent_checks + 1 if self._alive_at == before else 0
+        if self._silent_checks < _FROZEN_CHECKS or is_stopped(self._worker):
             self._lost_at.clear()
             return False
         running = [row for row in self._rows() if row.deadline]
-        if (found := self._query(self._held_sql)) is not None:
-            for token in {row.token for row in running} - {token for (token,) in found}:
+        if (held := self._query(self._held_sql)) is not None:
+            for token in {row.token for row in running} - {token for (token,) in held}:
                 self._lost_at.setdefault(token, now)
         if self._ending["supervisor"] is not None and not exists(self._ending["supervisor"]):
             self._orphaned_at = min(self._orphaned_at, now)
@@ -166,7 +169,7 @@ class _Watch:
         self._query(self._sql)
         if self._time(ALIVE_AT) != self._alive_at:
             return  # it runs again, and stops its tasks by itself
-        self._say("a task holds the GIL past a time limit or a cancellation; ending the process")
+        self._print("a task holds the GIL past a time limit or a cancellation; ending the process")
         if self._ending["shared_file"] is not None:
             os.write(self._ending["shared_file"], b".")
         if self._ending["supervisor"] is None:
@@ -198,7 +201,7 @@ class _Watch:
             django.setup()
             from tenantfair.worker.process.frozen import settle  # noqa: PLC0415
         except Exception as error:  # the host's settings and apps may raise anything
-            self._say(f"Django cannot be set up, so runs go on when their leases end: {error!r}")
+            self._print(f"Django cannot be set up, so runs go on when their leases end: {error!r}")
             return None
         return settle
 
@@ -231,7 +234,7 @@ class _Watch:
                 pass
         except psycopg.Error as error:
             if not self._failing:
-                self._say(str(error))
+                self._print(str(error))
             self._failing = True
             if self._connection is not None:
                 self._connection.close()
@@ -250,13 +253,13 @@ class _Watch:
     def _time(self, offset: int) -> float:
         return float(TIME.unpack_from(self._table, offset)[0])
 
-    def _say(self, message: str) -> None:
+    def _print(self, message: str) -> None:
         with suppress(OSError):
             print(f"tenantfair watchdog of worker {self._worker}: {message}", file=sys.stderr, flush=True)  # noqa: T201
 
 
 def cpu_time(pid: int) -> str:
-    """Return the CPU time that a process has used, in whatever form the system tells it."""
+    """Return the CPU time that a process has used, in the system's own format."""
     return _status(pid, slice(11, 13), "time")
 
 

@@ -1,0 +1,87 @@
+"""Formats what the commands print: JSON, tables, and the scheduling options that are in use."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from datetime import datetime, timedelta
+from typing import Any, Final
+from uuid import UUID
+
+from tenantfair.core.display import is_visible, printable, quoted, scope_label, width
+from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
+from tenantfair.policy.options import SCHEDULING, Option
+
+OPTION_HEADER: Final = tuple(option.name.upper() for option in SCHEDULING)
+
+
+def as_json(value: Any) -> str:
+    """Return `value` as indented JSON text, with invisible characters as JSON escapes."""
+    text = json.dumps(value, indent=2, ensure_ascii=False)
+    return "".join(char if char == "\n" or is_visible(char) else json.dumps(char)[1:-1] for char in text)
+
+
+def json_value(value: object) -> object:
+    """Return a time or an id as text, a duration in seconds, and anything else as it is."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, datetime):
+        return value.isoformat()
+    return str(value) if isinstance(value, UUID) else value
+
+
+def json_fields(record: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass as JSON values."""
+    return {name: json_value(value) for name, value in asdict(record).items()}
+
+
+def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
+    """Return aligned columns, the first to the left and the others to the right; None prints as a dash."""
+    cells = [header, *(["-" if value is None else printable(str(value)) for value in row] for row in rows)]
+    widths = [max(map(width, column)) for column in zip(*cells, strict=True)]
+    lines = []
+    for line in cells:
+        gaps = [" " * (most - width(cell)) for cell, most in zip(line, widths, strict=True)]
+        right = (gap + cell for gap, cell in zip(gaps[1:], line[1:], strict=True))
+        lines.append("  ".join([line[0] + gaps[0], *right]).rstrip())
+    return "\n".join(lines)
+
+
+def counted(number: int, noun: str = "run") -> str:
+    """Return a number with its noun, such as "1,200 runs"."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def option_cells(options: TenantOptions | Inspection) -> list[object]:
+    """Return the cells under `OPTION_HEADER`; None for an option that is not set."""
+    return [_option_cell(option, getattr(options, option.name)) for option in SCHEDULING]
+
+
+def _option_cell(option: Option, value: Any) -> object:
+    if value == option.default:
+        return None
+    if option.kind == "switch":
+        return "yes"
+    return scope_label(value) if option.kind == "tenant" else value
+
+
+def table_of_used(header: Sequence[str], rows: Sequence[Sequence[object]], *, always: int) -> str:
+    """Return a table of the first `always` columns, and of the others in which some row has a value."""
+    used = [i for i in range(len(header)) if i < always or any(row[i] is not None for row in rows)]
+    return as_table([header[i] for i in used], [[row[i] for i in used] for row in rows])
+
+
+def domain_lines(default: DefaultPolicy) -> list[str]:
+    """Return a line for each option of the whole domain that is in use."""
+    caps = ", ".join(f"{quoted(queue)} {cap}" for queue, cap in sorted(default.queue_caps.items()))
+    lines = [
+        (default.paused, "the domain is paused: nothing starts"),
+        (default.paused_queues, f"paused queues: {', '.join(map(quoted, default.paused_queues))}"),
+        (default.share == "slots", "share: slots"),
+        (default.rate, f"default rate: {default.rate}"),
+        (default.burst, f"default burst: {default.burst}"),
+        (default.lease_recovery == "manual", "lease recovery: manual"),
+        (caps, f"queue caps: {caps}"),
+    ]
+    return [line for is_used, line in lines if is_used]

@@ -1,0 +1,105 @@
+"""Runs a worker as the main job of its process, and ends or replaces the process afterwards."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Callable
+from typing import Final
+
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
+from tenantfair.worker.process.exit import (
+    Replacer,
+    abort_if_frozen,
+    cancel_abort,
+    exit_now,
+    limit_exit,
+    take_over,
+)
+from tenantfair.worker.process.supervisor import SupervisorLink
+
+_SWITCH_SECONDS: Final = 0.001
+
+
+class WorkerProcess:
+    """The process in which `tenantfair_worker` runs a worker.
+
+    A supervisor's child is replaced by the supervisor. A process that was started for the command replaces
+    itself. A process that calls the command with `call_command()` is never replaced.
+    """
+
+    def __init__(self) -> None:
+        self.link = SupervisorLink.inherited()
+        self._replacer: Replacer | None = None
+        self._worker: Worker | None = None
+
+    @property
+    def is_replaceable(self) -> bool:
+        """Whether the process may be ended in order to stop a task."""
+        return self.link is not None or self._replacer is not None
+
+    @property
+    def was_stopped(self) -> bool:
+        """Whether the worker has drained with a deadline, as it does after a signal."""
+        return self._worker is not None and self._worker.drain_deadline is not None
+
+    @property
+    def exit_deadline(self) -> float:
+        """When the process must be gone: at the end of the drain, or else a drain timeout from now."""
+        if (worker := self._worker) is None:
+            return time.monotonic()
+        return worker.drain_deadline or time.monotonic() + worker.config.drain_timeout
+
+    def allow_replacing(self, max_tasks: int | None) -> int | None:
+        """Let the process replace itself, and return what its predecessors have left of `max_tasks`."""
+        tasks_left = take_over(max_tasks)
+        self._replacer = Replacer()
+        self._replacer.when_frozen(self._end_frozen)
+        return tasks_left
+
+    def run(self, worker: Worker) -> int:
+        """Run `worker` and return its exit code."""
+        # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
+        sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
+        self._worker = worker
+        worker.on_drain = lambda: abort_if_frozen(worker.config.drain_timeout)
+        if self.link is not None:
+            self.link.attach(worker)
+        try:
+            return worker.run()
+        finally:
+            if self.was_stopped:
+                cancel_abort()
+            if self.link is not None:
+                self.link.report(worker)
+
+    def leave(self, code: int, write_error: Callable[[str], object]) -> None:
+        """Replace or end the process after its worker has returned `code`. Return if it may exit normally."""
+        if (worker := self._worker) is not None and code in (EXIT_DRAINED, EXIT_UNDRAINED):
+            if self._replacer is not None and worker.wants_successor and worker.tasks_left != 0:
+                if code == EXIT_DRAINED:
+                    self._replacer.replace_after_hooks(self.exit_deadline, worker.tasks_left)
+                self._replacer.replace(worker.tasks_left)
+            if worker.has_cut_off:
+                exit_now(EXIT_DRAINED, self.link.kill_group_if_orphaned if self.link else None)
+        if code == EXIT_DRAINED:
+            return
+        # Tasks still run in threads that nothing can end. A normal exit would wait for them, or crash.
+        if code == EXIT_FORCED:
+            message = "Forced to stop; running tasks were cut off."
+        else:
+            message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
+        exit_now(code, lambda: write_error(message))
+
+    def limit_exit(self, code: int) -> None:
+        """Keep what tasks have left behind from delaying a normal exit past `exit_deadline`."""
+        if self._worker is not None:
+            limit_exit(code, self.exit_deadline)
+
+    def _end_frozen(self) -> None:
+        """End all tasks at the watchdog's signal. The watchdog then records their outcomes."""
+        worker = self._worker
+        if self._replacer is None or worker is None or worker.is_asked_to_stop or worker.tasks_left == 0:
+            os._exit(EXIT_UNDRAINED)
+        self._replacer.replace_now(worker.tasks_left)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import pytest
+from django.contrib import admin
 from django.db.models.functions import Now
 from django.test import Client
-from django.urls import resolve, reverse
+from django.urls import resolve
 
 from tenantfair.admin.base import counts
+from tenantfair.admin.base.databases import admin_url
 from tenantfair.admin.base.links import runs_query
 from tenantfair.admin.base.mixins import MAX_CHOSEN
 from tenantfair.admin.runs import actions, listing
@@ -30,7 +32,7 @@ def operator():
 
 
 def url(action, **filters):
-    return f"{reverse(f'admin:tenantfair_run_{action}_matching')}?{runs_query(**filters)}"
+    return admin_url(admin.site, f"tenantfair_run_{action}_matching", query=runs_query(**filters))
 
 
 def states(*runs):

@@ -12,16 +12,17 @@ from uuid import UUID
 WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
 Preference = Literal["ready", "expired"]
 
-_UNSHOWN = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors"})
+_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors"})
 
 
 class Lease(NamedTuple):
     """A worker's right to execute one run until the lease expires, with the data needed to start it.
 
-    Every write by the holder names `run_id` and `claim_token`; `checkpoint_seq` joins them where saved
-    state moves. `attempt` counts starts since the last recorded outcome, this one included.
+    Every write under the lease must match `run_id` and `claim_token`, and a write of the saved state must
+    also match `checkpoint_seq`. `attempt` counts the starts since the last outcome, including this one.
 
-    A named tuple, because a claim makes one for each run: making a frozen dataclass takes ten times as long.
+    Each field but `database` is read from the column of that name in the engine's statement. It is a named
+    tuple because a claim creates one for each run, and a frozen dataclass takes ten times as long to create.
     """
 
     run_id: UUID
@@ -48,7 +49,7 @@ class Lease(NamedTuple):
     eligible_at: datetime
     priority: int = 0
     trace_context: str | None = None
-    # Where it was claimed, if there are several databases. During a move, the tenant's may be another.
+    # The alias of the claim, if there are several databases. During a move it may differ from the tenant's.
     database: str | None = None
 
     @property
@@ -58,9 +59,9 @@ class Lease(NamedTuple):
         return max(0.0, self.claimed_at.timestamp() - max(self.eligible_at, self.enqueued_at).timestamp())
 
     def __repr__(self) -> str:
-        """Neither the token nor a payload, which would end up in logs."""
-        shown = (f"{name}={value!r}" for name, value in self._asdict().items() if name not in _UNSHOWN)
-        return f"Lease({', '.join(shown)})"
+        """Omit the token and the payloads, which must not reach a log."""
+        fields = (f"{name}={value!r}" for name, value in self._asdict().items() if name not in _SECRET)
+        return f"Lease({', '.join(fields)})"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -108,7 +109,7 @@ class Call:
 class ClaimBatch:
     """The outcomes of one claim call in the order they were granted.
 
-    `earlier` are the calls before it, where `claim_due(until=...)` made several; they were granted nothing.
+    `earlier` lists the preceding calls of a `claim_due(until=...)`, which granted nothing.
     """
 
     leases: Sequence[Lease]
@@ -125,14 +126,14 @@ class Plan(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The rows of a claim statement as the driver hands them over, JSON as text, and their columns' names."""
+    """The column names and the rows of a claim statement. JSON values are still text."""
 
     columns: Sequence[str]
     rows: Sequence[tuple[Any, ...]]
 
 
 class Engine(Protocol):
-    """A way of choosing what to claim. Engines know nothing of each other."""
+    """A way of choosing which runs to claim."""
 
     name: str
 
@@ -144,10 +145,10 @@ class Engine(Protocol):
         now: datetime | None = None,
         until: tuple[int, int] | None = None,
     ) -> Plan:
-        """Return the statement that claims up to `demand` runs; `now` None is the database's clock.
+        """Return the statement that claims up to `demand` runs; `now=None` is the database's clock.
 
         `until` is the argument of `claim_due`, which repeats the statement itself.
         """
 
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
-        """Turn the rows of one call into a batch; `ClaimUnavailable` when they hold an error row."""
+        """Turn the rows of one call into a batch. Raises `ClaimUnavailable` for an error row."""

@@ -18,13 +18,11 @@ T = TypeVar("T")
 
 # PostgreSQL's JSON text has no surrounding white space, so `json.loads` need not strip any.
 _read: Final = json.JSONDecoder().raw_decode
-_LEASE_COLUMNS: Final = [
-    "claim_attempt" if name == "attempt" else name for name in Lease._fields if name != "database"
-]
-_ORDER: Final = ("visit_ordinal", "outcome_ordinal")
-_POISONED: Final = [each.name for each in fields(Poisoned)]
-# Indexes of a lease's JSON fields. `args` comes first, because an unreadable later column clears it.
-_JSON_PLACES: Final = [
+_LEASE_COLUMNS: Final = [name for name in Lease._fields if name != "database"]
+_POISONED_COLUMNS: Final = [field.name for field in fields(Poisoned)]
+_ORDER_COLUMNS: Final = ("visit_ordinal", "outcome_ordinal")
+# `args` comes first, because an unreadable later field clears it.
+_JSON_INDEXES: Final = [
     Lease._fields.index(name) for name in ("args", "kwargs", "state", "signals", "errors", "worker_ids")
 ]
 _ARGS: Final = Lease._fields.index("args")
@@ -52,13 +50,13 @@ def another_shape(what: str) -> SchemaMismatch:
 
 
 def rows_of_kind(answer: Answer, kind: str) -> list[dict[str, Any]]:
-    """Return the rows of one kind by the names of their columns; for kinds of which there are few."""
-    place = answer.columns.index("row_kind")
-    return [dict(zip(answer.columns, row, strict=True)) for row in answer.rows if row[place] == kind]
+    """Return the rows of one kind as dictionaries. This is too slow for the outcome rows."""
+    index = answer.columns.index("row_kind")
+    return [dict(zip(answer.columns, row, strict=True)) for row in answer.rows if row[index] == kind]
 
 
 def refuse_error_row(answer: Answer) -> None:
-    """Raise `ClaimUnavailable` when the call was refused; such a call has returned just that row."""
+    """Raise `ClaimUnavailable` if the call was refused. Its only row is then an error row."""
     for row in rows_of_kind(answer, "error"):
         phase = "policy_cursor" if row["disposition"] == "policy_cursor" else None
         raise ClaimUnavailable(row["error_reason"], phase)
@@ -70,7 +68,7 @@ def was_contended(answer: Answer) -> bool:
 
 
 def without_zones(rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Return the rows with times as Django hands them out without USE_TZ: naive, in the session's zone."""
+    """Return the rows with naive times in the session's zone, as Django does without USE_TZ."""
     return [tuple(v.replace(tzinfo=None) if isinstance(v, datetime) else v for v in row) for row in rows]
 
 
@@ -85,7 +83,7 @@ def decode_outcomes(answer: Answer) -> tuple[list[Lease], list[Poisoned]]:
     return (
         [_lease(lease(row)) for row in outcomes if row[token] is not None],
         [
-            Poisoned(**dict(zip(_POISONED, poisoned(row), strict=True)))
+            Poisoned(**dict(zip(_POISONED_COLUMNS, poisoned(row), strict=True)))
             for row in outcomes
             if row[token] is None
         ],
@@ -99,11 +97,12 @@ _Reader = Callable[[tuple[Any, ...]], tuple[Any, ...]]
 @lru_cache(maxsize=8)
 def _readers(columns: tuple[str, ...]) -> tuple[int, _Reader, _Reader, _Reader]:
     """Return the index of the token, and getters for a row's order, its lease and its poisoned run."""
-    places = {name: place for place, name in enumerate(columns)}
+    indexes = {name: index for index, name in enumerate(columns)}
     order, lease, poisoned = (
-        itemgetter(*(places[name] for name in names)) for names in (_ORDER, _LEASE_COLUMNS, _POISONED)
+        itemgetter(*(indexes[name] for name in names))
+        for names in (_ORDER_COLUMNS, _LEASE_COLUMNS, _POISONED_COLUMNS)
     )
-    return places["claim_token"], order, lease, poisoned
+    return indexes["claim_token"], order, lease, poisoned
 
 
 def _lease(columns: Sequence[Any]) -> Lease:
@@ -112,18 +111,18 @@ def _lease(columns: Sequence[Any]) -> Lease:
     Raw SQL can store JSON that Python cannot read, such as a number of 5,000 digits. The claim is already
     committed, so such a run gets arguments that fit no task. It then fails without affecting the batch.
     """
-    values = [*columns, None]  # `database` is no column
-    for place in _JSON_PLACES:
-        text = values[place]
+    values = [*columns, None]  # `database` is not a column
+    for index in _JSON_INDEXES:
+        text = values[index]
         # Most of them are empty.
         if text == "[]":
-            values[place] = []
+            values[index] = []
         elif text == "{}":
-            values[place] = {}
+            values[index] = {}
         elif text is not None:
             try:
-                values[place], _ = _read(text)
+                values[index], _ = _read(text)
             except (ValueError, RecursionError):
-                values[place] = []
+                values[index] = []
                 values[_ARGS] = None
     return Lease._make(values)

@@ -22,7 +22,7 @@ _attempt = attrgetter("attempt")
 
 
 class Summary(TypedDict):
-    """The arguments of `claim_observed` that say what a call did."""
+    """The arguments of `claim_observed` that describe a call's results."""
 
     inspections: int
     outcomes: Counter[str]
@@ -47,7 +47,7 @@ def _without_outcomes(call: Call) -> Summary:
 
 
 class Observation:
-    """Sends `claim_observed` when its block ends, whatever ends it; errors pass through.
+    """Sends `claim_observed` when its block ends, even by an exception, which it does not catch.
 
     `summary` is None until the call has succeeded.
     """

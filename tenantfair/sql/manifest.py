@@ -2,6 +2,8 @@
 
 Migrations, the schema check, the doctor, the certificate and the tests all read this list, so none of them
 can work on a superseded function. Files that only create or alter tables are named by their migration alone.
+
+Released migrations read their own entry, `DROPPED` and `functions_of()`. A new migration only adds an entry.
 """
 
 from __future__ import annotations
@@ -59,9 +61,10 @@ INSTALLED_BY: Final = {
         "tenantfair_expired_before.v1",
         "tenantfair_hold.v1",
     ),
+    "0011_claimed_run": ("tenantfair_claimed_run.v1",),
 }
 
-# Files whose functions a later migration drops without a successor.
+# The files whose functions 0006 drops. Its reverse installs them again, so this list never changes either.
 DROPPED: Final = (
     "tenantfair_dormant.v1",
     "tenantfair_skim.v1",
@@ -110,7 +113,7 @@ def current_files() -> list[str]:
 def functions_of(file: str) -> dict[str, Function]:
     """Return the functions that one file defines, by name."""
     return {
-        found["name"]: Function(file, found[0], found["body"]) for found in _DEFINITION.finditer(load(file))
+        match["name"]: Function(file, match[0], match["body"]) for match in _DEFINITION.finditer(load(file))
     }
 
 

@@ -30,7 +30,7 @@ from typing import Any, Final
 from django.db import connections
 
 from tenantfair import databases, schema
-from tenantfair.claim.queues import validate_queues, validate_reserve
+from tenantfair.claim.claiming import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.telemetry.logs import log_safely

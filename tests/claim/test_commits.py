@@ -7,22 +7,23 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from django.db import OperationalError, connection, connections, transaction
+from django.db import OperationalError, connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import runs
 from tenantfair.claim import ClaimBatch, claim_due
-from tenantfair.claim.durability import confirmed
+from tenantfair.claim.claiming import confirmed
 from tenantfair.conf import get_settings
+from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
-from tenantfair.sql import load
+from tenantfair.sql import statement
 from tests.support.db.rows import LOCKED_HERE, in_background, result, sessions
 from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-CONFIRMS = load("confirm_claim").splitlines()[0]
+CONFIRMS = statement("confirm_claim")
 DOOR = "8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint"
 WAITS_AT_THE_DOOR = f"SELECT true FROM pg_locks WHERE locktype = 'advisory' AND NOT granted AND {LOCKED_HERE}"
 
@@ -226,11 +227,11 @@ def test_leases_whose_wait_for_the_disk_failed_are_handed_to_nobody() -> None:
 def test_a_claim_is_confirmed_only_while_the_database_has_it() -> None:
     run_in("queued", tenant_id=None)
     batch = claim_due(1)
-    assert len(confirmed(connections["default"], batch).leases) == 1
+    assert len(confirmed(Database("default"), batch).leases) == 1
 
     Run.objects.update(claim_token=uuid.uuid4())
 
-    assert confirmed(connections["default"], batch).leases == []
+    assert confirmed(Database("default"), batch).leases == []
 
 
 def test_the_confirmation_locks_a_row_so_that_its_commit_has_to_wait() -> None:
@@ -239,7 +240,7 @@ def test_the_confirmation_locks_a_row_so_that_its_commit_has_to_wait() -> None:
     batch = claim_due(1)
 
     with transaction.atomic(), connection.cursor() as cursor:
-        confirmed(connections["default"], batch)
+        confirmed(Database("default"), batch)
         cursor.execute("SELECT pg_current_xact_id_if_assigned()")
         assert cursor.fetchone()[0] is not None
 

@@ -8,8 +8,7 @@ import pytest
 from django.db import connection, transaction
 
 from tenantfair.claim import Engine, claim_due, get_engine
-from tenantfair.claim.legacy import Legacy
-from tenantfair.claim.tenant_fair import TenantFair
+from tenantfair.claim.engines import Legacy, TenantFair
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.sql import load
 from tests.support.claims import LEASE, MAX_ATTEMPTS, NOW, ClaimDomain, at, open_claim_domain

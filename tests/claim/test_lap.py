@@ -9,7 +9,7 @@ import pytest
 from django.db import transaction
 
 from tenantfair.claim import ClaimBatch, claim_due
-from tenantfair.claim.legacy import Legacy
+from tenantfair.claim.engines import Legacy
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Policy, Run, Schedule
 from tests.support.claims import claims_observed
@@ -24,7 +24,7 @@ CALLS = 32
 @pytest.fixture(autouse=True)
 def no_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     policy_in_force()
-    monkeypatch.setattr("tenantfair.claim._LONGEST_WALK", 60)
+    monkeypatch.setattr("tenantfair.claim.claiming._LONGEST_WALK", 60)
 
 
 def idle(scopes: int) -> None:
@@ -93,7 +93,7 @@ def test_the_calls_end_when_no_tenant_is_left() -> None:
 
 def test_the_calls_end_when_their_time_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
     idle(3 * BUDGET)
-    monkeypatch.setattr("tenantfair.claim._LONGEST_WALK", 0)
+    monkeypatch.setattr("tenantfair.claim.claiming._LONGEST_WALK", 0)
 
     assert inspections(go_on()) == [BUDGET]
 

@@ -11,7 +11,7 @@ from django.db import connection
 
 from tenantfair.claim import Lease, Poisoned, claim_due
 from tenantfair.claim.base import Answer
-from tenantfair.claim.tenant_fair import TenantFair
+from tenantfair.claim.engines import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch, TenantFairError
 from tenantfair.models import Run
 from tenantfair.sql import load
@@ -293,7 +293,7 @@ def test_function_without_a_column_that_is_read_is_another_version(
     domain: ClaimDomain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = load("claim").replace("claimed.eligible_at", "claimed.no_such_column")
-    monkeypatch.setattr("tenantfair.claim.tenant_fair.load", lambda name: text)
+    monkeypatch.setattr("tenantfair.claim.engines.load", lambda name: text)
 
     with pytest.raises(SchemaMismatch, match="no_such_column"):
         claim_due(1)

@@ -8,8 +8,7 @@ import pytest
 
 from tenantfair import runs
 from tenantfair.claim import Engine
-from tenantfair.claim.legacy import Legacy
-from tenantfair.claim.tenant_fair import TenantFair
+from tenantfair.claim.engines import Legacy, TenantFair
 from tenantfair.models import Run
 from tests.support.db.rows import assert_exact, sessions
 from tests.support.factories import claim, policy_in_force, run_in

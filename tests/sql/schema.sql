@@ -421,6 +421,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 df3e57f82cb82a62396ee1cc276ed181
 
+-- FUNCTION tenantfair_claimed_run(p_run_id uuid)
+--     RETURNS tenantfair_run
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, STRICT, SECURITY INVOKER
+--     SET enable_seqscan=off
+--     body md5 bd7759a1d28b2fd1eb34d61d30398924
+
 -- FUNCTION tenantfair_cutoff(p_recovery text, p_expired_before timestamp with time zone)
 --     RETURNS timestamp with time zone
 --     sql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER

@@ -13,7 +13,7 @@ from django.db import OperationalError
 from tenantfair import claim, metrics
 from tenantfair.claim import due_work_exists
 from tenantfair.claim.base import Answer, ClaimBatch
-from tenantfair.claim.tenant_fair import TenantFair
+from tenantfair.claim.engines import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
 from tenantfair.worker.calls import Calls

@@ -1,9 +1,9 @@
--- One claim with the domain's lease and attempts, by the database's clock. The fallbacks let the function itself
--- report a missing policy row.
+-- Claims with the domain's lease time and attempts. If the policy row is missing, the fallback values let the function
+-- report that.
 --
--- `own` says that the transaction is the claim's alone. Its commit then does not wait for the disk if `unflushed` is
--- set, if nothing was granted, or if another claim was under way, because the claims behind it would wait too.
--- `contended` reports the last case, so that the caller waits before a run starts (claim/durability.py).
+-- `own` says that the claim has the transaction to itself. Its commit then does not wait for the disk if `unflushed` is
+-- set, if nothing was granted, or if another claim held the lock, because the claims behind it would wait too.
+-- `contended` reports the last case, and `claim_due()` then waits for the disk before a run starts.
 
 SELECT
     claimed.row_kind,
@@ -11,33 +11,33 @@ SELECT
     claimed.disposition,
     claimed.visit_ordinal,
     claimed.outcome_ordinal,
-    -- a lease, or a poisoned run
-    claimed.run_id,
-    claimed.tenant_id,
-    claimed.task_path,
-    claimed.args::text AS args,
-    claimed.kwargs::text AS kwargs,
-    claimed.state::text AS state,
-    claimed.signals::text AS signals,
-    claimed.checkpoint_seq,
-    claimed.failures,
-    claimed.retry_limit,
-    claimed.abandons,
-    claimed.queue_name,
-    claimed.backend,
-    claimed.enqueued_at,
-    claimed.started_at,
-    claimed.errors::text AS errors,
-    claimed.worker_ids::text AS worker_ids,
-    claimed.claim_token,
-    claimed.claimed_at,
-    claimed.claim_attempt,
-    claimed.poisoned_at,
-    claimed.poison_reason,
     claimed.work_class,
     claimed.eligible_at,
-    extras.priority,
-    extras.trace_context,
+    -- The fields of a lease or a poisoned run. Any column of the run can be named here, and in legacy_claim.
+    (run).run_id,
+    (run).claim_token,
+    (run).claimed_at,
+    (run).claim_attempts AS attempt,
+    (run).checkpoint_seq,
+    (run).tenant_id,
+    (run).task_path,
+    (run).args::text AS args,
+    (run).kwargs::text AS kwargs,
+    (run).state::text AS state,
+    (run).pending_signals::text AS signals,
+    (run).failures,
+    (run).retry_limit,
+    (run).claim_abandons AS abandons,
+    (run).queue_name,
+    (run).backend,
+    (run).enqueued_at,
+    (run).started_at,
+    (run).errors::text AS errors,
+    (run).worker_ids::text AS worker_ids,
+    (run).priority,
+    (run).trace_context,
+    (run).poisoned_at,
+    (run).poison_reason,
     -- the call
     claimed.inspections,
     claimed.outcome_count,
@@ -51,28 +51,31 @@ SELECT
 FROM (
     SELECT
         coalesce(%(now)s::timestamptz, clock_timestamp()) AS now,
-        -- The claim's advisory lock, taken here already if it is free.
+        -- Takes the claim's advisory lock early if it is free.
         %(own)s::boolean AND NOT pg_try_advisory_xact_lock(
             8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint
         ) AS contended,
         (
-            SELECT ARRAY[found.lease_seconds, found.max_attempts]
-            FROM tenantfair_policy AS found
-            -- From the end, where the newest version of the row is.
-            WHERE found.id >= 1
-            ORDER BY found.id DESC
+            SELECT ARRAY[policy.lease_seconds, policy.max_attempts]
+            FROM tenantfair_policy AS policy
+            -- Reads the index backwards, which finds the newest version of the row first.
+            WHERE policy.id >= 1
+            ORDER BY policy.id DESC
             LIMIT 1
         ) AS lease_and_attempts
 ) AS at
-CROSS JOIN LATERAL tenantfair_claim(
+CROSS JOIN LATERAL tenantfair_claim_queues(
     at.now,
     at.now - make_interval(secs => coalesce(at.lease_and_attempts[1], 60)),
     %(demand)s::integer,
     coalesce(at.lease_and_attempts[2], 5),
     %(preference)s::text,
-    %(trace)s::boolean
+    false,
+    %(queues)s::text[],
+    %(reserve)s::integer
 ) AS claimed
-CROSS JOIN LATERAL tenantfair_lease_extras(claimed.run_id) AS extras
+-- In a select list, because a function in FROM fails if a column is added while the claim waits for the table.
+CROSS JOIN LATERAL (SELECT tenantfair_claimed_run(claimed.run_id) AS run) AS stored
 WHERE CASE
     WHEN claimed.row_kind = 'call'
         AND (%(unflushed)s::boolean OR at.contended OR %(own)s::boolean AND claimed.outcome_count = 0)

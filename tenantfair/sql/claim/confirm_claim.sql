@@ -1,7 +1,7 @@
--- Returns a row if one of the leases of a claim is in the database, and so the whole claim.
+-- Returns a row if one of the leases of a claim is in the database, which proves that the whole claim is.
 --
--- The row lock is what makes this statement's commit wait for the disk and for standbys, and with it all commits
--- before: a transaction that writes nothing waits for nothing. FOR KEY SHARE conflicts with none of our own locks.
+-- The row lock is a write, so this statement's commit waits until it and all earlier commits have reached the disk
+-- and the standbys. A transaction that only reads would not wait. FOR KEY SHARE conflicts with none of our own locks.
 SELECT true
 FROM unnest(%(run_ids)s::uuid[], %(tokens)s::uuid[]) AS lease (run_id, claim_token)
 CROSS JOIN LATERAL (

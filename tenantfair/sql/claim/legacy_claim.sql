@@ -1,7 +1,7 @@
 -- The FIFO engine: claims due and expired runs, oldest first, ignoring tenants. It never sets tenant_admitted_at, and
 -- clears it only for a poisoned run. It takes a shared lock on the policy row, so the two engines never claim at
--- once. Returns the columns of an outcome row of tenantfair_claim, or one error row. With `unflushed` the commit does
--- not wait for the disk (decision 0010).
+-- once. Returns one row for each outcome, or one error row. With `unflushed` the commit does not wait for the disk
+-- (decision 0010).
 
 WITH gate AS MATERIALIZED (
     SELECT admission_mode, lease_seconds, lease_recovery, max_attempts
@@ -98,81 +98,49 @@ claimed AS (
     FROM chosen, clock
     WHERE run.id = chosen.id
     RETURNING run.*, chosen.class, chosen.eligible, chosen.ordinal
+),
+refusal AS (
+    SELECT
+        CASE
+            WHEN current_setting('transaction_isolation') <> 'read committed' THEN 'unsupported_isolation'
+            WHEN EXISTS (SELECT FROM gate) THEN 'inactive_engine'
+            WHEN EXISTS (SELECT FROM tenantfair_policy WHERE id = 1) THEN 'lock_contention'
+            ELSE 'malformed_policy'
+        END AS reason
+    WHERE NOT EXISTS (SELECT FROM clock)
 )
 SELECT
-    'error' AS row_kind,
-    CASE
-        WHEN current_setting('transaction_isolation') <> 'read committed' THEN 'unsupported_isolation'
-        WHEN EXISTS (SELECT FROM gate) THEN 'inactive_engine'
-        WHEN EXISTS (SELECT FROM tenantfair_policy WHERE id = 1) THEN 'lock_contention'
-        ELSE 'malformed_policy'
-    END AS error_reason,
-    NULL::uuid AS run_id,
-    NULL::text AS tenant_id,
-    NULL::text AS task_path,
-    NULL::text AS args,
-    NULL::text AS kwargs,
-    NULL::text AS state,
-    NULL::text AS signals,
-    NULL::bigint AS checkpoint_seq,
-    NULL::integer AS failures,
-    NULL::integer AS retry_limit,
-    NULL::integer AS abandons,
-    NULL::text AS queue_name,
-    NULL::text AS backend,
-    NULL::timestamptz AS enqueued_at,
-    NULL::timestamptz AS started_at,
-    NULL::text AS errors,
-    NULL::text AS worker_ids,
-    NULL::uuid AS claim_token,
-    NULL::timestamptz AS claimed_at,
-    NULL::integer AS claim_attempt,
-    NULL::timestamptz AS poisoned_at,
-    NULL::text AS poison_reason,
-    NULL::text AS work_class,
-    NULL::timestamptz AS eligible_at,
-    NULL::smallint AS priority,
-    NULL::text AS trace_context,
-    NULL::integer AS visit_ordinal,
-    NULL::integer AS outcome_ordinal,
-    CASE
-        WHEN current_setting('transaction_isolation') = 'read committed'
-            AND NOT EXISTS (SELECT FROM gate)
-            AND EXISTS (SELECT FROM tenantfair_policy WHERE id = 1)
-        THEN 'policy_cursor'
-    END AS disposition
-WHERE NOT EXISTS (SELECT FROM clock)
-UNION ALL
-SELECT
-    'outcome',
-    NULL,
-    claimed.run_id,
-    claimed.tenant_id,
-    claimed.task_path,
-    claimed.args::text,
-    claimed.kwargs::text,
-    claimed.state::text,
-    claimed.pending_signals::text,
-    claimed.checkpoint_seq,
-    claimed.failures,
-    claimed.retry_limit,
-    claimed.claim_abandons,
-    claimed.queue_name,
-    claimed.backend,
-    claimed.enqueued_at,
-    claimed.started_at,
-    claimed.errors::text,
-    claimed.worker_ids::text,
-    claimed.claim_token,
-    claimed.claimed_at,
-    claimed.claim_attempts,
-    claimed.poisoned_at,
-    claimed.poison_reason,
-    claimed.class,
-    claimed.eligible,
-    claimed.priority,
-    claimed.trace_context,
-    1,
-    claimed.ordinal,
-    NULL
-FROM claimed
+    CASE WHEN refusal.reason IS NULL THEN 'outcome' ELSE 'error' END AS row_kind,
+    refusal.reason AS error_reason,
+    CASE WHEN refusal.reason = 'lock_contention' THEN 'policy_cursor' END AS disposition,
+    1 AS visit_ordinal,
+    run.ordinal AS outcome_ordinal,
+    run.class AS work_class,
+    run.eligible AS eligible_at,
+    -- The fields of a lease or a poisoned run, as in claim.
+    run.run_id,
+    run.claim_token,
+    run.claimed_at,
+    run.claim_attempts AS attempt,
+    run.checkpoint_seq,
+    run.tenant_id,
+    run.task_path,
+    run.args::text AS args,
+    run.kwargs::text AS kwargs,
+    run.state::text AS state,
+    run.pending_signals::text AS signals,
+    run.failures,
+    run.retry_limit,
+    run.claim_abandons AS abandons,
+    run.queue_name,
+    run.backend,
+    run.enqueued_at,
+    run.started_at,
+    run.errors::text AS errors,
+    run.worker_ids::text AS worker_ids,
+    run.priority,
+    run.trace_context,
+    run.poisoned_at,
+    run.poison_reason
+FROM claimed AS run
+FULL JOIN refusal ON false

@@ -1,4 +1,4 @@
--- Nudges the tenants of one stretch of the ring whose wake-up was lost. Returns where to go on, and how many they were.
+-- Nudges the tenants in one part of the ring whose wake-up was lost. Returns where to continue, and how many it nudged.
 WITH found AS MATERIALIZED (
     SELECT * FROM tenantfair_find_lost(statement_timestamp(), %(after)s::bigint, %(limit)s::integer)
 ),

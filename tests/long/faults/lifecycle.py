@@ -18,7 +18,7 @@ RUNS = 5
 # What is slow on a busy machine is the successor's own work, not the return of what the dead one held.
 _PATIENCE_SECONDS = 30.0
 
-_SENT = {"claim sent": b"CROSS JOIN LATERAL tenantfair_claim(", "finish sent": b") AS outcome ("}
+_SENT = {"claim sent": b"CROSS JOIN LATERAL tenantfair_claim_queues(", "finish sent": b") AS outcome ("}
 
 
 class _Victim:

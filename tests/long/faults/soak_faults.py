@@ -139,7 +139,7 @@ class Meddler:
 
     def _lose_reply(self) -> None:
         # A claim, an outcome, an enqueue's commit: what the proxied claimer sends next of the kind.
-        marker = self._chance.choice([b"tenantfair_claim(", b"AS outcome ("])
+        marker = self._chance.choice([b"tenantfair_claim_queues(", b"AS outcome ("])
         self._rules.append(self._proxy.rule(marker, self._chance.choice(["drop reply", "reset"]), times=3))
 
     def _cut(self) -> None:
@@ -212,7 +212,8 @@ class Meddler:
     def _replace_function(self) -> None:
         """Install the claim function again, as a migration does."""
         with self._soak.stage.connect() as connection:
-            row = connection.execute("SELECT pg_get_functiondef('tenantfair_claim'::regproc)").fetchone()
+            query = "SELECT pg_get_functiondef('tenantfair_claim_queues'::regproc)"
+            row = connection.execute(query).fetchone()
             assert row is not None
             connection.execute(row[0])
 

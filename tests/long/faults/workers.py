@@ -35,7 +35,11 @@ _AT_GATE_SQL = """
     FROM pg_stat_activity
     WHERE datname = current_database() AND wait_event_type = 'Lock' AND wait_event = 'advisory'
 """
-_STATEMENTS = {"claim": "tenantfair_claim(", "heartbeat": ") AS lease (run_id", "finish": ") AS outcome ("}
+_STATEMENTS = {
+    "claim": "tenantfair_claim_queues(",
+    "heartbeat": ") AS lease (run_id",
+    "finish": ") AS outcome (",
+}
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from django.db import connections
 
 from example_project.devserver.postgres import PrivateServer
 from tenantfair import claim, policy
-from tenantfair.claim.durability import confirmed
+from tenantfair.claim.claiming import confirmed
 from tenantfair.exceptions import ClaimUnavailable
 from tests.long.processes.stage import until
 from tests.support.db.domains import migrate
@@ -83,11 +83,11 @@ def before_confirming(monkeypatch):
     """Return a function that sets what happens between a claim's commit and its confirmation."""
 
     def install(between):
-        def late(connection, batch):
+        def late(database, batch):
             between()
-            return confirmed(connection, batch)
+            return confirmed(database, batch)
 
-        monkeypatch.setattr(claim, "confirmed", late)
+        monkeypatch.setattr(claim.claiming, "confirmed", late)
 
     return install
 

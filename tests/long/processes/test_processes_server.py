@@ -85,26 +85,23 @@ def test_a_claim_function_that_is_gone_ends_the_worker_with_what_is_missing(stag
     (run_id,) = stage.enqueue("hold", str(gate))
     stage.until_started(run_id)
 
-    stage.query("DROP FUNCTION tenantfair_claim(timestamptz, timestamptz, integer, integer, text, boolean)")
+    stage.query("DROP FUNCTION tenantfair_claim_queues")
     stage.enqueue("quick")
     worker.until_said("drains")
     gate.open()
 
     assert worker.exit_code() == 78
     assert stage.run(run_id)["status"] == "completed"
-    assert "tenantfair_claim" in worker.said().splitlines()[-1]
+    assert "tenantfair_claim_queues" in worker.said().splitlines()[-1]
     assert worker.said().count("A claim failed") == 1
 
 
 def test_a_claim_function_that_is_replaced_by_one_like_it_disturbs_nothing(stage: Stage) -> None:
     stage.start_worker()
     stage.enqueue("quick", count=50)
-    (definition,) = stage.query("SELECT pg_get_functiondef('tenantfair_claim'::regproc) AS sql")
+    (definition,) = stage.query("SELECT pg_get_functiondef('tenantfair_claim_queues'::regproc) AS sql")
 
-    stage.query(
-        "DROP FUNCTION tenantfair_claim(timestamptz, timestamptz, integer, integer, text, boolean); "
-        + definition["sql"]
-    )
+    stage.query("DROP FUNCTION tenantfair_claim_queues; " + definition["sql"])
     stage.enqueue("quick", count=50)
 
     stage.until_all("completed")

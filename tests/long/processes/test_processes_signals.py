@@ -102,12 +102,12 @@ def test_a_domain_that_ceases_to_fit_is_told_at_once_and_exits_78_though_tasks_r
     (run_id,) = stage.enqueue("hold", str(stage.gate()))
     stage.until_started(run_id)
 
-    stage.query("ALTER FUNCTION tenantfair_claim RENAME TO elsewhere")
+    stage.query("ALTER FUNCTION tenantfair_claim_queues RENAME TO elsewhere")
     stage.enqueue("quick", tenant="globex")
 
     assert worker.exit_code() == 78
     assert "No more is claimed" in worker.said()
-    assert "tenantfair_claim" in worker.said()
+    assert "tenantfair_claim_queues" in worker.said()
 
 
 def test_a_signal_ends_a_start_that_waits_for_a_lock(stage: Stage) -> None:

@@ -54,13 +54,13 @@ MUTANTS = (
     Mutant(
         "confirm-waits",
         "A claim that committed without waiting is confirmed before its leases are returned.",
-        PythonFunction("tenantfair.claim._claim_once", "contended and (not unflushed)", "False"),
+        PythonFunction("tenantfair.claim.claiming._claim_once", "contended and (not unflushed)", "False"),
         "claim/test_commits.py::test_leases_whose_wait_for_the_disk_failed_are_handed_to_nobody",
     ),
     Mutant(
         "confirm-lost",
         "A claim that the database has lost returns no lease.",
-        PythonFunction("tenantfair.claim.durability.confirmed", "if found else", "if True else"),
+        PythonFunction("tenantfair.claim.claiming.confirmed", "if is_stored else", "if True else"),
         "claim/test_commits.py::test_a_claim_is_confirmed_only_while_the_database_has_it",
     ),
     Mutant(

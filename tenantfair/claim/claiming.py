@@ -1,0 +1,147 @@
+"""Runs an engine's claim statement, and checks its arguments and its commit."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import Any, Final
+
+from django.db import DatabaseError
+
+from tenantfair import databases
+from tenantfair.claim.base import Answer, Call, ClaimBatch, Engine, Plan, Preference
+from tenantfair.claim.decode import another_shape, was_contended, without_zones
+from tenantfair.claim.engines import TenantFair, get_engine
+from tenantfair.claim.observe import Observation, Summary, summarize
+from tenantfair.conf import get_settings
+from tenantfair.db import Database, prepared, sqlstates
+from tenantfair.exceptions import ClaimUnavailable, ConfigurationError
+from tenantfair.quantities import is_integer
+
+# The refusals that arrive as an error instead of an error row. Nothing was claimed in either case.
+_REFUSALS: Final = {
+    sqlstates.READ_ONLY: "read_only_transaction",
+    sqlstates.LOCK_NOT_AVAILABLE: "lock_contention",
+}
+_MOST_CALLS: Final = 32
+_LONGEST_WALK: Final = 0.1
+
+
+def claim_due(
+    demand: int,
+    *,
+    preference: Preference | None = None,
+    engine: Engine | None = None,
+    using: str | None = None,
+    now: datetime | None = None,
+    until: tuple[int, int] | None = None,
+    allow_in_transaction: bool = False,
+    queues: Iterable[str] | None = None,
+    reserve: int = 0,
+) -> ClaimBatch:
+    """Claim up to `demand` runs in a transaction of its own, and return what was granted.
+
+    `preference` matters at demand one: it picks between ready and expired work of one admission tier.
+    The database's clock decides what is due or expired; `now` replaces it in tests. `queues` limits the claim
+    to those queues, and each set of queues has its own cursor. If slots are shared, `reserve` is the part of
+    the demand that is not lent to tenants above their share.
+
+    `until` is a cursor position, as (laps, ring position). With it, the claim is repeated until a call grants
+    something, no work is left, the cursor reaches `until`, 32 calls are made or 100 ms have passed. A given
+    `preference` alternates between the calls. The last call's batch is returned.
+
+    Raises `ClaimUnavailable`. Its reason is `open_transaction` inside an atomic block or with autocommit off,
+    where the policy row would stay locked until the caller commits; `allow_in_transaction` lifts that, in
+    tests and only without `until`. Raises `SchemaMismatch` when the database's function is another version's,
+    `ValueError` for bad `queues` or `reserve`, and `ConfigurationError` for those with the legacy engine.
+    """
+    chosen = engine or get_engine()
+    database = databases.default(using)
+    options: dict[str, Any] = {"now": now, "until": until}
+    if validate_reserve(reserve) or queues is not None:
+        if not isinstance(chosen, TenantFair):
+            raise ConfigurationError('queues and a reserve need TENANTFAIR["ENGINE"] = "tenant_fair"')
+        options |= {"queues": validate_queues(queues), "reserve": reserve}
+
+    earlier: list[Call] = []
+    give_up_at = time.monotonic() + _LONGEST_WALK
+    while True:
+        plan = chosen.plan(demand=demand, preference=preference, **options)
+        batch = _claim_once(database, chosen, plan, demand, allow_in_transaction and until is None)
+        if until is None or batch.call.outcomes or batch.call.exhausted or batch.call.after >= until:
+            break
+        if len(earlier) + 1 == _MOST_CALLS or time.monotonic() >= give_up_at:
+            break
+        earlier.append(batch.call)
+        if preference is not None:
+            preference = "expired" if preference == "ready" else "ready"
+    if len(get_settings().aliases) > 1:
+        batch = replace(batch, leases=[lease._replace(database=database.alias) for lease in batch.leases])
+    return replace(batch, earlier=earlier) if earlier else batch
+
+
+def _claim_once(
+    database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool
+) -> ClaimBatch:
+    connection = database.connection
+
+    def read(columns: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> tuple[ClaimBatch, Summary, bool]:
+        answer = Answer(columns, rows if connection.timezone is not None else without_zones(rows))
+        batch = engine.decode(answer, demand=demand)
+        return batch, summarize(batch), was_contended(answer)
+
+    with Observation(using=database.alias, engine=engine, demand=demand) as observation:
+        own = connection.get_autocommit()
+        if not own and not allow_in_transaction:
+            raise ClaimUnavailable("open_transaction")
+        # The caller's transaction keeps its own durability.
+        unflushed = own and get_settings().claim_commits == "asynchronous"
+        params = {**plan.params, "own": own, "unflushed": unflushed}
+        try:
+            batch, summary, contended = prepared.read(connection, plan.sql, params, read)
+        except DatabaseError as error:
+            state = sqlstates.sqlstate(error)
+            if state == sqlstates.UNDEFINED_COLUMN:
+                raise another_shape(str(error).partition("\n")[0]) from error
+            if state in _REFUSALS:
+                raise ClaimUnavailable(_REFUSALS[state]) from error
+            raise
+        if contended and not unflushed:
+            batch = confirmed(database, batch)
+        observation.summary = summary
+        return batch
+
+
+def confirmed(database: Database, batch: ClaimBatch) -> ClaimBatch:
+    """Wait until a claim that committed asynchronously is on disk, and return its batch (decision 0010).
+
+    The leases are dropped if the database no longer has them: behind a pooler, the connection can outlive a
+    crash of the server.
+    """
+    if not batch.leases:
+        return batch
+    params = {
+        "run_ids": prepared.uuid_array([lease.run_id for lease in batch.leases]),
+        "tokens": prepared.uuid_array([lease.claim_token for lease in batch.leases]),
+    }
+    is_stored = database.prepared_rows("confirm_claim", params)
+    return batch if is_stored else replace(batch, leases=[])
+
+
+def validate_queues(queues: Iterable[str] | None) -> list[str] | None:
+    """Return the names as a list; raise `ValueError` unless they are one or more non-empty strings."""
+    if queues is None:
+        return None
+    names = [] if isinstance(queues, str) else list(queues)
+    if not names or not all(isinstance(name, str) and name and "\0" not in name for name in names):
+        raise ValueError(f"queues is None or a list of one or more queue names, not {queues!r}")
+    return names
+
+
+def validate_reserve(reserve: int) -> int:
+    """Return `reserve`; raise `ValueError` unless it is an integer in 0..2147483647."""
+    if not is_integer(reserve, 0, 2**31 - 1):
+        raise ValueError(f"reserve is an integer of 0 or more, not {reserve!r}")
+    return reserve

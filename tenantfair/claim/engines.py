@@ -1,0 +1,90 @@
+"""The two engines. Each names its claim statement and decodes that statement's rows."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Final
+
+from tenantfair.claim.base import Answer, Call, ClaimBatch, Engine, Plan, Preference
+from tenantfair.claim.decode import decode_outcomes, known_shape, refuse_error_row, rows_of_kind
+from tenantfair.conf import get_settings
+from tenantfair.db.prepared import text_array
+from tenantfair.sql import load
+
+
+class TenantFair:
+    """Claims with exact caps and fair turns, through `tenantfair_claim_queues`."""
+
+    name = "tenant_fair"
+
+    def plan(
+        self,
+        *,
+        demand: int,
+        preference: Preference | None,
+        now: datetime | None = None,
+        until: tuple[int, int] | None = None,
+        queues: Sequence[str] | None = None,
+        reserve: int = 0,
+    ) -> Plan:
+        """Return the claim statement. `now` is for tests; None is the database's clock."""
+        names = None if queues is None else text_array(queues)
+        params = {"now": now, "demand": demand, "preference": preference, "queues": names, "reserve": reserve}
+        return Plan(load("claim"), params)
+
+    @known_shape
+    def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
+        """Return the outcomes and the call's totals. Raises `ClaimUnavailable` for an error row."""
+        refuse_error_row(answer)
+        leases, poisoned = decode_outcomes(answer)
+        (call,) = rows_of_kind(answer, "call")
+        return ClaimBatch(
+            leases=leases,
+            poisoned=poisoned,
+            call=Call(
+                demand=demand,
+                inspections=call["inspections"],
+                outcomes=call["outcome_count"],
+                denials=json.loads(call["denials"]),
+                before=(call["laps_before"], call["cursor_before"]),
+                after=(call["laps_after"], call["cursor_after"]),
+                exhausted=call["disposition"] == "exhausted",
+                next_in=call["next_in"],
+            ),
+        )
+
+
+class Legacy:
+    """Claims the oldest runs and ignores tenants. It is the default only for TENANT_MODE "none"."""
+
+    name = "legacy"
+
+    def plan(
+        self,
+        *,
+        demand: int,
+        preference: Preference | None,
+        now: datetime | None = None,
+        until: tuple[int, int] | None = None,
+    ) -> Plan:
+        """Return the claim statement. It orders by age alone, so it ignores `preference` and `until`."""
+        return Plan(load("legacy_claim"), {"now": now, "demand": demand})
+
+    @known_shape
+    def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
+        """Return the outcomes. Raises `ClaimUnavailable` for an error row."""
+        refuse_error_row(answer)
+        leases, poisoned = decode_outcomes(answer)
+        outcomes = len(leases) + len(poisoned)
+        call = Call(demand=demand, outcomes=outcomes, exhausted=outcomes < demand)
+        return ClaimBatch(leases=leases, poisoned=poisoned, call=call)
+
+
+_ENGINES: Final[dict[str, Engine]] = {engine.name: engine for engine in (TenantFair(), Legacy())}
+
+
+def get_engine() -> Engine:
+    """Return the engine that `settings.TENANTFAIR` names."""
+    return _ENGINES[get_settings().engine]

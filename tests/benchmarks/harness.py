@@ -13,10 +13,10 @@ from pathlib import Path
 import psycopg
 
 from example_project.devserver.postgres import PrivateServer
+from tests.support import releases
 
 ROOT = Path(__file__).parents[2]
 PEERS_PYTHON = ROOT / ".peers/bin/python"
-RELEASE, RELEASE_COMMIT = "0.1.0", "d72caf1"
 SERVER_OPTIONS = {
     "fsync": "on",
     "full_page_writes": "on",
@@ -109,21 +109,23 @@ class WorkloadEnvironment:
         finally:
             self.cleanup = outer
 
-    def ours(self, adapter="ours", **settings):
+    def ours(self, **settings):
         """Return a client of the working tree on a new database. `settings` are keys of TENANTFAIR."""
-        return self._client(sys.executable, adapter, BENCH_SETTINGS=json.dumps(settings))
+        return self._client(sys.executable, "ours", BENCH_SETTINGS=json.dumps(settings))
 
     def release(self, **settings):
         """Return a client that runs the last release, with that release's migrations."""
         folder = self.folder / "release"
         if not folder.exists():
-            command = ["git", "archive", RELEASE_COMMIT, "tenantfair"]
-            archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-            if archive.returncode:
-                raise NotRun(f"needs release {RELEASE} in the git history")
-            folder.mkdir()
-            subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, check=True)
+            try:
+                releases.extract(releases.LAST_RELEASE, folder)
+            except releases.ReleaseMissing as reason:
+                raise NotRun(str(reason)) from reason
         return self._client(sys.executable, "ours", folder, BENCH_SETTINGS=json.dumps(settings))
+
+    def both(self, **settings):
+        """Return a client of the working tree and one of the last release."""
+        return self.ours(**settings), self.release(**settings)
 
     def rival(self, adapter, **variables):
         if not PEERS_PYTHON.exists():

@@ -1,10 +1,13 @@
 """The benchmark runs and judges correctly. No test depends on how long anything takes."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.benchmarks import harness, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.report import Row, ratio
+from tests.support.releases import LAST_RELEASE
 
 
 @pytest.mark.parametrize(
@@ -34,7 +37,7 @@ def test_sides_alternate_and_the_warm_up_is_dropped():
 def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(harness, "PEERS_PYTHON", tmp_path / "missing")
     monkeypatch.setattr(workloads, "CALLS", 2)
-    names = ["capped", "options", "worker", "recording", "isolation", "shapes"]
+    names = ["capped", "options", "worker", "cancel", "isolation", "shapes"]
 
     main(["--scale=0.005", *(f"--only={name}" for name in names)])
 
@@ -48,3 +51,15 @@ def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
         pytest.skip("the last release is not in the git history")
     assert rows[0][1] == "first grant behind 50 capped tenants, calls"
     assert rows[0][-1] == "≤ 2: met"
+    judged_by_the_release = {row[0] for row in rows if row[3].startswith(f"{LAST_RELEASE}: ") and row[-1]}
+    assert judged_by_the_release == set(names[:-1])
+
+
+def test_each_side_runs_its_own_code():
+    with harness.start(1) as bench, bench.scope():
+        try:
+            paths = [Path(client.package_path()) for client in bench.both()]
+        except harness.NotRun as reason:
+            pytest.skip(str(reason))
+
+    assert paths == [harness.ROOT / "tenantfair", bench.folder / "release/tenantfair"]

@@ -33,9 +33,9 @@ def measure(bench, client, runs=5000, processes=1):
     return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
 
 
-def compare(bench, *sides):
+def compare(bench, *sides, rounds=3):
     """Return the rates and the waits of each side. Every round starts new workers, so none is a warm-up."""
-    return [list(zip(*side, strict=True)) for side in bench.alternate(*sides, rounds=3, warm_up=False)]
+    return [list(zip(*side, strict=True)) for side in bench.alternate(*sides, rounds=rounds, warm_up=False)]
 
 
 def _wait_for_last_writes(client, worker):

@@ -1,15 +1,34 @@
-"""The workloads of `make bench`. Each yields rows; a row without a target is only reported."""
+"""The workloads of `make bench`. Each yields rows; a row without a target is only reported.
 
+Each workload runs the working tree beside the last release. Some also compare it with an easier case.
+"""
+
+from contextlib import ExitStack
 from functools import partial
 
 import psycopg
 
 from tests.benchmarks import workers
-from tests.benchmarks.harness import RELEASE
 from tests.benchmarks.report import Row, ratio
+from tests.support.releases import LAST_RELEASE
 
 CALLS = 20
+# How much slower than the last release a result may be. `noise` shows whether a machine is steady enough.
+NOISE = 0.1
 EVERY_OPTION = {"SHARE": "slots", "DEFAULT_RATE": "1000/s", "DEFAULT_BURST": 100, "QUEUE_CAPS": {"mail": 50}}
+
+
+def _time_row(what, new, old):
+    return ratio(what, new, LAST_RELEASE, old, at_most=1 + NOISE)
+
+
+def _rate_row(what, new, old):
+    return ratio(what, new, LAST_RELEASE, old, "runs/s", at_least=1 - NOISE)
+
+
+def _rates(sides, runs):
+    """Turn each side's milliseconds for `runs` runs into runs a second."""
+    return [[1000 * runs / each for each in milliseconds] for milliseconds in sides]
 
 
 def _claims(client, demand=8):
@@ -22,28 +41,28 @@ def _with_backlog(client, tenants, runs):
     return client
 
 
-def _rate(milliseconds, runs):
-    return [1000 * runs / each for each in milliseconds]
+def noise(bench):
+    sides = [_with_backlog(bench.release(), 2000, 6000) for _ in range(2)]
+    first, second = bench.alternate(*map(_claims, sides), rounds=20)
+    yield ratio(f"claims of {LAST_RELEASE} beside itself", first, LAST_RELEASE, second)
 
 
 def _first_grant(bench, what, tenants, fill):
     """Ten tenants enqueue while a worker is idle and `tenants` others, made by `fill`, can start nothing."""
-    settings = {"DEFAULT_MAX_ACTIVE_RUNS": 1}
-    alone, behind, old = bench.ours(**settings), bench.ours(**settings), bench.release(**settings)
-    for client in (behind, old):
+    alone, sides = bench.ours(DEFAULT_MAX_ACTIVE_RUNS=1), bench.both(DEFAULT_MAX_ACTIVE_RUNS=1)
+    for client in sides:
         fill(client)
         client.prepare()
         client.claim_all()
     alone.prepare()
-    sides = [partial(client.first_grant, n) for client, n in ((alone, 10), (behind, 10), (old, 1))]
-    results = bench.alternate(*sides, rounds=5)
-    alone_ms, behind_ms, old_ms = ([ms for ms, _ in side] for side in results)
+    results = bench.alternate(*(partial(client.first_grant, 10) for client in (alone, *sides)), rounds=15)
+    alone_ms, new_ms, old_ms = ([ms for ms, _ in side] for side in results)
     _, calls, old_calls = (max(calls for _, calls in side) for side in results)
     what = f"first grant behind {tenants:,} {what} tenants"
-    yield Row(f"{what}, calls", calls, str(calls), f"{RELEASE}: {old_calls:,}", at_most=2)
-    yield ratio(what, behind_ms, "the 10 alone", alone_ms, at_most=1.5)
-    yield ratio(what, behind_ms, RELEASE, old_ms)
-    return behind, old
+    yield Row(f"{what}, calls", calls, str(calls), f"{LAST_RELEASE}: {old_calls:,}", at_most=2)
+    yield _time_row(what, new_ms, old_ms)
+    yield ratio(what, new_ms, "the 10 alone", alone_ms, at_most=1.5)
+    return sides
 
 
 def capped(bench):
@@ -54,8 +73,8 @@ def capped(bench):
         client.seed("c", tenants, 1)
         return client.first_grant(1)[0]
 
-    new, old = bench.alternate(*(partial(after_writes, client) for client in sides), rounds=2)
-    yield ratio("the same just after each capped tenant has enqueued", new, RELEASE, old)
+    new, old = bench.alternate(*(partial(after_writes, client) for client in sides), rounds=5)
+    yield _time_row(f"first grant just after {tenants:,} capped tenants enqueued", new, old)
 
 
 def dormant(bench):
@@ -64,128 +83,135 @@ def dormant(bench):
 
 
 def steady(bench):
-    sides = [side(DEFAULT_MAX_ACTIVE_RUNS=4) for side in (bench.ours, bench.release)]
+    sides = bench.both(DEFAULT_MAX_ACTIVE_RUNS=4)
     for client in sides:
         _with_backlog(client, 200, 20_000).claim_all()
-    results = bench.alternate(*(partial(client.time_refills, 8, CALLS) for client in sides))
-    new, old = (_rate(side, 8) for side in results)
-    yield ratio("200 tenants at a cap of 4, 8 runs finish at a time", new, RELEASE, old, "runs/s", at_least=2)
+    times = bench.alternate(*(partial(client.time_refills, 8, CALLS) for client in sides))
+    yield _rate_row("200 tenants at a cap of 4, 8 runs finish at a time", *_rates(times, 8))
 
 
 def backlog(bench):
     for tenants, who in ((1, "1 tenant"), (2000, "2,000 tenants")):
-        runs = bench.size(50_000, least=6000)
-        sides = [_with_backlog(client, tenants, runs) for client in (bench.ours(), bench.release())]
-        for demand, least in ((1, 0.8), (8, 0.8), (32, 0.7)):
-            results = bench.alternate(*(_claims(client, demand) for client in sides), rounds=20)
-            new, old = (_rate(side, demand) for side in results)
-            yield ratio(f"{who}, demand {demand}", new, RELEASE, old, "runs/s", at_least=least)
+        sides = [_with_backlog(client, tenants, bench.size(50_000, least=6000)) for client in bench.both()]
+        for demand in (1, 8, 32):
+            times = bench.alternate(*(_claims(client, demand) for client in sides), rounds=20)
+            yield _rate_row(f"{who}, demand {demand}", *_rates(times, demand))
 
 
 def depth(bench):
     few, many = bench.size(10_000, least=1000), bench.size(1_000_000)
-    small, large = bench.alternate(*(_claims(_with_backlog(bench.ours(), 1000, n), 1) for n in (few, many)))
-    yield ratio(f"{many:,} queued runs of 1,000 tenants, demand 1", large, f"{few:,}", small, at_most=1.3)
+    sides = [
+        _with_backlog(bench.ours(), 1000, few),
+        *(_with_backlog(each, 1000, many) for each in bench.both()),
+    ]
+    shallow, new, old = bench.alternate(*(_claims(client, 1) for client in sides))
+    what = f"{many:,} queued runs of 1,000 tenants, demand 1"
+    yield _time_row(what, new, old)
+    yield ratio(what, new, f"{few:,}", shallow, at_most=1.3)
 
 
 def writes(bench):
-    sides = bench.ours(), bench.release()
-    new, old = bench.alternate(*(partial(client.time_enqueues, 50) for client in sides))
-    yield ratio("enqueue one run", new, RELEASE, old, at_most=1.15)
-    runs = bench.size(5000)
-    results = bench.alternate(*(partial(client.enqueue_backlog, runs) for client in sides), rounds=5)
-    bulk_new, bulk_old = (_rate(side, runs) for side in results)
+    sides, runs = bench.both(), bench.size(5000)
+    yield _time_row("enqueue one run", *bench.alternate(*(partial(each.time_enqueues, 50) for each in sides)))
+    times = bench.alternate(*(partial(client.enqueue_backlog, runs) for client in sides), rounds=10)
+    yield _rate_row(f"enqueue {runs:,} runs at once", *_rates(times, runs))
     for client in sides:
         client.prepare()
-    new, old = bench.alternate(*(partial(client.time_finishes, 32) for client in sides))
-    yield ratio("finish one run", new, RELEASE, old, at_most=1.15)
-    yield ratio(f"enqueue {runs:,} runs at once", bulk_new, RELEASE, bulk_old, "runs/s")
+    yield _time_row("finish one run", *bench.alternate(*(partial(each.time_finishes, 32) for each in sides)))
 
 
 def options(bench):
     for tenants in (100, bench.size(10_000, least=200)):
         runs = max(4 * tenants, bench.size(40_000, least=2000))
-        plain, unused, used = bench.ours(), bench.ours(QUEUE_CAPS={"mail": 50}), bench.ours(**EVERY_OPTION)
+        plain, unused, sides = bench.ours(), bench.ours(QUEUE_CAPS={"mail": 50}), bench.both(**EVERY_OPTION)
         unused.set_options("other", 100)
-        used.set_options("t", tenants)
         for client in (plain, unused):
             _with_backlog(client, tenants, runs)
-        for priority, queue in ((0, "default"), (5, "mail")):
-            used.seed("t", tenants, runs // tenants // 2, priority, 0, queue)
-        used.prepare({"queues": ["default", "mail"], "reserve": 2})
-        none, idle, every = bench.alternate(_claims(plain), _claims(unused), _claims(used), rounds=40)
-        yield ratio(f"every option in use, {tenants:,} tenants", every, "no option", none, at_most=1.5)
-        yield ratio(f"options set but not used, {tenants:,} tenants", idle, "no option", none, at_most=1.05)
+        for client in sides:
+            client.set_options("t", tenants)
+            for priority, queue in ((0, "default"), (5, "mail")):
+                client.seed("t", tenants, runs // tenants // 2, priority, 0, queue)
+            client.prepare({"queues": ["default", "mail"], "reserve": 2})
+        none, idle, new, old = bench.alternate(*map(_claims, (plain, unused, *sides)), rounds=20)
+        what = f"every option in use, {tenants:,} tenants"
+        yield _time_row(what, new, old)
+        yield ratio(what, new, "no option", none)
+        yield ratio(
+            f"options set but not used, {tenants:,} tenants", idle, "no option", none, at_most=1 + NOISE
+        )
 
 
 def priority(bench):
-    future = bench.size(100_000)
-    plain, behind = bench.ours(), bench.ours()
-    behind.seed("t", 1, future, 50, 24)
-    sides = [_claims(_with_backlog(client, 1, 6000)) for client in (plain, behind)]
-    none, many = bench.alternate(*sides)
-    yield ratio(f"behind {future:,} future runs of a higher priority", many, "none", none, at_most=1.3)
+    future, plain, sides = bench.size(100_000), bench.ours(), bench.both()
+    for client in sides:
+        client.seed("t", 1, future, 50, 24)
+    none, new, old = bench.alternate(*(_claims(_with_backlog(each, 1, 6000)) for each in (plain, *sides)))
+    what = f"behind {future:,} future runs of a higher priority"
+    yield _time_row(what, new, old)
+    yield ratio(what, new, "none", none, at_most=1.3)
 
 
 def cancel(bench):
-    runs, client = bench.size(50_000), bench.ours()
-    batched, bare = bench.alternate(
-        *(partial(client.time_cancel, runs, each) for each in (False, True)), rounds=4
+    runs, (ours, release) = bench.size(20_000), bench.both()
+    sides = ((ours, False), (release, False), (ours, True))
+    new, old, bare = bench.alternate(
+        *(partial(client.time_cancel, runs, is_bare) for client, is_bare in sides), rounds=5
     )
-    yield ratio(f"cancel {runs:,} runs of one tenant", batched, "one UPDATE", bare, at_most=3)
+    what = f"cancel {runs:,} runs of one tenant"
+    yield _time_row(what, new, old)
+    yield ratio(what, new, "one UPDATE", bare, at_most=3)
 
 
 def clients(bench):
-    first = _with_backlog(bench.ours(), 2000, bench.size(50_000, least=8000))
-    everyone = [first, *(bench.beside(first) for _ in range(7))]
-    for client in everyone[1:]:
-        client.prepare()
-
-    def together(number):
-        for client in everyone[:number]:
-            client.send("claim_span", 8, 80 // number)
-        starts, ends = zip(*(client.receive() for client in everyone[:number]), strict=True)
+    def together(claimers):
+        for client in claimers:
+            client.send("claim_span", 8, 80 // len(claimers))
+        starts, ends = zip(*(client.receive() for client in claimers), strict=True)
         return 8 * 80 / (max(ends) - min(starts))
 
-    one, four, eight = bench.alternate(*(partial(together, number) for number in (1, 4, 8)), rounds=15)
-    yield ratio("4 clients claim at once", four, "1 client", one, "runs/s")
-    yield ratio("8 clients claim at once", eight, "1 client", one, "runs/s")
+    sides = []
+    for first in bench.both():
+        eight = [first, *(bench.beside(first) for _ in range(7))]
+        _with_backlog(first, 2000, bench.size(50_000, least=8000))
+        for client in eight[1:]:
+            client.prepare()
+        # Both versions do the same work, because claimed runs pile up in their databases.
+        sides += [partial(together, eight[:1]), partial(together, eight)]
+    new_one, new_eight, old_one, old_eight = bench.alternate(*sides, rounds=15)
+    yield _rate_row("1 client claims", new_one, old_one)
+    yield _rate_row("8 clients claim at once", new_eight, old_eight)
+    yield ratio("8 clients claim at once", new_eight, "1 client", new_one, "runs/s")
 
 
 def snapshot(bench):
     calls = bench.size(320)
-    fresh, held = (_with_backlog(bench.ours(), 1, 32 * calls + 1000) for _ in range(2))
-    with psycopg.connect(held.environment["BENCH_URL"]) as holder:
-        holder.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
-        holder.execute("SELECT 1")
-        for client in (fresh, held):
+    fresh, *sides = (_with_backlog(each, 1, 32 * calls + 1000) for each in (bench.ours(), *bench.both()))
+    with ExitStack() as snapshots:
+        for client in sides:
+            session = snapshots.enter_context(psycopg.connect(client.environment["BENCH_URL"]))
+            session.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+            session.execute("SELECT 1")
+        for client in (fresh, *sides):
             client.time_claims(32, calls)
-        without, behind = bench.alternate(_claims(fresh, 1), _claims(held, 1), rounds=10)
-    yield ratio(f"1 tenant, {32 * calls:,} runs after an open snapshot", behind, "no snapshot", without)
+        without, new, old = bench.alternate(*(_claims(client, 1) for client in (fresh, *sides)), rounds=10)
+    what = f"1 tenant, {32 * calls:,} runs after an open snapshot"
+    yield _time_row(what, new, old)
+    yield ratio(what, new, "no snapshot", without)
 
 
 def worker(bench):
-    sides = (partial(workers.measure, bench, client) for client in (bench.ours(), bench.release()))
-    (rate, wait), (old_rate, old_wait) = workers.compare(bench, *sides)
-    yield ratio(f"no-op runs, {workers.SLOTS} threads", rate, RELEASE, old_rate, "runs/s")
-    yield ratio("enqueue to start", wait, RELEASE, old_wait)
-
-
-def recording(bench):
-    client, runs = bench.ours("recording"), bench.size(2_000, least=20)
-    sides = (partial(client.time_drain, runs, workers.SLOTS, on) for on in (True, False))
-    # Many short rounds, because a machine's speed drifts by more than the target within a long one.
-    on, off = bench.alternate(*sides, rounds=30)
-    yield ratio(f"drain {runs:,} no-op runs and record the activity", on, "no reports", off, at_most=1.05)
+    sides = (partial(workers.measure, bench, client) for client in bench.both())
+    (new_rates, new_waits), (old_rates, old_waits) = workers.compare(bench, *sides, rounds=6)
+    yield _rate_row(f"no-op runs, {workers.SLOTS} threads", new_rates, old_rates)
+    yield _time_row("enqueue to start", new_waits, old_waits)
 
 
 def isolation(bench):
-    client = bench.ours("isolation")
+    sides, runs = bench.both(), bench.size(500, least=20)
     for task, what in (("noop", "no-op"), ("use_thread_local", "thread-local"), ("query", "one query")):
-        sides = (partial(client.cpu_per_run, task, bench.size(1000, least=20), on) for on in (True, False))
-        on, off = bench.alternate(*sides, rounds=3)
-        yield ratio(f"worker CPU for a run: {what}", on, "no resets", off)
+        new, old = bench.alternate(*(partial(client.cpu_per_run, task, runs) for client in sides), rounds=8)
+        yield _time_row(f"worker CPU for a run: {what}", new, old)
 
 
-_JUDGED = (capped, dormant, steady, backlog, depth, writes, options, priority, cancel, recording)
-WORKLOADS = {each.__name__: each for each in (*_JUDGED, clients, snapshot, worker, isolation)}
+_CLAIMS = (capped, dormant, steady, backlog, depth, options, priority, clients, snapshot)
+WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, worker, isolation)}

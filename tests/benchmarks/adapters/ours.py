@@ -1,10 +1,13 @@
-"""tenantfair, as the working tree or as the last release: PYTHONPATH decides which."""
+"""tenantfair, as the working tree or as the last release: PYTHONPATH decides which.
+
+It uses only the public API and the tables, so that it runs on both.
+"""
 
 import json
 import os
 import random
+import threading
 import time
-from contextlib import ExitStack
 from itertools import cycle
 from statistics import mean
 
@@ -22,17 +25,15 @@ setup_django(
     | json.loads(os.environ["BENCH_SETTINGS"]),
 )
 
+import tenantfair
 from tenantfair import claim, policy, runs
 from tenantfair.backend import for_tenant
 from tenantfair.compat import task
 from tenantfair.exceptions import ClaimUnavailable
+from tenantfair.models import Run
+from tenantfair.worker import Worker
 
-try:
-    from tenantfair.worker.sessions import WorkerConnections
-except ImportError:
-    from tenantfair.worker.database import WorkerConnections
-
-_session = ExitStack()
+_local = threading.local()
 _preferences = cycle(["ready", "expired"])
 _random = random.Random(0)
 _claim_options = {}
@@ -44,22 +45,35 @@ def noop(enqueued_at=0):
     record(enqueued_at)
 
 
+@task
+def use_thread_local():
+    _local.value = 1
+
+
+@task
+def query():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 1")
+
+
+def package_path():
+    return tenantfair.__path__[0]
+
+
 def install():
     call_command("migrate", verbosity=0)
 
 
 def seed(prefix, tenants, each, priority=0, hours_ahead=0, queue="default"):
     """Insert `each` runs for every tenant, in one statement that fires the triggers of an enqueue."""
-    # The release has no priority column.
-    column, value = (", priority", f", {priority:d}") if priority else ("", "")
     with connection.cursor() as cursor:
         cursor.execute(
-            f"""
-            INSERT INTO tenantfair_run (tenant_id, task_path, queue_name, wake_at{column})
-            SELECT %s || n / %s, %s, %s, now() + %s * interval '1 hour'{value}
+            """
+            INSERT INTO tenantfair_run (tenant_id, task_path, queue_name, wake_at, priority)
+            SELECT %s || n / %s, %s, %s, now() + %s * interval '1 hour', %s
             FROM generate_series(0, %s) AS n
             """,
-            [prefix, each, noop.module_path, queue, hours_ahead, tenants * each - 1],
+            [prefix, each, noop.module_path, queue, hours_ahead, priority, tenants * each - 1],
         )
 
 
@@ -88,13 +102,10 @@ def set_options(prefix, tenants):
 
 
 def prepare(claim_options=()):
-    """Vacuum, and use a worker's database session from here on."""
+    """Apply the settings, vacuum, and pass `claim_options` to every later claim."""
     _claim_options.update(claim_options)
     policy.synchronize()
     vacuum()
-    sessions = WorkerConnections("default", "bench")
-    sessions.probe()
-    _session.enter_context(sessions.own())
 
 
 def _fill(demand):
@@ -108,9 +119,7 @@ def _fill(demand):
             lap_end = laps + 1, position
         leases += batch.leases
         calls += 1 + len(batch.earlier)
-        # The release does not report that nothing is left; its worker stops after a lap without a grant.
-        lap_ended = not batch.leases and (batch.call.after >= lap_end or not batch.call.inspections)
-        if getattr(batch.call, "exhausted", lap_ended):
+        if batch.call.exhausted:
             break
         until = None if batch.leases else lap_end
     return leases, calls
@@ -193,15 +202,14 @@ def time_finishes(repeats):
 
 def time_cancel(number, is_bare):
     """Queue runs for one tenant in an empty table, and time cancelling them: in batches or in one UPDATE."""
-    from tenantfair.models import Run
-    from tenantfair.runs.states import CANCEL
-
-    Run.objects.all()._raw_delete("default")
+    with connection.cursor() as cursor:
+        cursor.execute("DELETE FROM tenantfair_run")
     seed("flood", 1, number)
     vacuum()
     if is_bare:
         flood = Run.objects.filter(scope_key="flood0", finished_at=None)
-        milliseconds, changed = timed(flood.update, **CANCEL.columns, updated_at=Now())
+        columns = {"status": "cancelled", "wake_at": None, "finished_at": Now(), "updated_at": Now()}
+        milliseconds, changed = timed(flood.update, **columns)
     else:
         milliseconds, changed = timed(lambda: runs.cancel_many(tenant_id="flood0").changed)
     if changed != number:
@@ -211,9 +219,16 @@ def time_cancel(number, is_bare):
 
 def enqueue_backlog(number, task=noop):
     """Enqueue runs for 100 tenants at once, and return the milliseconds that took."""
-    return timed(runs.enqueue_many, (runs.NewRun(task=task, tenant_id=f"t{n % 100}") for n in range(number)))[
-        0
-    ]
+    new_runs = (runs.NewRun(task=task, tenant_id=f"t{n % 100}") for n in range(number))
+    return timed(runs.enqueue_many, new_runs)[0]
+
+
+def cpu_per_run(task_name, number):
+    """Drain a backlog in this process, and return its CPU time for each run in milliseconds."""
+    enqueue_backlog(number, globals()[task_name])
+    began = time.process_time()
+    Worker(until_idle=True, listen=False).run()
+    return 1000 * (time.process_time() - began) / number
 
 
 def enqueue_one():

@@ -13,15 +13,16 @@ from importlib import import_module
 from typing import Any, Final, NamedTuple
 
 from django.apps import apps
-from django.db import connections, migrations, router
+from django.db import migrations, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
 from django.db.models import UniqueConstraint
 
-from tenantfair.conf import get_settings
+from tenantfair import databases
+from tenantfair.db import Database
 from tenantfair.exceptions import SchemaMismatch
-from tenantfair.sql import load, manifest
+from tenantfair.sql import manifest
 
 __all__ = [
     "function_sources",
@@ -47,7 +48,7 @@ FUNCTIONS: Final = {
     for name, function in manifest.functions().items()
 }
 
-# By table and name; the value says when the trigger fires.
+# The triggers by table and name, each with its timing.
 TRIGGERS: Final = {
     "tenantfair_partition.tenantfair_partition_audit": "",
     "tenantfair_partition.tenantfair_partition_audit_insert": "",
@@ -90,8 +91,21 @@ OTHERS: Final = (
 )
 
 
-class Found(NamedTuple):
-    """One database object: its definition, and its fault if it has one."""
+class Problem(NamedTuple):
+    """One difference from the schema that this version needs.
+
+    `kind` and `name` identify the object, such as "trigger" and its key in `TRIGGERS`. With `blocks_queries`,
+    the package's statements may fail on this database.
+    """
+
+    kind: str
+    name: str
+    text: str
+    blocks_queries: bool = False
+
+
+class _Object(NamedTuple):
+    """One installed object: its definition, and its fault if it has one."""
 
     kind: str
     name: str
@@ -100,75 +114,104 @@ class Found(NamedTuple):
 
 
 def verify(using: str | None = None) -> None:
-    """Raise `SchemaMismatch` with every problem and the command that helps, unless the shape is right."""
-    alias = using or get_settings().database
-    found = problems(alias)
-    if found:
-        raise SchemaMismatch(found, remedy(alias))
+    """Raise `SchemaMismatch`, with every problem and the remedy, unless the schema fits this version."""
+    alias = databases.default(using).alias
+    if texts := problems(alias):
+        raise SchemaMismatch(texts, remedy(alias))
 
 
 def require_postgresql(using: str) -> None:
-    """Raise `SchemaMismatch` where the alias `using` leads to another database; nothing is connected."""
-    found = _vendor_problems(using)
-    if found:
-        raise SchemaMismatch(found, remedy(using))
+    """Raise `SchemaMismatch` if the alias `using` has another vendor. It does not connect."""
+    Database(using).require_postgresql()
 
 
 def problems(using: str | None = None) -> list[str]:
     """Return what is wrong with the database, one sentence each: what was found and what is needed."""
-    alias = using or get_settings().database
-    return _vendor_problems(alias) or [
-        *_server_problems(alias),
-        *_migration_problems(alias),
-        *object_problems(alias),
-    ]
+    return [problem.text for problem in diagnose(databases.default(using))]
 
 
 def object_problems(using: str) -> list[str]:
     """Return the tables, triggers, functions and other objects that are missing or do not work."""
-    objects = _objects(using)
-    return list(_object_problems(objects)) if objects else ["table tenantfair_run is missing"]
+    return [problem.text for problem in _object_problems(Database(using))]
+
+
+def diagnose(database: Database) -> list[Problem]:
+    """Return the problems of the server, of the applied migrations and of the installed objects."""
+    try:
+        database.require_postgresql()
+    except SchemaMismatch as mismatch:
+        return [Problem("server", "vendor", text, blocks_queries=True) for text in mismatch.problems]
+    return [*_server_problems(database), *_migration_problems(database), *_object_problems(database)]
 
 
 def remedy(alias: str) -> str:
     """Return the command that brings the database on `alias` to the schema this version needs."""
-    if _vendor_problems(alias):
-        return (
-            'Let TENANTFAIR["DATABASE"], or --database, name an alias with ENGINE'
-            ' "django.db.backends.postgresql".'
-        )
-    if any(_unknown_migrations(alias)):
+    try:
+        database = Database(alias).require_postgresql()
+    except SchemaMismatch as mismatch:
+        return mismatch.remedy
+    if _unknown_migrations(database):
         return "Install the version of tenantfair that this database was migrated with."
     if pending_migrations(alias):
         return f"Run `manage.py migrate tenantfair --database={alias}`."
     return f"Run `manage.py tenantfair_doctor --reinstall --fix --database={alias}`; it names what is left."
 
 
-def _vendor_problems(alias: str) -> list[str]:
-    vendor = connections[alias].vendor
-    return [] if vendor == "postgresql" else [f"found the database vendor {vendor}, need postgresql"]
-
-
-def _server_problems(alias: str) -> Iterator[str]:
-    with connections[alias].cursor() as cursor:
-        cursor.execute(
-            "SELECT current_setting('server_version_num')::integer, current_setting('server_encoding')"
-        )
-        version, encoding = cursor.fetchone()
+def _server_problems(database: Database) -> Iterator[Problem]:
+    version, encoding, _ = database.one("server_facts")
     if version < MIN_SERVER_VERSION:
-        yield f"found PostgreSQL {version // 10_000}, need {MIN_SERVER_VERSION // 10_000} or newer"
+        text = f"found PostgreSQL {version // 10_000}, need {MIN_SERVER_VERSION // 10_000} or newer"
+        yield Problem("server", "version", text, blocks_queries=True)
     if encoding != "UTF8":
-        yield f"found the server encoding {encoding}, need UTF8"
+        text = f"found the server encoding {encoding}, need UTF8"
+        yield Problem("server", "encoding", text, blocks_queries=True)
 
 
-def _migration_problems(alias: str) -> Iterator[str]:
-    for name in _unknown_migrations(alias):
-        yield f"found migration {name} applied, which this version does not have"
-    for name in pending_migrations(alias):
-        yield f"migration {name} is not applied"
+def _migration_problems(database: Database) -> Iterator[Problem]:
+    for name in _unknown_migrations(database):
+        text = f"found migration {name} applied, which this version does not have"
+        yield Problem("migration", name, text, blocks_queries=True)
+    for name in pending_migrations(database.alias):
+        yield Problem("migration", name, f"migration {name} is not applied")
 
 
-def _needed() -> Iterator[tuple[str, str]]:
+def _object_problems(database: Database) -> Iterator[Problem]:
+    objects = _objects(database)
+    if not objects:
+        yield _faulty("table", "tenantfair_run", "missing")
+        return
+    details = {(each.kind, each.name): each.detail for each in objects}
+    structure = list(_structure())
+    yield from (_faulty(kind, name, "missing") for kind, name in structure if (kind, name) not in details)
+    for name, timing in TRIGGERS.items():
+        if ("trigger", name) not in details:
+            yield _faulty("trigger", name, "missing")
+        elif details["trigger", name] != timing:
+            yield _faulty("trigger", name, f"not {timing or 'immediate'}")
+    overloads = Counter(each.name for each in objects if each.kind == "function")
+    for name, arguments in FUNCTIONS.items():
+        if overloads[name] != 1:
+            text = f"found {overloads[name]} functions {name}, need exactly {name}({arguments})"
+            yield Problem("function", name, text, blocks_queries=True)
+        elif (installed := details["function", name]) != arguments:
+            text = f"found {name}({installed}), need {name}({arguments})"
+            yield Problem("function", name, text, blocks_queries=True)
+    ours = {
+        *structure,
+        *(("trigger", name) for name in TRIGGERS),
+        *(("function", name) for name in FUNCTIONS),
+    }
+    for kind, name, _, fault in objects:
+        if fault and (kind, name) in ours:
+            yield _faulty(kind, name, fault)
+
+
+def _faulty(kind: str, name: str, fault: str) -> Problem:
+    return Problem(kind, name, f"{kind} {name} is {fault}", blocks_queries=kind in {"table", "column"})
+
+
+def _structure() -> Iterator[tuple[str, str]]:
+    """Yield the kind and name of each column, constraint and index that this version needs."""
     for model in apps.get_app_config(APP).get_models():
         table = model._meta.db_table
         yield from (("column", f"{table}.{field.column}") for field in model._meta.concrete_fields)
@@ -180,44 +223,13 @@ def _needed() -> Iterator[tuple[str, str]]:
     yield from OTHERS
 
 
-def _object_problems(objects: list[Found]) -> Iterator[str]:
-    by_name = {(found.kind, found.name): found for found in objects}
-    for kind, name in _needed():
-        if (kind, name) not in by_name:
-            yield f"{kind} {name} is missing"
-    for name, timing in TRIGGERS.items():
-        trigger = by_name.get(("trigger", name))
-        if trigger is None:
-            yield f"trigger {name} is missing"
-        elif timing != trigger.detail:
-            yield f"trigger {name} is not {timing or 'immediate'}"
-    overloads = Counter(found.name for found in objects if found.kind == "function")
-    for name, arguments in FUNCTIONS.items():
-        if overloads[name] != 1:
-            yield f"found {overloads[name]} functions {name}, need exactly {name}({arguments})"
-        elif (detail := by_name["function", name].detail) != arguments:
-            yield f"found {name}({detail}), need {name}({arguments})"
-    needed = {
-        *_needed(),
-        *(("trigger", name) for name in TRIGGERS),
-        *(("function", name) for name in FUNCTIONS),
+def _objects(database: Database) -> list[_Object]:
+    params = {
+        "definers": _functions_with("SECURITY DEFINER"),
+        "planned": _functions_with("SET plan_cache_mode"),
+        "bound": _functions_with("SET search_path"),
     }
-    for found in objects:
-        if found.fault and (found.kind, found.name) in needed:
-            yield f"{found.kind} {found.name} is {found.fault}"
-
-
-def _objects(alias: str) -> list[Found]:
-    with connections[alias].cursor() as cursor:
-        cursor.execute(
-            load("schema_shape"),
-            {
-                "definers": _functions_with("SECURITY DEFINER"),
-                "planned": _functions_with("SET plan_cache_mode"),
-                "bound": _functions_with("SET search_path"),
-            },
-        )
-        return [Found(*row) for row in cursor.fetchall()]
+    return [_Object(*row) for row in database.rows("schema_shape", params)]
 
 
 def _functions_with(clause: str) -> list[str]:
@@ -226,16 +238,17 @@ def _functions_with(clause: str) -> list[str]:
 
 def function_sources(using: str | None = None) -> dict[str, str]:
     """Return the installed body of each of our functions by name, as PostgreSQL keeps it."""
-    with connections[using or get_settings().database].cursor() as cursor:
-        cursor.execute(load("function_sources"))
-        return dict(cursor.fetchall())
+    return dict(databases.default(using).rows("function_sources"))
+
+
+def has_tables(using: str) -> bool:
+    """Return whether the search path of the alias `using` leads to our tables."""
+    return bool(Database(using).value("table_exists", {"table": "tenantfair_run"}))
 
 
 def is_installed(using: str) -> bool:
     """Return whether the migrations up to the one that installs triggers and functions have run."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT to_regclass('tenantfair_pending') IS NOT NULL")
-        return bool(cursor.fetchone()[0])
+    return bool(Database(using).value("table_exists", {"table": "tenantfair_pending"}))
 
 
 def shipped_migrations() -> list[str]:
@@ -244,36 +257,36 @@ def shipped_migrations() -> list[str]:
     return sorted(module.name for module in pkgutil.iter_modules(package.__path__) if module.name[0] != "_")
 
 
-def _applied_migrations(alias: str) -> set[str] | None:
+def _applied_migrations(database: Database) -> set[str] | None:
     """Return the applied migrations, or None if the app's tables were created without migrations."""
     if MigrationLoader.migrations_module(APP)[1]:
         return None  # MIGRATION_MODULES turns our migrations off, or replaces them
-    recorded = MigrationRecorder(connections[alias]).applied_migrations()
+    recorded = MigrationRecorder(database.connection).applied_migrations()
     applied = {name for label, name in recorded if label == APP}
-    # TEST["MIGRATE"] = False turns migrations off only for as long as the test database is made.
-    return None if not applied and has_tables(alias) else applied
+    # TEST["MIGRATE"] = False turns migrations off only while the test database is created.
+    return None if not applied and has_tables(database.alias) else applied
 
 
 def pending_migrations(using: str) -> list[str]:
     """Return which of this version's migrations have not run on the alias `using`."""
-    applied = _applied_migrations(using)
+    applied = _applied_migrations(Database(using))
     return [] if applied is None else [name for name in shipped_migrations() if name not in applied]
 
 
-def _unknown_migrations(alias: str) -> list[str]:
-    applied = _applied_migrations(alias)
+def _unknown_migrations(database: Database) -> list[str]:
+    applied = _applied_migrations(database)
     return [] if applied is None else sorted(applied.difference(shipped_migrations()))
 
 
 def prepare_unmigrated(using: str, **_: Any) -> None:
     """Install the functions that the tables' constraints call before tables are created without migrations.
 
-    A receiver of `pre_migrate`. Does nothing unless MIGRATION_MODULES turns the migrations of this app off
-    and the tables are still to come.
+    This receives `pre_migrate`. It does nothing unless MIGRATION_MODULES turns off the migrations of this app
+    and the tables do not exist yet.
     """
     if (
         _migrations_are_off()
-        and connections[using].vendor == "postgresql"
+        and Database(using).connection.vendor == "postgresql"
         and router.allow_migrate_model(using, apps.get_model(APP, "Run"))
         and not has_tables(using)
     ):
@@ -283,8 +296,8 @@ def prepare_unmigrated(using: str, **_: Any) -> None:
 def install_unmigrated(using: str) -> None:
     """Install triggers and functions into tables that were created without migrations, once.
 
-    Only where MIGRATION_MODULES turns the migrations of this app off: test settings do. Elsewhere, or when
-    the objects are there, nothing happens.
+    It does nothing unless MIGRATION_MODULES turns off the migrations of this app, as test settings may, and
+    the objects do not exist yet.
     """
     if _migrations_are_off() and has_tables(using) and not is_installed(using):
         _install(using, shipped_migrations())
@@ -296,15 +309,8 @@ def _migrations_are_off() -> bool:
 
 def _install(using: str, names: list[str]) -> None:
     state = ProjectState()
-    with connections[using].schema_editor(atomic=True) as editor:
+    with Database(using).connection.schema_editor(atomic=True) as editor:
         for name in names:
             for operation in import_module(f"{APP}.migrations.{name}").Migration.operations:
                 if isinstance(operation, migrations.RunSQL):
                     operation.database_forwards(APP, editor, state, state)
-
-
-def has_tables(using: str) -> bool:
-    """Return whether the search path of the alias `using` leads to our tables."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT to_regclass('tenantfair_run') IS NOT NULL")
-        return bool(cursor.fetchone()[0])

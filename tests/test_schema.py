@@ -10,6 +10,7 @@ from django.core.management import call_command
 from django.db import connections
 
 from tenantfair import doctor, runs, schema
+from tenantfair.db import Database
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.models import Policy
 from tenantfair.sql import manifest
@@ -41,11 +42,11 @@ def test_a_fresh_install_has_no_problem(alias: str) -> None:
 
 def test_every_installed_function_and_trigger_is_one_that_is_needed(alias: str) -> None:
     """What a migration adds has to be added to the shape as well, and the other way round."""
-    objects = schema._objects(alias)
+    objects = schema._objects(Database(alias))
 
-    assert {found.name: found.detail for found in objects if found.kind == "function"} == schema.FUNCTIONS
-    assert {found.name: found.detail for found in objects if found.kind == "trigger"} == schema.TRIGGERS
-    assert [found for found in objects if found.fault] == []
+    assert {each.name: each.detail for each in objects if each.kind == "function"} == schema.FUNCTIONS
+    assert {each.name: each.detail for each in objects if each.kind == "trigger"} == schema.TRIGGERS
+    assert [each for each in objects if each.fault] == []
 
 
 @pytest.mark.parametrize("name", ["tf_shape", "select", "Tf-shape"])

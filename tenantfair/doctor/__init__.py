@@ -5,11 +5,9 @@ ring positions, identities, the policy row and lost wake-ups. `reinstall` recrea
 triggers.
 """
 
-from tenantfair.doctor.examine import Limits, examine
+from tenantfair.doctor.examination import Finding, Limits, Report, examine
 from tenantfair.doctor.kinds import KINDS, Kind, Severity
-from tenantfair.doctor.reinstall import reinstall
-from tenantfair.doctor.repair import Change, RepairBlocked, repair
-from tenantfair.doctor.report import Finding, Report
+from tenantfair.doctor.repair import Change, RepairBlocked, reinstall, repair
 
 __all__ = [
     "KINDS",

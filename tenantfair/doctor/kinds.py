@@ -1,11 +1,9 @@
-"""Everything the doctor can find. Ids are stable; the reference lists each as it is worded here."""
+"""The kinds of findings. Their ids are stable, and the reference page repeats their wording."""
 
 from __future__ import annotations
 
 from enum import StrEnum
 from typing import Final, NamedTuple
-
-__all__ = ["KINDS", "MISFITS", "UNCLAIMABLE", "Kind", "Severity"]
 
 
 class Severity(StrEnum):

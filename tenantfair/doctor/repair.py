@@ -1,4 +1,4 @@
-"""Repairs derived data: counts, partitions, ring positions, identities, the policy row and wake-ups."""
+"""Repairs derived data, and recreates the functions and triggers from the shipped files."""
 
 from __future__ import annotations
 
@@ -8,22 +8,17 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any, Final
 
-from django.db import OperationalError, connections, transaction
-from psycopg.errors import DeadlockDetected, LockNotAvailable
+from django.db import OperationalError, transaction
 
-from tenantfair.conf import get_settings
-from tenantfair.db import wakeups
-from tenantfair.doctor.examine import examine
+from tenantfair import databases, schema, sql
+from tenantfair.db import Database, wakeups
+from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, sqlstate
+from tenantfair.doctor.examination import changed_functions, examine
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError
-from tenantfair.sql import load
+from tenantfair.sql import manifest
 
 LOCK_TIMEOUT_MS: Final = 5_000
-
-_LOCKS: Final = {
-    table: f"LOCK TABLE {table} IN SHARE ROW EXCLUSIVE MODE"
-    for table in ("tenantfair_run", "tenantfair_schedule")
-}
 
 _WORDS: Final = {
     "identity_moved": "{name}: the last number handed out was {before}, is {after}",
@@ -38,6 +33,7 @@ _WORDS: Final = {
 }
 # Changes that name a table; the others name a scope.
 _OF_TABLES: Final = ("identity_moved", "policy_restored")
+_FOLD_TRIGGER: Final = "tenantfair_pending_fold"
 
 
 class RepairBlocked(TenantFairError):
@@ -65,29 +61,67 @@ def repair(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) 
     Raises `SchemaMismatch` if the schema does not fit, `RepairBlocked` after waiting `lock_timeout_ms` for a
     lock, and `RuntimeError` inside a transaction.
     """
-    alias = using or get_settings().database
-    report = examine(alias)
+    database = databases.default(using)
+    report = examine(database.alias)
     if not report.fits:
         raise SchemaMismatch(
             [example for finding in report.findings if finding.id in MISFITS for example in finding.examples],
             "Nothing was repaired.",
         )
-    with blocked_as_such(), transaction.atomic(using=alias, durable=True):
-        changes = _Repair(alias, lock_timeout_ms).all(
-            finds_lost=UNCLAIMABLE.isdisjoint(finding.id for finding in report.findings)
-        )
+    with _repair_transaction(database):
+        database.execute("doctor_begin_repair")
+        database.execute("set_lock_timeout", [f"{lock_timeout_ms}ms"])
+        can_claim = UNCLAIMABLE.isdisjoint(finding.id for finding in report.findings)
+        changes = _Repair(database).run(can_claim=can_claim)
         if changes:
-            wakeups.request(alias)
+            wakeups.request(database.alias)
         return changes
 
 
+def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) -> list[Change]:
+    """Recreate all functions and triggers in one transaction, and return the problems that this solved.
+
+    This also enables the triggers and binds the functions to their current schema. `repair` counts the runs
+    that were written while triggers were missing. Raises `SchemaMismatch` if a migration is pending or a
+    table or column is missing, `RepairBlocked` after waiting `lock_timeout_ms` for a lock, and `RuntimeError`
+    inside a transaction.
+    """
+    database = databases.default(using)
+    before = _problems(database)
+    # A table or a column cannot be recreated without losing rows.
+    is_beyond_repair = any(problem.kind in {"table", "column"} for problem in before)
+    if schema.pending_migrations(database.alias) or is_beyond_repair:
+        raise SchemaMismatch([problem.text for problem in before], schema.remedy(database.alias))
+    broken_triggers = {problem.name for problem in before if problem.kind == "trigger"}
+    with _repair_transaction(database):
+        database.execute("set_lock_timeout", [f"{lock_timeout_ms}ms"])
+        database.execute("doctor_lock_tables")
+        for name in manifest.current_files():
+            if name.partition(".")[0] == _FOLD_TRIGGER:
+                # Dropping this trigger waits for every transaction with a pending delta, so keep a sound one.
+                if f"tenantfair_pending.{_FOLD_TRIGGER}" not in broken_triggers:
+                    continue
+                database.execute("doctor_drop_fold_trigger")
+            database.raw(sql.install(name))
+        after = _problems(database)
+    return [Change(what="reinstalled", name=problem.text) for problem in before if problem not in after]
+
+
+def _problems(database: Database) -> list[schema.Problem]:
+    return schema.diagnose(database) + [
+        schema.Problem("function", name, f"function {name} is not the shipped text")
+        for name in changed_functions(database)
+    ]
+
+
 @contextmanager
-def blocked_as_such() -> Iterator[None]:
-    """Turn a lock timeout into `RepairBlocked`."""
+def _repair_transaction(database: Database) -> Iterator[None]:
+    """Open an outermost transaction, and turn a lock timeout or a deadlock in it into `RepairBlocked`."""
     try:
-        yield
+        with transaction.atomic(using=database.alias, durable=True):
+            yield
     except OperationalError as error:
-        if isinstance(error.__cause__, (LockNotAvailable, DeadlockDetected)):
+        if sqlstate(error) in {LOCK_NOT_AVAILABLE, DEADLOCK_DETECTED}:
             raise RepairBlocked(f"nothing was changed, try again: {error}") from error
         raise
 
@@ -99,67 +133,55 @@ class _Repair:
     Later steps touch only rows that are already locked.
     """
 
-    def __init__(self, alias: str, lock_timeout_ms: int) -> None:
-        self._alias = alias
+    def __init__(self, database: Database) -> None:
+        self._database = database
         self._changes: list[Change] = []
-        # Each statement must see what was committed while the one before it waited for locks.
-        self._execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
-        self._execute("SELECT set_config('lock_timeout', %s::text, true)", [f"{lock_timeout_ms}ms"])
 
-    def all(self, *, finds_lost: bool) -> list[Change]:
+    def run(self, *, can_claim: bool) -> list[Change]:
+        """Take every step. The search for lost wake-ups calls the claim's functions, so it needs `can_claim`."""
         self._move_identities()
-        self._restore_policy()
+        if self._database.execute("restore_policy_row"):
+            self._changes.append(Change(what="policy_restored", name="tenantfair_policy"))
         self._change("partition_added", "doctor_add_partitions", scopes=None)
         self._change("position_added", "doctor_add_positions")
-        drifted = self._execute(load("doctor_drifted"))
+        drifted = self._database.rows("doctor_drifted")
         self._recount([scope for scope, _ in drifted])
-        self._replace([scope for scope, is_orphan in drifted if is_orphan])
+        self._replace_orphans([scope for scope, is_orphan in drifted if is_orphan])
         self._change("notes_dropped", "doctor_drop_notes")
+        # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
         self._nudge([change.name for change in self._changes if change.what not in _OF_TABLES])
-        if finds_lost:
-            lost = sorted(scope for (scope,) in self._execute(load("doctor_lost")))
+        if can_claim:
+            lost = sorted(scope for (scope,) in self._database.rows("doctor_lost"))
             self._nudge(lost)
             self._changes += (Change(what="woken", name=scope) for scope in lost)
         return self._changes
 
     def _nudge(self, scopes: list[str]) -> None:
-        # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
-        self._execute(load("doctor_nudge"), {"scopes": sorted(set(scopes))})
+        self._database.execute("doctor_nudge", {"scopes": sorted(set(scopes))})
 
     def _move_identities(self) -> None:
-        for behind in self._execute(load("doctor_identities")):
+        database = self._database
+        for table, *_ in database.rows("doctor_identities"):
             # Lock out writers: one that draws a number meanwhile could make setval move the sequence back.
-            self._execute(_LOCKS[behind[0]])
-        for relation, sequence, last, highest in self._execute(load("doctor_identities")):
-            self._execute(load("doctor_set_identity"), {"sequence": sequence, "highest": highest})
-            self._changes.append(
-                Change(what="identity_moved", name=relation, before=last or 0, after=highest)
+            database.raw(
+                f"LOCK TABLE {database.connection.ops.quote_name(table)} IN SHARE ROW EXCLUSIVE MODE"
             )
+        for table, sequence, last, highest in database.rows("doctor_identities"):
+            database.execute("doctor_set_identity", {"sequence": sequence, "highest": highest})
+            self._changes.append(Change(what="identity_moved", name=table, before=last or 0, after=highest))
 
-    def _restore_policy(self) -> None:
-        with connections[self._alias].cursor() as cursor:
-            cursor.execute(load("restore_policy_row"))
-            if cursor.rowcount:
-                self._changes.append(Change(what="policy_restored", name="tenantfair_policy"))
-
-    def _replace(self, orphans: list[str]) -> None:
-        # This cannot wait: another insert of such a partition fails while its ring position exists.
+    def _replace_orphans(self, orphans: list[str]) -> None:
+        # A ring position without a partition makes every insert of that partition fail, so it must go now.
         self._change("position_dropped", "doctor_drop_orphans", scopes=orphans)
         self._change("partition_added", "doctor_add_partitions", scopes=orphans)
         self._recount(orphans)
 
     def _recount(self, scopes: list[str]) -> None:
-        # Two statements: one that both locked and counted would count what it saw before it waited.
-        self._execute(load("doctor_lock_counts"), {"scopes": scopes})
+        # A single statement that locked and counted would count in the snapshot from before its wait.
+        self._database.execute("doctor_lock_counts", {"scopes": scopes})
         self._change("count_changed", "doctor_recount", scopes=scopes)
 
-    def _change(self, what: str, name: str, **parameters: Any) -> None:
-        self._changes += (
-            Change(what=what, name=scope, before=before, after=after)
-            for scope, before, after in sorted(self._execute(load(name), parameters), key=itemgetter(0))
-        )
-
-    def _execute(self, statement: str, parameters: Any = None) -> list[tuple[Any, ...]]:
-        with connections[self._alias].cursor() as cursor:
-            cursor.execute(statement, parameters or None)
-            return cursor.fetchall() if cursor.description else []
+    def _change(self, what: str, statement: str, **params: Any) -> None:
+        """Run a statement that returns a scope, a value before and a value after for each change."""
+        rows = sorted(self._database.rows(statement, params or None), key=itemgetter(0))
+        self._changes += (Change(what=what, name=scope, before=old, after=new) for scope, old, new in rows)

@@ -8,7 +8,7 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 
 from tenantfair import doctor, policy, runs
-from tenantfair.doctor import placement
+from tenantfair.doctor import examination
 from tenantfair.exceptions import WorkerNotFound
 from tenantfair.models import Partition, WorkerStatus
 from tenantfair.monitoring.prometheus import DomainCollector
@@ -112,7 +112,7 @@ def test_the_doctor_finds_tenants_that_the_map_puts_elsewhere(east, monkeypatch)
         return [text for one in doctor.examine(east).findings if one.id == kind for text in one.examples]
 
     assert found() == ["acme belongs on default", "capped belongs on default"]
-    monkeypatch.setattr(placement, "MOST_TENANTS", 1)
+    monkeypatch.setattr(examination, "MOST_TENANTS", 1)
     monkeypatch.setattr(many_databases, "database_for", lambda tenant_id: {}[tenant_id])
     assert found() == ["acme: the map raises KeyError"]
     assert found("tenants_unchecked")

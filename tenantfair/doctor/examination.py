@@ -1,0 +1,172 @@
+"""Examines a domain in one consistent snapshot, without locking or writing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict, dataclass
+from datetime import datetime
+from typing import Final, TypeAlias
+
+from django.db import transaction
+from django.db.models import Q
+
+from tenantfair import databases, schema
+from tenantfair.core.display import scope_label
+from tenantfair.db import Database
+from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, Severity
+from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.models import Partition
+from tenantfair.policy.options import CONFIGURED
+from tenantfair.sql import manifest
+
+EXAMPLES: Final = 10
+MOST_TASKS: Final = 1000
+MOST_TENANTS: Final = 10_000
+
+# What one check reports: the id of a kind, the number of occurrences, and some examples.
+Observation: TypeAlias = tuple[str, int, Sequence[str]]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Limits:
+    """How long a state may last before it is a finding: seconds, or for expired claims a number of leases."""
+
+    stalled_after: float = 60.0
+    locked_after: float = 5.0
+    snapshot_after: float = 600.0
+    leases: float = 3.0
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Finding:
+    """One kind of problem: how often it occurs (`number`), and up to ten `examples`."""
+
+    id: str
+    number: int
+    examples: tuple[str, ...]
+
+    @property
+    def severity(self) -> Severity:
+        return KINDS[self.id].severity
+
+    @property
+    def meaning(self) -> str:
+        return KINDS[self.id].meaning
+
+    @property
+    def remedy(self) -> str:
+        return KINDS[self.id].remedy
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Report:
+    """The findings in one snapshot, the gravest first. `taken_at` is None if no snapshot could be taken."""
+
+    database: str
+    taken_at: datetime | None
+    findings: tuple[Finding, ...]
+
+    @property
+    def fits(self) -> bool:
+        """Whether the schema is the one that this version needs. If not, `repair()` refuses to work."""
+        return MISFITS.isdisjoint(finding.id for finding in self.findings)
+
+    def count(self, severity: Severity) -> int:
+        """Return how many findings are of one severity."""
+        return sum(finding.severity == severity for finding in self.findings)
+
+
+def examine(using: str | None = None, limits: Limits | None = None) -> Report:
+    """Return everything that is wrong with the domain.
+
+    Reads all the app's tables, finished runs included, in its own REPEATABLE READ READ ONLY transaction. Then
+    imports the tasks of the unfinished runs. Raises `RuntimeError` inside another transaction.
+    """
+    database = databases.default(using)
+    if database.connection.vendor != "postgresql":
+        return _report(database, None, _observed("schema", schema.problems(database.alias)))
+    tasks, tenants = [], []
+    with transaction.atomic(using=database.alias, durable=True):
+        database.execute("set_read_only_snapshot")
+        taken_at = database.value("doctor_started_at")
+        # A report shows only the first examples, and a missing table matters more than its migrations.
+        problems = sorted(schema.diagnose(database), key=lambda problem: problem.kind != "table")
+        observations = _observed("schema", [problem.text for problem in problems])
+        observations += _observed("function_body", changed_functions(database))
+        if not any(problem.blocks_queries for problem in problems):
+            for name in ("doctor_shape", "doctor_creators", "doctor_recording"):
+                observations += database.rows(name)
+            params = {"most": EXAMPLES, **asdict(limits or Limits())}
+            for name in ("doctor_runs", "doctor_scopes", "doctor_moves", "doctor_policy", "doctor_sessions"):
+                observations += database.rows(name, params)
+            if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
+                for name in ("doctor_debt", "doctor_progress"):
+                    observations += database.rows(name, params)
+            tasks = database.rows("doctor_tasks", {"most_tasks": MOST_TASKS})
+            tenants = _resident_tenants(database.alias)
+    # These two checks run the project's code, so they come after the transaction.
+    observations += _unknown_tasks(tasks)
+    observations += _misplaced_tenants(tenants, database.alias)
+    return _report(database, taken_at, observations)
+
+
+def changed_functions(database: Database) -> list[str]:
+    """Return the names of the installed functions whose body is not the shipped one."""
+    installed = schema.function_sources(database.alias)
+    shipped = manifest.functions()
+    return sorted(name for name, body in installed.items() if name in shipped and body != shipped[name].body)
+
+
+def _unknown_tasks(tasks: Sequence[tuple[str, str, int]]) -> Iterator[Observation]:
+    """Import each task, given as path, backend and number of runs, and yield those that fail."""
+    for path, backend, number in tasks[:MOST_TASKS]:
+        try:
+            resolve(path, backend)
+        except UnknownTask as unknown:
+            yield "task_unknown", 1, [f"{number} runs of {path} ({backend}): {unknown.reason}"]
+    if len(tasks) > MOST_TASKS:
+        yield "tasks_unchecked", 1, [f"the {MOST_TASKS} most frequent were looked up"]
+
+
+def _resident_tenants(alias: str) -> list[str]:
+    """Return up to `MOST_TENANTS` + 1 tenants that have unfinished runs or limits and are not moving."""
+    mapped = databases.aliases()
+    # A backend with a database of its own puts any tenant's runs there.
+    if len(mapped) == 1 or alias not in mapped or alias in databases.backends_aliases().values():
+        return []
+    settled = Partition.objects.using(alias).filter(moved_to=None, moving_from=None)
+    in_use = settled.filter(Q(schedule__in_ring=True) | CONFIGURED).order_by("scope_key")
+    return list(in_use.values_list("scope_key", flat=True)[: MOST_TENANTS + 1])
+
+
+def _misplaced_tenants(scope_keys: list[str], alias: str) -> Iterator[Observation]:
+    """Yield the tenants that `DATABASE_FOR_TENANT` assigns to another database."""
+    for scope_key in scope_keys[:MOST_TENANTS]:
+        try:
+            home = databases.for_tenant(scope_key)
+        except Exception as error:  # the host's map may not know a deleted tenant
+            yield "tenant_misplaced", 1, [f"{scope_label(scope_key)}: the map raises {type(error).__name__}"]
+        else:
+            if home != alias:
+                yield "tenant_misplaced", 1, [f"{scope_label(scope_key)} belongs on {home}"]
+    if len(scope_keys) > MOST_TENANTS:
+        yield "tenants_unchecked", 1, [f"the first {MOST_TENANTS} by name were looked up"]
+
+
+def _observed(kind: str, examples: Sequence[str]) -> list[Observation]:
+    return [(kind, len(examples), examples)] if examples else []
+
+
+def _report(database: Database, taken_at: datetime | None, observations: Iterable[Observation]) -> Report:
+    """Merge the observations into one finding per kind, the gravest first."""
+    numbers: dict[str, int] = {}
+    examples: dict[str, list[str]] = {}
+    for kind, number, some in observations:
+        numbers[kind] = numbers.get(kind, 0) + number
+        examples.setdefault(kind, []).extend(some)
+    findings = [
+        Finding(id=kind, number=number, examples=tuple(examples[kind][:EXAMPLES]))
+        for kind, number in numbers.items()
+    ]
+    findings.sort(key=lambda finding: (list(Severity).index(finding.severity), list(KINDS).index(finding.id)))
+    return Report(database=database.alias, taken_at=taken_at, findings=tuple(findings))

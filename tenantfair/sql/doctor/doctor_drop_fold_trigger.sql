@@ -1,0 +1,1 @@
+DROP TRIGGER IF EXISTS tenantfair_pending_fold ON tenantfair_pending

@@ -1,4 +1,4 @@
-"""Hands counters and histograms to prometheus-client."""
+"""Renders the counters and histograms with prometheus-client."""
 
 from __future__ import annotations
 

@@ -23,12 +23,12 @@ _values: Final[dict[Key, float]] = {}
 
 
 def increment(name: str, amount: float = 1, /, **labels: str) -> None:
-    """Add `amount` to one counter. `KeyError` for a family or label that `FAMILIES` does not have."""
+    """Add `amount` to one counter. Raises `KeyError` for a family or label that is not in `FAMILIES`."""
     _add([(_key(name, tuple(labels.items())), amount)])
 
 
 def _add(amounts: Iterable[tuple[Key, float]]) -> None:
-    """Add to several counters at once; a snapshot has all of it or nothing."""
+    """Add to several counters atomically."""
     with _lock:
         for key, amount in amounts:
             _values[key] = _values.get(key, 0) + amount
@@ -36,12 +36,12 @@ def _add(amounts: Iterable[tuple[Key, float]]) -> None:
 
 @lru_cache(maxsize=512)
 def _key(name: str, given: tuple[tuple[str, str], ...]) -> Key:
-    """Return the counter's key, in which a word that the family does not know is `OTHER`."""
+    """Return the counter's key. A label value that the family does not declare becomes `OTHER`."""
     labels, allowed = dict(given), _BY_NAME[name].labels
     if labels.keys() != allowed.keys():
         raise KeyError(f"{name} has the labels {sorted(allowed)}, not {sorted(labels)}")
     return name, tuple(
-        (label, labels[label] if labels[label] in words else OTHER) for label, words in allowed.items()
+        (label, labels[label] if labels[label] in values else OTHER) for label, values in allowed.items()
     )
 
 
@@ -60,7 +60,7 @@ def histogram_keys(histogram: Histogram) -> tuple[Key, list[Key]]:
 
 
 def snapshot() -> dict[Key, float]:
-    """Return all counters that have moved, by family name and (label, value) pairs."""
+    """Return all counters that have been incremented, by family name and (label, value) pairs."""
     return {key: value for key, value in export().items() if key[0] in _BY_NAME}
 
 
@@ -71,7 +71,7 @@ def export() -> dict[Key, float]:
 
 
 def reset() -> None:
-    """Forget everything counted so far; for tests and for a process that has forked."""
+    """Clear all counters and histograms. Use it in tests and after a fork."""
     with _lock:
         _values.clear()
 
@@ -89,7 +89,7 @@ def _count_claim(
     claim_attempts: int,
     **_: Any,
 ) -> None:
-    found = [
+    amounts = [
         (_key("tenantfair_claim_calls_total", (("engine", engine), ("result", result))), 1.0),
         (_key("tenantfair_claim_seconds_total", ()), duration),
         (_key("tenantfair_claim_demand_total", ()), demand),
@@ -98,15 +98,15 @@ def _count_claim(
     ]
     for outcome, count in outcomes.items():
         if count:
-            found.append((_key("tenantfair_claim_outcomes_total", (("outcome", outcome),)), count))
+            amounts.append((_key("tenantfair_claim_outcomes_total", (("outcome", outcome),)), count))
     for disposition, count in denials.items():
         if count:
-            found.append((_key("tenantfair_claim_denials_total", (("disposition", disposition),)), count))
+            amounts.append((_key("tenantfair_claim_denials_total", (("disposition", disposition),)), count))
     if phase is not None:
-        found.append((_key("tenantfair_claim_contentions_total", (("phase", phase),)), 1))
+        amounts.append((_key("tenantfair_claim_contentions_total", (("phase", phase),)), 1))
     if poisoned := outcomes.get("admitted_poison"):
-        found.append((_key("tenantfair_admission_releases_total", (("reason", "poison"),)), poisoned))
-    _add(found)
+        amounts.append((_key("tenantfair_admission_releases_total", (("reason", "poison"),)), poisoned))
+    _add(amounts)
 
 
 def connect() -> None:

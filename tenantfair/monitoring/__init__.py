@@ -4,10 +4,11 @@ Every function but `request_drain` only reads, and reads a bounded number of row
 tenants there are.
 """
 
+from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
 from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, series
-from tenantfair.monitoring.figures import Figures, order_tenants, rank, read, totals, worst_waits
+from tenantfair.monitoring.figures import Figures, Totals, order_tenants, rank, read, totals, worst_waits
 from tenantfair.monitoring.findings import Problem, Thresholds, problems
-from tenantfair.monitoring.loads import CAUSES, LIMIT_CAUSES, Count, TenantLoad, Totals, Wait
+from tenantfair.monitoring.loads import Count, TenantLoad, Wait
 from tenantfair.monitoring.workers import request_drain
 
 __all__ = [

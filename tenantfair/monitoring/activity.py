@@ -1,4 +1,4 @@
-"""Starts, outcomes and waits over the last hour or day, from the roll-ups that the workers write."""
+"""Reads and writes the roll-ups of starts, outcomes and waits over the last hour or day."""
 
 from __future__ import annotations
 
@@ -8,27 +8,25 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Final, Literal, NamedTuple
 
-from django.db import connections
-
 from tenantfair import databases
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption, RunPoisoned
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, Run
-from tenantfair.monitoring._reports import send
-from tenantfair.sql import statement
+from tenantfair.monitoring.workers import send_report
+from tenantfair.quantities import is_integer
 
 Period = Literal["hour", "day"]
 
 # The width of a period's buckets in seconds, and their number.
 BUCKETS: Final = {"hour": (60, 60), "day": (1800, 48)}
-# The pairs of task and error that a bucket names. Further ones are counted together.
+# How many pairs of task and error a bucket stores. Further pairs are counted together.
 MAX_GROUPS: Final = 50
 # The error class under which poisoned runs are counted.
 POISONED: Final = f"{RunPoisoned.__module__}.{RunPoisoned.__qualname__}"
 # How many failed runs are read to complete the roll-ups.
 LATEST_FAILURES: Final = 1000
 _OTHER: Final = ("", "")
-# Two such names fit into an index entry, whatever their characters.
+# A task path and an error class of this length fit into an index entry, whatever their characters.
 _LONGEST_NAME: Final = 300
 
 
@@ -38,7 +36,7 @@ class Point(NamedTuple):
     start: datetime
     starts: int
     completed: int
-    # Runs that failed for good or were poisoned.
+    # Runs that failed permanently or were poisoned.
     failed: int
     # Attempts that failed and will be repeated.
     retried: int
@@ -47,7 +45,7 @@ class Point(NamedTuple):
 
 
 class FailureGroup(NamedTuple):
-    """The runs of one task that failed for good with one class of error."""
+    """The runs of one task that failed permanently with one class of error."""
 
     task_path: str
     error_class: str
@@ -66,9 +64,7 @@ def series(period: Period, *, using: str | None = None) -> list[Point]:
     The last point is still filling. Raises `InvalidOption` for another period.
     """
     window = _window(period)
-    with connections[databases.get(using).alias].cursor() as cursor:
-        cursor.execute(statement("activity_series"), window)
-        return [Point(*row) for row in cursor.fetchall()]
+    return [Point(*row) for row in databases.get(using).rows("activity_series", window)]
 
 
 def corrected_series(period: Period, *, using: str) -> list[Point]:
@@ -94,11 +90,10 @@ def corrected_series(period: Period, *, using: str) -> list[Point]:
 def failure_groups(period: Period, *, limit: int = 20, using: str | None = None) -> list[FailureGroup]:
     """Return up to `limit` groups of the failures that `series(period)` counts, the most frequent first."""
     window = _window(period)
-    if isinstance(limit, bool) or not isinstance(limit, int) or not 0 < limit < 2**31:
+    if not is_integer(limit, 1, 2**31 - 1):
         raise InvalidOption("limit", f"limit is a positive integer, not {limit!r:.80}")
-    with connections[databases.get(using).alias].cursor() as cursor:
-        cursor.execute(statement("activity_failures"), window | {"limit": limit})
-        return [FailureGroup(*row) for row in cursor.fetchall()]
+    rows = databases.get(using).rows("activity_failures", window | {"limit": limit})
+    return [FailureGroup(*row) for row in rows]
 
 
 def _window(period: object) -> dict[str, int]:
@@ -120,7 +115,7 @@ class Tally:
     failures: Counter[tuple[str, str]] = field(default_factory=Counter)
 
     def add_failure(self, task_path: str, error_class: str) -> None:
-        """Count a run that failed for good."""
+        """Count a run that failed permanently."""
         group = (task_path[:_LONGEST_NAME], error_class[:_LONGEST_NAME])
         fits = task_path and (group in self.failures or len(self.failures) < MAX_GROUPS)
         self.failures[group if fits else _OTHER] += 1
@@ -142,11 +137,11 @@ def record(tally: Tally, *, age: timedelta = timedelta(0), using: str | None = N
         "counts": list(tally.failures.values()),
         "groups": MAX_GROUPS,
     }
-    send("activity_add", params, using=databases.get(using).alias)
+    send_report(databases.get(using), "activity_add", params)
 
 
 def prune(*, using: str | None = None) -> None:
     """Delete the buckets that are older than their period."""
     for seconds, buckets in BUCKETS.values():
         kept = timedelta(seconds=seconds * buckets)
-        send("activity_prune", {"seconds": seconds, "kept": kept}, using=databases.get(using).alias)
+        send_report(databases.get(using), "activity_prune", {"seconds": seconds, "kept": kept})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -12,27 +13,24 @@ from django.db.models import F, Func, IntegerField, QuerySet, Value
 from django.db.models.functions import Now
 
 from tenantfair import databases
+from tenantfair.core.reasons import CAUSES, Cause
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
-from tenantfair.db.queries import named_rows
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
 from tenantfair.monitoring.loads import (
-    CAUSES,
     MEASURES,
     STATES,
-    Cause,
     Count,
     Measure,
     TenantLoad,
-    Totals,
     Wait,
     measure,
 )
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.policy.inspection import count_own_writes
+from tenantfair.quantities import is_integer
 from tenantfair.runs.capacity import read_capacity
-from tenantfair.sql import statement
 
 # With up to this many tenants that have unfinished runs, all of them are measured.
 LIVE_TENANTS: Final = 250
@@ -49,6 +47,33 @@ _SCORES: Final[dict[Measure, Callable[[TenantLoad], float]]] = {
 }
 
 
+@dataclass(frozen=True, slots=True)
+class Totals:
+    """The counts of a whole domain."""
+
+    # Tenants with unfinished runs.
+    tenants: Count
+    due: Count
+    running: Count
+    scheduled: Count
+    # Waiting for a signal.
+    waiting: Count
+    failed: Count
+    poisoned: Count
+    expired_leases: Count
+    # These count the live workers, including draining ones. A worker that only polls has no listener.
+    live_workers: int
+    threads: int
+    busy_threads: int
+    listeners_up: int
+    listeners_down: int
+    # The latest start among the running runs and the runs that finished last.
+    last_start: datetime | None
+    is_paused: bool
+    # The end of the survey that supplied the "surveyed" counts.
+    surveyed_at: datetime | None
+
+
 class _Surveyed(NamedTuple):
     leaders: set[str]
     counts: dict[str, int]
@@ -61,6 +86,10 @@ class Figures:
 
     using: str
     among: QuerySet[Partition] | None = None
+
+    @property
+    def _database(self) -> Database:
+        return Database(self.using)
 
     @property
     def is_complete(self) -> bool:
@@ -84,7 +113,7 @@ class Figures:
         return [wait for tenant in self.tenants for wait in tenant.waits]
 
     def rank(self, by: Measure, *, limit: int = 10, cause: Cause | None = None) -> list[TenantLoad]:
-        """Return the first tenants by a measure, the highest first, without those that have none of it.
+        """Return the first tenants by a measure, the highest first, leaving out those where it is zero.
 
         With `cause`, only tenants that wait for that cause are returned, and only with those waits.
         """
@@ -92,7 +121,7 @@ class Figures:
             raise InvalidOption("by", f"by is one of {', '.join(MEASURES)}, not {by!r}")
         if cause is not None and cause not in CAUSES:
             raise InvalidOption("cause", f"cause is None or one of {', '.join(CAUSES)}, not {cause!r}")
-        if type(limit) is not int or limit < 0:
+        if not is_integer(limit, 0, math.inf):
             raise InvalidOption("limit", f"limit is an integer of at least 0, not {limit!r}")
         tenants = self.tenants
         if cause is not None:
@@ -110,12 +139,12 @@ class Figures:
 
     @cached_property
     def totals(self) -> Totals:
-        """The counts of the whole domain. `InvalidOption` for a reading of some tenants."""
+        """The counts of the whole domain. Raises `InvalidOption` if `among` is set."""
         if self.among is not None:
             raise InvalidOption("among", "totals are those of the whole domain; read them without `among`")
-        count_own_writes(Database(self.using))
+        count_own_writes(self._database)
         with index_scans_only(self.using):
-            [row] = named_rows(self.using, statement("count_domain"), {"count_limit": LIVE_ROWS})
+            [row] = self._database.dicts("count_domain", {"count_limit": LIVE_ROWS})
         workers = WorkerStatus.objects.using(self.using).live().only("threads", "busy", "is_listening")
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
         is_surveyed = any(count.kind == "surveyed" for count in counts.values())
@@ -133,7 +162,7 @@ class Figures:
         )
 
     def _count(self, name: str, row: dict[str, Any]) -> Count:
-        """Return a total from the best source: a count to the end, the tenants' counters, or the survey."""
+        """Return a total from the best source: a complete count, the tenants' counters, or the survey."""
         rows_read = row["running"] + row["expired"] if name in {"running", "expired"} else row[name]
         least = row[name]
         if rows_read < LIVE_ROWS:
@@ -148,11 +177,11 @@ class Figures:
 
     @cached_property
     def _measured(self) -> tuple[list[TenantLoad], bool]:
-        count_own_writes(Database(self.using))
+        count_own_writes(self._database)
         capacity = read_capacity(self.using)
         with index_scans_only(self.using):
             scope_keys, is_complete = self._candidates()
-            return measure(scope_keys, capacity, self.using), is_complete
+            return measure(self._database, scope_keys, capacity), is_complete
 
     def _candidates(self) -> tuple[set[str], bool]:
         """Return the tenants to measure, and whether they include all that have unfinished runs."""
@@ -162,8 +191,8 @@ class Figures:
         first = set(keys[: LIVE_TENANTS + 1])
         if len(first) <= LIVE_TENANTS:
             return first, True
-        found, is_complete = self._candidates_of_domain()
-        return set(keys.filter(pk__in=found)) | (set() if is_complete else first), is_complete
+        of_domain, is_complete = self._candidates_of_domain()
+        return set(keys.filter(pk__in=of_domain)) | (set() if is_complete else first), is_complete
 
     def _candidates_of_domain(self) -> tuple[set[str], bool]:
         ring = Schedule.objects.using(self.using).filter(in_ring=True).order_by("ring_position")
@@ -171,7 +200,7 @@ class Figures:
         if len(first) <= LIVE_TENANTS:
             return first, True
         sizes = {"tenants": _TENANTS_PER_PROBE, "runs": LIVE_ROWS, "leaders": LEADERS}
-        probed = {row["scope_key"] for row in named_rows(self.using, statement("probe_tenants"), sizes)}
+        probed = {row["scope_key"] for row in self._database.dicts("probe_tenants", sizes)}
         return probed | self._surveyed.leaders, False
 
     @cached_property
@@ -186,7 +215,7 @@ class Figures:
 
 
 def read(*, among: QuerySet[Partition] | None = None, using: str | None = None) -> Figures:
-    """Return a reading that answers several questions for the cost of one."""
+    """Return a reading of the domain. Its totals, waits and rankings share their queries."""
     return Figures(databases.get(using).alias, among)
 
 
@@ -210,7 +239,7 @@ def rank(
 ) -> list[TenantLoad]:
     """Return the tenants with the longest wait, the largest backlog or the most running runs.
 
-    With `among`, only those tenants are ranked, and `share` is a part of their running runs.
+    With `among`, only those tenants are ranked, and `share` is a fraction of their running runs.
     """
     return read(among=among, using=using).rank(by, limit=limit, cause=cause)
 
@@ -228,5 +257,5 @@ def order_tenants(
         first = list(tenants.using(figures.using).order_by("pk").values_list("pk", flat=True)[:LIVE_ROWS])
     keys = Func(Value(ranked), template="%(expressions)s::text[]")
     position = Func(keys, F("pk"), function="array_position", output_field=IntegerField())
-    shown = tenants.filter(pk__in={*ranked, *first}).annotate(load_rank=position)
-    return shown.order_by("load_rank" if descending else "-load_rank", "pk")
+    bounded = tenants.filter(pk__in={*ranked, *first}).annotate(load_rank=position)
+    return bounded.order_by("load_rank" if descending else "-load_rank", "pk")

@@ -1,4 +1,4 @@
-"""Says what is wrong with a domain now, by comparing its figures with thresholds."""
+"""Reports a domain's current problems by comparing its figures with thresholds."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ DURATIONS: Final = ("max_stall", "max_wait")
 
 # Failures are judged over this many minutes, the current one included, against the rest of the hour.
 RECENT_MINUTES: Final = 5
-# Fewer failures, or a smaller part of the finished runs, are never "rising".
+# Fewer failures, or a smaller fraction of the finished runs, are never "rising".
 _FEWEST_FAILURES: Final = 5
-_SMALLEST_PART: Final = 0.05
+_SMALLEST_FRACTION: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +47,7 @@ class Thresholds:
     max_expired_leases: int | None = 0
     # Runs that failed in the recent minutes.
     max_failures: int | None = None
-    # How many times its earlier value the failed part of the finished runs may reach.
+    # The factor by which the failure rate may rise.
     max_failure_rise: int | None = 2
 
     def __post_init__(self) -> None:
@@ -75,7 +75,7 @@ class Problem:
 def problems(
     *, thresholds: Thresholds | None = None, figures: Figures | None = None, using: str | None = None
 ) -> list[Problem]:
-    """Return what is wrong now, the gravest first. Pass `figures` to judge a reading that you have."""
+    """Return what is wrong now, the gravest first. Pass `figures` to reuse an earlier reading."""
     figures = figures or read(using=using)
     thresholds = thresholds or Thresholds()
     checks = (_workers, _stalls, _long_waits, _runs, _failures)
@@ -136,7 +136,7 @@ def _failures(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     if rise is not None:
         failed_before, finished_before = _outcomes(points[:-RECENT_MINUTES])
         usual = failed_before / (finished_before or 1)
-        expected = max(finished * max(usual * rise, _SMALLEST_PART), _FEWEST_FAILURES - 1)
+        expected = max(finished * max(usual * rise, _SMALLEST_FRACTION), _FEWEST_FAILURES - 1)
         if failed > expected:
             yield Problem("failures_rising", failed, int(expected), f"{message}; before that, {usual:.0%}.")
 

@@ -1,4 +1,4 @@
-"""The figures that monitoring returns."""
+"""Measures the unfinished runs and the waits of given tenants, at a bounded cost for each."""
 
 from __future__ import annotations
 
@@ -7,20 +7,18 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal, get_args
 
-from tenantfair.db.queries import named_rows
+from tenantfair.core.reasons import Cause
+from tenantfair.db import Database
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.runs.capacity import Capacity
-from tenantfair.sql import statement
-
-Cause = Literal["paused", "at_cap", "rate_limited", "no_worker", "workers_full", "awaiting_turn"]
-CAUSES: Final[tuple[Cause, ...]] = get_args(Cause)
-# The causes that an operator has configured. The others come from the workers.
-LIMIT_CAUSES: Final[tuple[Cause, ...]] = ("paused", "at_cap", "rate_limited")
 
 Measure = Literal["wait", "backlog", "running"]
 MEASURES: Final[tuple[Measure, ...]] = get_args(Measure)
 
-# The states of an unfinished run. A claimed run is `running` until its lease is `expired`.
+_NO_TIME: Final = timedelta(0)
+
+# The counts of a tenant's unfinished runs, which are columns of measure_tenants.sql. They differ from
+# `runs.states`: `due` is queued or ready, and a claimed run is `running` until its lease is `expired`.
 STATES: Final = ("due", "scheduled", "waiting", "poisoned", "running", "expired")
 
 
@@ -33,7 +31,7 @@ class Count:
 
     @property
     def is_exact(self) -> bool:
-        """Whether the number was counted to the end just now."""
+        """Whether the number comes from a complete count of the current rows."""
         return self.kind == "exact"
 
     def __int__(self) -> int:
@@ -78,7 +76,7 @@ class TenantLoad:
     counts: Mapping[str, Count]
     # The longest first.
     waits: tuple[Wait, ...]
-    # Its part of the running runs, from 0 to 1.
+    # Its fraction of the running runs, from 0 to 1.
     share: float = 0.0
 
     @property
@@ -98,42 +96,12 @@ class TenantLoad:
 
     @property
     def running(self) -> int:
-        """Its runs under a live lease."""
+        """The number of its runs that have a live lease."""
         return self.counts["running"].value
 
 
-@dataclass(frozen=True, slots=True)
-class Totals:
-    """The counts of a whole domain."""
-
-    # Tenants with unfinished runs.
-    tenants: Count
-    due: Count
-    running: Count
-    scheduled: Count
-    # Waiting for a signal.
-    waiting: Count
-    failed: Count
-    poisoned: Count
-    expired_leases: Count
-    # Of the live workers, draining ones included. A worker that only polls has no listener.
-    live_workers: int
-    threads: int
-    busy_threads: int
-    listeners_up: int
-    listeners_down: int
-    # The latest start among the running runs and the runs that finished last.
-    last_start: datetime | None
-    is_paused: bool
-    # When the survey ended from which the "surveyed" counts come.
-    surveyed_at: datetime | None
-
-
-_NO_TIME: Final = timedelta(0)
-
-
-def measure(scope_keys: Iterable[str], capacity: Capacity, alias: str) -> list[TenantLoad]:
-    """Return the load of those of the tenants that have unfinished runs. Call it under `index_scans_only`."""
+def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -> list[TenantLoad]:
+    """Return the load of each given tenant that has unfinished runs. Call it under `index_scans_only`."""
     parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT}
     return [
         TenantLoad(
@@ -141,12 +109,12 @@ def measure(scope_keys: Iterable[str], capacity: Capacity, alias: str) -> list[T
             _counts(row),
             tuple(sorted(_waits(row, capacity), key=lambda wait: (wait.since, wait.cause))),
         )
-        for row in named_rows(alias, statement("measure_tenants"), parameters)
+        for row in database.dicts("measure_tenants", parameters)
     ]
 
 
 def _counts(row: dict[str, Any]) -> dict[str, Count]:
-    """Return the counts by state. If just one has reached the limit, the uncounted runs must be in it."""
+    """Return the counts by state. If only one reached the limit, the uncounted runs are in that state."""
     counts = {state: Count(row[state]) for state in STATES}
     uncounted = row["unfinished"] - sum(row[state] for state in STATES)
     cut_short = [state for state in STATES if row[state] >= COUNT_LIMIT] if uncounted > 0 else []
@@ -164,7 +132,7 @@ def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
         if limit:
             stalled_for = _NO_TIME
         elif row["moved_at"] is None or (cause == "no_worker" and capacity.workers):
-            # Starts in the queues that have a worker say nothing about one that has none.
+            # Ignore the tenant's last start: it was in a queue that has a worker, and this queue has none.
             stalled_for = row["now"] - ready_since
         else:
             stalled_for = max(row["now"] - max(ready_since, row["moved_at"]), _NO_TIME)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, wait
-from typing import Final
+from typing import Final, NamedTuple
 
 from django.contrib.auth.decorators import login_not_required
 from django.db import Error, connections, transaction
@@ -19,21 +19,100 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from tenantfair import databases
+from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
 from tenantfair.db.dedicated import reading_within
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.exposition import registry_of
-from tenantfair.monitoring import gauges
-from tenantfair.monitoring.figures import read
-from tenantfair.monitoring.gauges import GAUGES, UP, Gauge, Sample
+from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.survey import LEADERS
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.quantities import is_integer
+from tenantfair.telemetry.logs import EventLog
 
 __all__ = ["DomainCollector", "metrics_view"]
 
-logger = logging.getLogger("tenantfair.monitoring")
+log = EventLog(logging.getLogger("tenantfair.monitoring"))
 
 _LONGEST_TIMEOUT: Final = 600
+
+
+class Gauge(NamedTuple):
+    """One gauge. It has the label `database` before its `labels`."""
+
+    name: str
+    help: str
+    labels: tuple[str, ...] = ()
+
+
+class Sample(NamedTuple):
+    """The value of a gauge, for one value of each of its labels."""
+
+    gauge: Gauge
+    value: float
+    labels: tuple[str, ...] = ()
+
+
+UP: Final = Gauge("tenantfair_database_up", "1 if the database's gauges were read in time, else 0.")
+EXACT: Final = Gauge("tenantfair_gauges_exact", "0 if a count or a wait is an estimate or a lower bound.")
+PAUSED: Final = Gauge("tenantfair_domain_paused", "1 while the whole domain is paused.")
+RUNS: Final = Gauge("tenantfair_runs", "Runs by state.", ("state",))
+EXPIRED: Final = Gauge("tenantfair_expired_leases", "Claimed runs whose lease has expired.")
+TENANTS: Final = Gauge("tenantfair_active_tenants", "Tenants with unfinished runs.")
+WORKERS: Final = Gauge("tenantfair_live_workers", "Worker processes that have reported lately.")
+THREADS: Final = Gauge("tenantfair_worker_threads", "Task threads of the live workers.", ("state",))
+LISTENERS: Final = Gauge("tenantfair_listeners", "Live workers by the state of their listener.", ("state",))
+WAIT: Final = Gauge(
+    "tenantfair_longest_wait_seconds", "The longest wait of any tenant's due run, by cause.", ("cause",)
+)
+STALL: Final = Gauge(
+    "tenantfair_longest_stall_seconds",
+    "The longest that any tenant has had a run that could start, and no run started or finished.",
+)
+TENANT_WAIT: Final = Gauge(
+    "tenantfair_tenant_wait_seconds", "The wait of each tenant that waits longest.", ("tenant", "cause")
+)
+GAUGES: Final = (
+    UP,
+    EXACT,
+    PAUSED,
+    RUNS,
+    EXPIRED,
+    TENANTS,
+    WORKERS,
+    THREADS,
+    LISTENERS,
+    WAIT,
+    STALL,
+    TENANT_WAIT,
+)
+
+RUN_STATES: Final = ("due", "running", "scheduled", "waiting", "failed", "poisoned")
+
+
+def samples(figures: Figures, top_tenants: int) -> Iterator[Sample]:
+    """Yield the value of every gauge, from one reading of a database."""
+    totals, worst = figures.totals, figures.worst_waits()
+    runs = {state: getattr(totals, state) for state in RUN_STATES}
+    counts = (*runs.values(), totals.expired_leases, totals.tenants)
+    yield Sample(UP, 1)
+    yield Sample(EXACT, figures.is_complete and all(count.is_exact for count in counts))
+    yield Sample(PAUSED, totals.is_paused)
+    for state, count in runs.items():
+        yield Sample(RUNS, count.value, (state,))
+    yield Sample(EXPIRED, totals.expired_leases.value)
+    yield Sample(TENANTS, totals.tenants.value)
+    yield Sample(WORKERS, totals.live_workers)
+    yield Sample(THREADS, totals.busy_threads, ("busy",))
+    yield Sample(THREADS, max(0, totals.threads - totals.busy_threads), ("idle",))
+    yield Sample(LISTENERS, totals.listeners_up, ("up",))
+    yield Sample(LISTENERS, totals.listeners_down, ("down",))
+    for cause in CAUSES:
+        yield Sample(WAIT, worst[cause].wait.total_seconds() if cause in worst else 0, (cause,))
+    stalls = [wait.stalled_for.total_seconds() for wait in figures.waits() if wait.cause not in LIMIT_CAUSES]
+    yield Sample(STALL, max(stalls, default=0))
+    for tenant in figures.rank("wait", limit=top_tenants):
+        longest = tenant.waits[0]
+        yield Sample(TENANT_WAIT, longest.wait.total_seconds(), (tenant.scope_key, longest.cause))
 
 
 class DomainCollector(Collector):
@@ -47,7 +126,7 @@ class DomainCollector(Collector):
     def __init__(
         self, *, using: str | Iterable[str] | None = None, top_tenants: int = 0, timeout: float = 5.0
     ) -> None:
-        if type(top_tenants) is not int or not 0 <= top_tenants <= LEADERS:
+        if not is_integer(top_tenants, 0, LEADERS):
             raise ConfigurationError(f"top_tenants must be an integer in 0..{LEADERS}, not {top_tenants!r}")
         if type(timeout) not in (int, float) or not 0 < timeout <= _LONGEST_TIMEOUT:
             raise ConfigurationError(
@@ -83,43 +162,41 @@ class DomainCollector(Collector):
             reading = self._readings.get(alias)
             if reading is None or reading.done():
                 reading = self._readings[alias] = Future()
-                # Not an executor's thread, which would hold up the exit of the process.
+                # Use a daemon thread: a ThreadPoolExecutor would delay the exit of the process.
                 thread = threading.Thread(
                     target=self._fulfil, args=[reading, alias], name="tenantfair-gauges", daemon=True
                 )
                 try:
                     thread.start()
-                except RuntimeError as error:  # the system has no thread
+                except RuntimeError as error:  # the system cannot start a thread
                     reading.set_exception(error)
             return reading
 
     def _fulfil(self, reading: Future[list[Sample]], alias: str) -> None:
         try:
             reading.set_result(self._read(alias))
-        except BaseException as error:  # the host's backend and receivers run here too
+        except BaseException as error:  # the project's backend and receivers run here too
             reading.set_exception(error)
 
     def _read(self, alias: str) -> list[Sample]:
         """Read the gauges. This thread is new, so it connects outside the project's pool and transaction."""
         with reading_within(self._timeout, alias):
-            return list(gauges.samples(read(using=alias), self._top_tenants))
+            return list(samples(read(using=alias), self._top_tenants))
 
     def _samples(self, alias: str, reading: Future[list[Sample]]) -> list[Sample]:
-        """Return what was read. A failure is logged when it begins, and not at every scrape."""
+        """Return the samples of a reading. Only the first of consecutive failures is logged."""
         error = reading.exception() if reading.done() else TimeoutError(f"no answer in {self._timeout:g} s")
         if error is None:
             self._down.discard(alias)
             return reading.result()
         if alias not in self._down:
             self._down.add(alias)
-            log_safely(
-                logger,
-                logging.WARNING,
+            log.warning(
+                "gauges_failed",
                 "The gauges of the database %r cannot be read: %s",
                 alias,
                 error,
                 exc_info=None if isinstance(error, (Error, TimeoutError)) else error,
-                extra={"event": "gauges_failed"},
             )
         return [Sample(UP, 0)]
 
@@ -131,7 +208,7 @@ def _family(gauge: Gauge) -> GaugeMetricFamily:
 def metrics_view(
     *, token: str | None = None, public: bool = False, collector: Collector | None = None
 ) -> Callable[[HttpRequest], HttpResponse]:
-    """Return a view that serves `collector`, by default a `DomainCollector`, to requests that bear `token`.
+    """Return a view that serves `collector`, by default a `DomainCollector`, to requests that send `token`.
 
     Without a token it raises `ConfigurationError`, unless `public` says that something else protects the URL.
     """
@@ -143,7 +220,7 @@ def metrics_view(
     @never_cache
     @require_safe
     def view(request: HttpRequest) -> HttpResponse:
-        if token is not None and not _bears(request, token):
+        if token is not None and not _has_token(request, token):
             return HttpResponse(status=401, headers={"WWW-Authenticate": "Bearer"})
         return HttpResponse(generate_latest(registry), content_type=CONTENT_TYPE)
 
@@ -153,6 +230,6 @@ def metrics_view(
     return view
 
 
-def _bears(request: HttpRequest, token: str) -> bool:
+def _has_token(request: HttpRequest, token: str) -> bool:
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
     return scheme.lower() == "bearer" and constant_time_compare(given.strip(), token.strip())

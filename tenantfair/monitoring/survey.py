@@ -1,4 +1,4 @@
-"""The survey: workers measure all tenants, a page at a time, and keep the totals and the leading tenants."""
+"""Surveys all tenants, a page at a time, and stores the totals and the leading tenants. Workers run it."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from django.db.models import Count as CountRows
 from django.db.models import F, Max
 from django.db.models.functions import Now
 
+from tenantfair.core.reasons import LIMIT_CAUSES
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run, Schedule, Survey
-from tenantfair.monitoring.loads import LIMIT_CAUSES, TenantLoad, measure
+from tenantfair.monitoring.loads import TenantLoad, measure
 from tenantfair.runs.capacity import Capacity
+from tenantfair.runs.states import SLICES
 
 TENANTS_PER_STEP: Final = 250
 FAILED_RUNS_PER_STEP: Final = 20_000
@@ -32,7 +35,7 @@ _REST_BETWEEN_PASSES: Final = 30.0
 
 @dataclass
 class SurveyPass:
-    """What one pass has found so far."""
+    """The totals and rankings that one pass has collected so far."""
 
     # A pass reads the tenants by ring position, and then the failed runs by id.
     after_position: int = 0
@@ -89,34 +92,34 @@ def step(using: str) -> float:
         survey = surveys.select_for_update(skip_locked=True).filter(next_step_at__lte=Now()).first()
         if survey is None:
             return _REST_BETWEEN_PASSES
-        found = SurveyPass(**survey.current)
-        if found.after_failed_run is None:
-            _add_tenants(found, using)
-        if found.after_failed_run is not None and _add_failed_runs(found, using):
+        progress = SurveyPass(**survey.current)
+        if progress.after_failed_run is None:
+            _add_tenants(progress, using)
+        if progress.after_failed_run is not None and _add_failed_runs(progress, using):
             rest = _REST_BETWEEN_PASSES
-            changes = {"current": {}, "finished": asdict(found), "finished_at": Now()}
+            changes = {"current": {}, "finished": asdict(progress), "finished_at": Now()}
         else:
             rest = max((time.monotonic() - started) * _REST_PER_SECOND, _SHORTEST_REST)
-            changes = {"current": asdict(found)}
+            changes = {"current": asdict(progress)}
         surveys.update(next_step_at=Now() + timedelta(seconds=rest), **changes)
     return rest
 
 
-def _add_tenants(found: SurveyPass, using: str) -> None:
-    ring = Schedule.objects.using(using).filter(in_ring=True, ring_position__gt=found.after_position)
+def _add_tenants(progress: SurveyPass, using: str) -> None:
+    ring = Schedule.objects.using(using).filter(in_ring=True, ring_position__gt=progress.after_position)
     page = dict(ring.order_by("ring_position").values_list("ring_position", "pk")[:TENANTS_PER_STEP])
-    for tenant in measure(page.values(), Capacity(()), using):
-        found.add(tenant)
+    for tenant in measure(Database(using), page.values(), Capacity(())):
+        progress.add(tenant)
     if len(page) == TENANTS_PER_STEP:
-        found.after_position = max(page)
+        progress.after_position = max(page)
     else:
-        found.after_failed_run = 0
+        progress.after_failed_run = 0
 
 
-def _add_failed_runs(found: SurveyPass, using: str) -> bool:
+def _add_failed_runs(progress: SurveyPass, using: str) -> bool:
     """Count the next failed runs, and return whether they were the last."""
-    failed = Run.objects.using(using).filter(status=Run.Status.FAILED, id__gt=found.after_failed_run or 0)
+    failed = Run.objects.using(using).filter(SLICES["failed"].rows, id__gt=progress.after_failed_run or 0)
     page = failed.order_by("id")[:FAILED_RUNS_PER_STEP].aggregate(number=CountRows("id"), last=Max("id"))
-    found.count("failed", page["number"])
-    found.after_failed_run = page["last"]
+    progress.count("failed", page["number"])
+    progress.after_failed_run = page["last"]
     return bool(page["number"] < FAILED_RUNS_PER_STEP)

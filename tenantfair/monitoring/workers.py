@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import timedelta
+from typing import Any
 from uuid import UUID
 
 from django.db import transaction
@@ -11,11 +13,11 @@ from django.db.models import QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import audit, databases
-from tenantfair.databases import on_each
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
 from tenantfair.models.monitoring import DEAD_KEPT
-from tenantfair.monitoring._reports import send
+from tenantfair.sql import statement
 
 
 def request_drain(worker_id: str, *, using: str | None = None) -> int:
@@ -28,9 +30,8 @@ def request_drain(worker_id: str, *, using: str | None = None) -> int:
         raise InvalidOption("worker_id", f"a worker id is printable text, not {worker_id!r:.80}")
     chosen = WorkerStatus.objects.filter(worker_id=worker_id)
     # A worker that serves several databases has a row on each.
-    if asked := max(
-        on_each(lambda alias: ask_to_drain(chosen.using(databases.get(alias).alias)), using).values()
-    ):
+    by_alias = databases.on_each(lambda alias: ask_to_drain(chosen.using(databases.get(alias).alias)), using)
+    if asked := max(by_alias.values()):
         return asked
     raise WorkerNotFound(worker_id)
 
@@ -50,7 +51,7 @@ def ask_to_drain(chosen: QuerySet[WorkerStatus]) -> int:
 
 @dataclass(frozen=True, kw_only=True)
 class Status:
-    """What a worker says about itself: the columns of `WorkerStatus`."""
+    """The columns of `WorkerStatus` that a worker reports."""
 
     id: UUID
     worker_id: str
@@ -67,14 +68,31 @@ class Status:
 
 def report(status: Status, *, uptime: timedelta, using: str) -> bool:
     """Write a worker's row, and return whether the worker has been asked to drain."""
-    return send("worker_report", vars(status) | {"uptime": uptime}, using=using) == (True,)
+    return send_report(Database(using), "worker_report", vars(status) | {"uptime": uptime}) == (True,)
 
 
 def delete(status_id: UUID, *, using: str) -> None:
     """Delete the row of a worker that has stopped."""
-    send("worker_delete", {"id": status_id}, using=using)
+    send_report(Database(using), "worker_delete", {"id": status_id})
 
 
 def prune(*, using: str) -> None:
     """Delete the rows of workers that have long been dead."""
-    send("worker_prune", {"kept": DEAD_KEPT}, using=using)
+    send_report(Database(using), "worker_prune", {"kept": DEAD_KEPT})
+
+
+def send_report(database: Database, name: str, params: Mapping[str, Any]) -> tuple[Any, ...] | None:
+    """Run the SQL file `name` with a short lock timeout, and return the first row of its last statement.
+
+    Everything goes in one message, which the server runs as one transaction. So the timeout also works behind
+    a pooler, and no lock is held while a task keeps this thread from running.
+    """
+    connection: Any = database.connection
+    message = connection.ops.compose_sql(statement("report_settings") + statement(name), params)
+    with connection.cursor() as cursor, connection.wrap_database_errors:
+        # Several statements cannot be prepared, whatever the host's `prepare_threshold` says.
+        cursor.cursor.execute(message, prepare=False)
+        while cursor.nextset():
+            pass
+        row: tuple[Any, ...] | None = cursor.fetchone() if cursor.description else None
+    return row

@@ -1,11 +1,4 @@
-"""Periodic tasks: the entries of `TENANTFAIR["PERIODIC"]` and the rows of `PeriodicTask` (decision 0038).
-
-    schedules      when the ticks of a cron expression or an interval are
-    entries        what one entry says, validated
-    from_settings  fires the entries of the settings
-    from_rows      fires the rows
-    validation     the errors of a row, for forms
-    reports        log records and counters
+"""Fires the entries of `TENANTFAIR["PERIODIC"]` and the rows of `PeriodicTask` (decision 0038).
 
 A tick is recorded and its runs are enqueued in one transaction, so it fires once or not at all.
 """

@@ -1,4 +1,4 @@
-"""What one periodic task says, validated. Entries of the settings and rows follow the same rules."""
+"""Parses and validates one periodic task. Entries of the settings and rows follow the same rules."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from tenantfair.core.task_options import require_arguments_fit
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.periodic.schedules import Cron, Every, Schedule
+from tenantfair.quantities import as_seconds
 from tenantfair.runs.new import NewRun, Preparation, run_defaults
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
@@ -67,7 +68,7 @@ class Entry:
         return databases.for_tenant(None if tenant is TENANTLESS else tenant, self.database)
 
     def skips(self, tick: datetime, now: datetime) -> bool:
-        """Return whether `tick`, found at `now`, gets no runs."""
+        """Return whether `tick` is skipped if a worker first sees it at `now`."""
         return self.skips_missed and now - tick > GRACE
 
     def run(self, tenant: str | Tenantless, tick: datetime | None = None) -> NewRun:
@@ -110,8 +111,7 @@ def read_schedule(raw: Mapping[str, Any]) -> Schedule:
     if (cron is None) == (every is None):
         raise InvalidEntry("cron", "or 'every' must be given, and not both")
     if every is not None:
-        seconds = every.total_seconds() if isinstance(every, timedelta) else every
-        if type(seconds) not in (int, float) or not _SHORTEST_INTERVAL <= seconds <= _LONGEST_INTERVAL:
+        if (seconds := as_seconds(every, _SHORTEST_INTERVAL, _LONGEST_INTERVAL)) is None:
             wanted = f"a timedelta or a number of seconds in {_SHORTEST_INTERVAL}..{_LONGEST_INTERVAL}"
             raise InvalidEntry("every", f"must be {wanted}, not {every!r}")
         return Every(timedelta(seconds=seconds))
@@ -162,12 +162,12 @@ def _tenants(path: object) -> Callable[[], Iterable[object]]:
     if not isinstance(path, str):
         raise InvalidEntry("tenants", f"must be the dotted path of a callable, not a {type(path).__name__}")
     try:
-        found: Callable[[], Iterable[object]] = import_string(path)
+        list_tenants: Callable[[], Iterable[object]] = import_string(path)
     except (Exception, SystemExit) as error:  # a module's body may raise anything
         raise InvalidEntry("tenants", f"cannot be imported: {error}") from error
-    if not callable(found) or iscoroutinefunction(found):
+    if not callable(list_tenants) or iscoroutinefunction(list_tenants):
         raise InvalidEntry("tenants", f"must name a synchronous callable, which {path!r} is not")
-    return found
+    return list_tenants
 
 
 def _check_arguments(entry: Entry) -> None:

@@ -1,4 +1,4 @@
-"""Fires the rows of `PeriodicTask`. Each row keeps its own last tick, and when to look at it next."""
+"""Validates and fires the rows of `PeriodicTask`. Each row stores its last tick and its next check."""
 
 from __future__ import annotations
 
@@ -22,10 +22,9 @@ from tenantfair.conf import get_settings
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import RunExists
-from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, InvalidEntry, read, read_schedule, read_task, read_tenant
-from tenantfair.periodic.reports import Reports, summary
 from tenantfair.periodic.schedules import INSTANT
+from tenantfair.periodic.ticker import Ticker, summary
 from tenantfair.run_ids import derived_run_id
 from tenantfair.runs.enqueuing import create
 
@@ -36,6 +35,18 @@ _SOON: Final = 0.25
 _RETRY: Final = timedelta(seconds=30)
 _RETRY_LOCKED: Final = timedelta(seconds=1)
 _ERROR_BYTES: Final = 1024
+
+# What a form shows for each invalid field.
+_MESSAGES: Final = {
+    "task": _("Enter the dotted path of a task that workers may run, such as shop.tasks.send_report."),
+    "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
+    "every": _("Enter a number of seconds from 1 to 2147483647."),
+    "timezone": _("Enter the name of a time zone, such as Europe/Berlin."),
+    "tenant": _("Enter a valid tenant id. Leave it empty only if the project has no tenants."),
+    "args": _("The arguments must be a JSON list and, with the keyword arguments, fit the task."),
+    "kwargs": _("The keyword arguments must be a JSON object."),
+    "missed": _("Choose what happens to a missed tick."),
+}
 
 
 def as_entry(row: Mapping[str, Any]) -> dict[str, Any]:
@@ -52,26 +63,25 @@ def read_row(row: Mapping[str, Any], using: str) -> Entry:
     return entry
 
 
-class RowTicker:
-    """Fires the rows of the database `using`, a batch in each transaction."""
+class RowTicker(Ticker):
+    """Fires the rows of the database `using`, a batch in each transaction.
 
-    def __init__(self, using: str, *, worker_id: str = "") -> None:
-        self._using = using
-        self._reports = Reports(worker_id)
+    Log records name a row by its id, because its name may reveal a tenant.
+    """
 
     def fire(self, now: datetime | None = None) -> float:
         """Fire a batch of the rows that are due at `now`, or by the database's clock.
 
         Returns the seconds until more may be due, which is 0 only if the batch had rows.
         """
-        (found,) = fetch(self._using, "periodic_next_row")
-        now = now or found["clock"]
-        if found["check_at"] is None:
+        (next_row,) = self._fetch("periodic_next_row")
+        now = now or next_row["clock"]
+        if next_row["check_at"] is None:
             return math.inf
-        if (wait := float((found["check_at"] - now).total_seconds())) > 0:
+        if (wait := float((next_row["check_at"] - now).total_seconds())) > 0:
             return wait
         with transaction.atomic(using=self._using):
-            rows = fetch(self._using, "periodic_lock_rows", now=now, batch=_BATCH)
+            rows = self._fetch("periodic_lock_rows", now=now, batch=_BATCH)
             reports = [self._fire_safely(row, now) for row in rows]
         for report in filter(None, reports):
             report()
@@ -86,8 +96,8 @@ class RowTicker:
             # The tick stays open: during a roll-out, another worker may know the task.
             text = safe_error_text(summary(error), _ERROR_BYTES)
             delay = _RETRY_LOCKED if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE else _RETRY
-            fetch(self._using, "periodic_defer_row", id=row["id"], check_at=now + delay, error=text)
-            return partial(self._reports.failed, f"#{row['id']}", error)
+            self._fetch("periodic_defer_row", id=row["id"], check_at=now + delay, error=text)
+            return partial(self._report_failure, f"#{row['id']}", error)
 
     def _fire_row(self, row: dict[str, Any], now: datetime) -> Callable[[], None] | None:
         arguments = {key: json.loads(row[key]) for key in ("args", "kwargs")}
@@ -98,12 +108,12 @@ class RowTicker:
         tick = entry.schedule.latest(start, now)
         following = entry.schedule.after(max(now, start - INSTANT))
         fired = None if tick is None or entry.skips(tick, now) else tick
-        fetch(self._using, "periodic_advance_row", id=row["id"], fired=fired, following=following)
+        self._fetch("periodic_advance_row", id=row["id"], fired=fired, following=following)
         if fired is not None:
             self._enqueue(row["id"], entry, fired)
         if tick is None:
             return None
-        return partial(self._reports.recorded, f"#{row['id']}", tick, None if fired is None else 1)
+        return partial(self._report_tick, f"#{row['id']}", tick, None if fired is None else 1)
 
     def _enqueue(self, row_id: int, entry: Entry, tick: datetime) -> None:
         run = entry.run(entry.tenant, tick)
@@ -116,33 +126,21 @@ class RowTicker:
             create(replace(run, run_id=derived_run_id(tick, f"{self._using}:{row_id}")), using=alias)
 
 
-_MESSAGES: Final = {
-    "task": _("Enter the dotted path of a task that workers may run, such as shop.tasks.send_report."),
-    "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
-    "every": _("Enter a number of seconds from 1 to 2147483647."),
-    "timezone": _("Enter the name of a time zone, such as Europe/Berlin."),
-    "tenant": _("Enter a valid tenant id. Leave it empty only if the project has no tenants."),
-    "args": _("The arguments must be a JSON list and, with the keyword arguments, fit the task."),
-    "kwargs": _("The keyword arguments must be a JSON object."),
-    "missed": _("Choose what happens to a missed tick."),
-}
-
-
 def validate_row(row: Mapping[str, Any], using: str) -> None:
     """Raise `ValidationError` unless a worker can fire a row with these columns."""
     raw = as_entry(row)
     keys = [
-        _wrong_key(lambda: read_schedule(raw)),
-        _wrong_key(lambda: read_tenant(raw)),
-        _wrong_key(lambda: read_task(row["task"])) if _may_import(str(row["task"])) else "task",
+        _invalid_key(lambda: read_schedule(raw)),
+        _invalid_key(lambda: read_tenant(raw)),
+        _invalid_key(lambda: read_task(row["task"])) if _may_import(str(row["task"])) else "task",
     ]
     if not any(keys):
-        keys = [_wrong_key(lambda: read_row(row, using))]
+        keys = [_invalid_key(lambda: read_row(row, using))]
     if errors := {key: ValidationError(_MESSAGES[key], code="invalid") for key in keys if key}:
         raise ValidationError(errors)
 
 
-def _wrong_key(read: Callable[[], object]) -> str | None:
+def _invalid_key(read: Callable[[], object]) -> str | None:
     try:
         read()
     except InvalidEntry as error:

@@ -14,15 +14,14 @@ from typing import Any, Final
 from django.core.exceptions import ObjectDoesNotExist
 from django.db import transaction
 
-from tenantfair import runs
+from tenantfair import metrics, runs
 from tenantfair.conf import get_settings
 from tenantfair.db import sqlstates
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
-from tenantfair.periodic._statements import fetch
 from tenantfair.periodic.entries import Entry, read_named
-from tenantfair.periodic.reports import Reports
 from tenantfair.periodic.schedules import INSTANT
+from tenantfair.periodic.ticker import Ticker
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
 Tenants = list[str | Tenantless]
@@ -44,18 +43,17 @@ class _FanOut:
     report_at: float = field(default_factory=lambda: time.monotonic() + _STALL_SECONDS)
 
 
-class SettingsTicker:
+class SettingsTicker(Ticker):
     """Fires the entries whose runs belong to the database `using`.
 
-    `start` starts the call of a `tenants` callable; by default the call is made at once, in this thread.
+    `start` runs a function that lists tenants and returns its future. The default runs it in this thread.
     """
 
     def __init__(self, using: str, *, worker_id: str = "", start: Start | None = None) -> None:
-        self._using = using
-        self._reports = Reports(worker_id)
-        self._start = start or self._call
+        super().__init__(using, worker_id=worker_id)
+        self._start = start or self._call_here
         self._fan_outs: dict[str, _FanOut] = {}
-        # By name: the failures in a row, and when to try again by `time.monotonic()`.
+        # By name: the number of consecutive failures, and when to try again by `time.monotonic()`.
         self._failures: dict[str, tuple[int, float]] = {}
 
     @property
@@ -72,9 +70,9 @@ class SettingsTicker:
         if not configured:
             return math.inf
         names = [name for name in configured if isinstance(name, str) and name.isprintable()]
-        found = fetch(self._using, "periodic_ticks", names=names)
-        now = now or found[0]["clock"]
-        stored = {row["name"]: row for row in found}
+        rows = self._fetch("periodic_ticks", names=names)
+        now = now or rows[0]["clock"]
+        stored = {row["name"]: row for row in rows}
         wait = math.inf
         for name, raw in configured.items():
             failures, retry_at = self._failures.get(name, (0, 0.0))
@@ -85,10 +83,10 @@ class SettingsTicker:
             except Exception as error:  # one entry must not stop the others
                 self._fan_outs.pop(name, None)
                 if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
-                    failures = 0  # the entry is sound, and must fire soon after the lock is gone
+                    failures = 0  # the entry is valid, and must fire soon after the lock is gone
                 backoff = min(2**failures, _LONGEST_BACKOFF)
                 self._failures[name] = failures + 1, time.monotonic() + backoff
-                self._reports.failed(repr(name), error)
+                self._report_failure(repr(name), error)
             else:
                 if name not in self._fan_outs:
                     self._failures.pop(name, None)
@@ -108,16 +106,18 @@ class SettingsTicker:
         tenants: Tenants | None
         if fan_out is None and entry.skips(tick, now):
             tenants = None
-        elif (callable_ := entry.tenants) is None:
+        elif (tenants_of_entry := entry.tenants) is None:
             tenants = [entry.tenant] if entry.database_of(entry.tenant) == self._using else []
         else:
             if fan_out is None:
-                fan_out = _FanOut(tick, self._start(lambda: self._list(name, entry, callable_)))
+                fan_out = _FanOut(
+                    tick, self._start(lambda: self._list_tenants(name, entry, tenants_of_entry))
+                )
                 self._fan_outs[name] = fan_out
             if not fan_out.tenants.done():
                 if time.monotonic() >= fan_out.report_at:
                     fan_out.report_at = math.inf
-                    self._reports.stalled(repr(name), _STALL_SECONDS)
+                    self._report_stall(repr(name))
                 return _SOON
             tenants = fan_out.tenants.result()
         if not self._record(name, entry, tick, tenants):
@@ -129,7 +129,7 @@ class SettingsTicker:
         """Return the earliest time at which a tick may still fire. A new schedule starts now."""
         schedule = str(entry.schedule)
         if stored is None or schedule not in json.loads(stored["schedules"]):
-            (stored,) = fetch(self._using, "periodic_register", name=name, schedule=schedule, now=now)
+            (stored,) = self._fetch("periodic_register", name=name, schedule=schedule, now=now)
         seen = datetime.fromisoformat(json.loads(stored["schedules"])[schedule]).astimezone(UTC)
         last: datetime | None = stored["last_tick_at"]
         return seen if last is None else max(seen, last + INSTANT)
@@ -137,15 +137,15 @@ class SettingsTicker:
     def _record(self, name: str, entry: Entry, tick: datetime, tenants: Tenants | None) -> bool:
         """Record `tick` and enqueue its runs, or none if `tenants` is None; False if another worker does."""
         with transaction.atomic(using=self._using):
-            if not fetch(self._using, "periodic_take_tick", name=name, tick=tick):
+            if not self._fetch("periodic_take_tick", name=name, tick=tick):
                 return False
             runs.enqueue_many((entry.run(tenant, tick) for tenant in tenants or ()), using=self._using)
         # Every database records the tick, so that a tenant that moves there does not get it again.
         if tenants or entry.database_of(entry.tenant) == self._using:
-            self._reports.recorded(repr(name), tick, None if tenants is None else len(tenants))
+            self._report_tick(repr(name), tick, None if tenants is None else len(tenants))
         return True
 
-    def _list(self, name: str, entry: Entry, tenants: Callable[[], Iterable[object]]) -> Tenants:
+    def _list_tenants(self, name: str, entry: Entry, tenants: Callable[[], Iterable[object]]) -> Tenants:
         """Return the valid ids of this database that the callable gives, each once and in its order."""
         valid: dict[str | Tenantless, None] = {}
         errors: list[Exception] = []
@@ -167,13 +167,22 @@ class SettingsTicker:
             except (InvalidTenant, UnknownDatabase) as error:
                 errors.append(error)
             except (LookupError, ObjectDoesNotExist) as error:
-                # The map does not know this tenant. Its other errors may pass, so they leave the tick open.
+                # The map does not know this tenant. Other errors may be transient: the tick stays open.
                 errors.append(InvalidTenant(f"DATABASE_FOR_TENANT raised {type(error).__name__}"))
         if errors:
-            self._reports.bad_tenants(repr(name), len(errors), errors[0])
+            message = "Periodic task %s leaves out %d invalid tenant ids; the first: %s"
+            label = repr(name)
+            self.log.error("periodic_bad_tenant", message, label, len(errors), errors[0], periodic=label)
         return list(valid)
 
-    def _call(self, list_tenants: Callable[[], Tenants]) -> Future[Tenants]:
+    def _report_stall(self, name: str) -> None:
+        metrics.increment("tenantfair_periodic_ticks_total", result="failed")
+        message = (
+            "Periodic task %s has waited %g s for its tenants callable, and fires no tick until that returns"
+        )
+        self.log.error("periodic_stalled", message, name, _STALL_SECONDS, periodic=name)
+
+    def _call_here(self, list_tenants: Callable[[], Tenants]) -> Future[Tenants]:
         done: Future[Tenants] = Future()
         # A query that fails must not break the transaction of a test.
         with transaction.atomic(using=self._using):

@@ -1,4 +1,4 @@
-"""When the ticks of a schedule are. All times are in UTC, and every process computes the same ones."""
+"""Computes the ticks of a schedule. All times are in UTC, and every process computes the same ones."""
 
 from __future__ import annotations
 

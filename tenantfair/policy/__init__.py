@@ -1,9 +1,9 @@
-"""Caps and scheduling options: read, write by compare-and-set, inspect, and synchronise with settings.
+"""Reads and writes caps and scheduling options, and synchronises the policy with the settings.
 
 Every write takes an optional `expected_version`: when it is not the stored one, `StaleVersion` is raised and
 nothing has changed. Without `using`, a tenant's limits are on the tenant's database, and a change of the
 domain is made on each database. A tenant id of None is the tenantless scope. A write inside the caller's
-transaction holds its row until that transaction ends.
+transaction locks its row until that transaction ends.
 """
 
 from tenantfair.policy.boot import SyncResult, restore_policy_row, synchronize

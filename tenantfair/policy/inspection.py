@@ -12,6 +12,7 @@ from django.db.models import Q
 
 from tenantfair import databases
 from tenantfair.conf import MAX_CAP
+from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, NotInitialized
@@ -23,8 +24,6 @@ from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
 # The `count_limit` of the admin and of `tenantfair_inspect`.
 COUNT_LIMIT: Final = 500
-
-Limit = Literal["paused", "at_cap", "rate_limited"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -20,7 +20,7 @@ from tenantfair.models import Partition
 from tenantfair.quantities import MAX_BURST, is_integer, rate_columns
 
 if TYPE_CHECKING:
-    from django_stubs_ext import StrOrPromise
+    from django.utils.functional import _StrOrPromise
 
 MAX_WEIGHT: Final = 256
 
@@ -40,8 +40,8 @@ class Option:
     # An integer is in 1..maximum.
     maximum: int = 0
     # The admin's words are translated; those of the command line are not.
-    label: StrOrPromise = ""
-    help_text: StrOrPromise = ""
+    label: _StrOrPromise = ""
+    help_text: _StrOrPromise = ""
     flag_help: str = ""
 
     @property

@@ -27,7 +27,7 @@ from tenantfair import policy, runs
 from tenantfair.checks import check_settings
 from tenantfair.compat import task_backends
 from tenantfair.exceptions import RunNotFound
-from tenantfair.monitoring import gauges, read
+from tenantfair.monitoring import prometheus, read
 from tenantfair.testing import drain
 from tests.support.docs_pages import DOCS, ROOT, TUTORIAL, Block, blocks, pages
 from tests.support.tasks import add
@@ -174,7 +174,7 @@ def test_the_grants_are_enough_for_each_role() -> None:
 
         cursor.execute("SET ROLE shop_web")
         run_id = runs.enqueue(add, args=[1], tenant_id="acme")
-        list(gauges.samples(read(), top_tenants=1))
+        list(prometheus.samples(read(), top_tenants=1))
         cursor.execute("SET ROLE shop_worker")
         drain()
         cursor.execute("SET ROLE shop_admin")

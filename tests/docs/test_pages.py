@@ -38,7 +38,7 @@ from tenantfair.management import base
 from tenantfair.management.base import EXIT_INTERRUPTED
 from tenantfair.metrics.families import HISTOGRAMS
 from tenantfair.models import Run
-from tenantfair.monitoring.gauges import GAUGES
+from tenantfair.monitoring.prometheus import GAUGES
 from tenantfair.policy import Inspection
 from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from tenantfair import runs
 from tenantfair.compat import task
-from tenantfair.periodic import from_rows, from_settings, reports
+from tenantfair.periodic import RowTicker, SettingsTicker, from_rows
+from tenantfair.periodic.ticker import Ticker
 from tests.long.processes import ledger
 
 
@@ -33,11 +34,11 @@ def die_after(owner, name, step):
     setattr(owner, name, call)
 
 
-die_after(from_settings, "fetch", lambda rows, alias, statement: rows and statement)
+die_after(SettingsTicker, "_fetch", lambda rows, ticker, statement: rows and statement)
 die_after(runs, "enqueue_many", lambda *_: "enqueued")
-die_after(from_rows, "fetch", lambda rows, alias, statement: statement)
+die_after(RowTicker, "_fetch", lambda rows, ticker, statement: statement)
 die_after(from_rows, "create", lambda *_: "enqueued")
-die_after(reports.Reports, "recorded", lambda *_: "committed")
+die_after(Ticker, "_report_tick", lambda *_: "committed")
 
 
 @task

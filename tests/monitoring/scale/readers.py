@@ -18,7 +18,7 @@ from django.urls import NoReverseMatch, resolve, reverse
 
 from tenantfair import monitoring
 from tenantfair.models import Partition, Run
-from tenantfair.monitoring import gauges
+from tenantfair.monitoring import prometheus
 
 _LINK = re.compile(r'href="([^"#]*)')
 _STATES = ("queued", "scheduled", "waiting", "poisoned", "completed", "failed", "cancelled")
@@ -35,7 +35,7 @@ def readers():
     return {
         **{url: partial(_get, client, url) for url in _with_links(client, _registered_pages())},
         # The collector does this on a connection of its own.
-        "collector": lambda: list(gauges.samples(monitoring.read(), top_tenants=10)),
+        "collector": lambda: list(prometheus.samples(monitoring.read(), top_tenants=10)),
         "health": _health,
     }
 

@@ -1,20 +1,17 @@
-"""A certificate: how long tenants really waited, against the bound.
+"""Measures how long tenants waited, and compares that with the fairness bound.
 
-`certify` records what the running workers claim for a while, removes the recording, and checks it by rules of
-its own. A wait that the record does not cover from beginning to end is counted, and never passed.
+`certify` records what the running workers claim for a while, removes the recording, and checks it with its
+own copy of the rules. A wait that the record does not cover from start to end is counted, but never passes.
 """
 
 from __future__ import annotations
 
-from tenantfair.certify import recorder, triggers
-from tenantfair.certify.bound import Counts
+from tenantfair import databases
+from tenantfair.certify import recorder
 from tenantfair.certify.errors import RecordingFailed, RecordingLeft, RecordingNotAllowed
-from tenantfair.certify.recorder import Limits
+from tenantfair.certify.recorder import Left, Limits, Stop, Unstoppable
 from tenantfair.certify.replay import replay
-from tenantfair.certify.report import Certificate
-from tenantfair.certify.triggers import Left, Stop, Unstoppable
-from tenantfair.certify.verdict import Reason, Rule, Violation, Window
-from tenantfair.conf import get_settings
+from tenantfair.certify.verdict import Certificate, Counts, Reason, Rule, Violation, Window
 
 __all__ = [
     "Certificate",
@@ -39,15 +36,15 @@ def certify(
     """Record claims and judge every wait among them.
 
     `failures` is how often in a row a waiting tenant may be passed because code outside of tenantfair holds
-    locks on its rows. Raises what `recorder.make` raises.
+    locks on its rows. Raises the errors of `recorder.record_claims()`.
     """
-    alias = using or get_settings().database
-    recording = recorder.make(alias, limits or Limits(), stop or Unstoppable())
+    database = databases.default(using)
+    recording = recorder.record_claims(database, limits or Limits(), stop or Unstoppable())
     verdict = replay(recording.record, failures=failures)
     if recording.is_function_replaced:
         verdict.refuse(Reason.FUNCTION)
     return Certificate(
-        database=alias,
+        database=database.alias,
         started_at=recording.started_at,
         seconds=recording.seconds,
         ended_by=recording.ended_by,
@@ -63,13 +60,13 @@ def certify(
 
 
 def clean(using: str | None = None) -> Left | None:
-    """Remove a left-over recording, or end one in progress, and return what was found.
+    """Remove a left-over recording, or end one in progress, and return it. Returns None if there is none.
 
     Raises `RecordingNotAllowed` and `RecordingLeft`.
     """
-    alias = using or get_settings().database
-    found = triggers.left(alias)
-    if found:
-        triggers.require_rights(alias)
-        triggers.take_off(alias, Unstoppable())
-    return found
+    database = databases.default(using)
+    leftover = recorder.leftover(database)
+    if leftover:
+        recorder.require_rights(database)
+        recorder.remove_recording(database, Unstoppable())
+    return leftover

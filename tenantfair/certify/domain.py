@@ -1,18 +1,67 @@
-"""The domain as the journal builds it up, and which of its tenants wait.
+"""Rebuilds the domain from the journal, finds its waiting tenants, and checks grants against its limits.
 
-It states the rules of admission again and shares no code with the claim that it checks. A *place* is what
-takes a turn: a tenant without a parent, or a parent for its whole group.
+This module states the rules of admission again, and shares no code with the claim that it checks.
+A tenant's *root* is its parent, or the tenant itself if it has none. Turns on the ring go to roots.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from itertools import count
 
-from tenantfair.certify.counting import Recent, Times
-from tenantfair.certify.record import NEVER, Change, Claim, Nudges, Options, Policy, Position, Runs
+from tenantfair.certify.record import NEVER, Change, Claim, Grant, Nudges, Options, Policy, Position, Runs
+from tenantfair.certify.verdict import Peak, Rule, Verdict
+
+
+class Times:
+    """A multiset of times. A heap keeps the cost of `first` independent of its size."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._counts: dict[int, int] = {}
+        self._heap: list[int] = []
+
+    def add(self, at: int, n: int) -> None:
+        if at not in self._counts:
+            heappush(self._heap, at)
+        self.total += n
+        self._counts[at] = self._counts.get(at, 0) + n
+        if not self._counts[at]:
+            del self._counts[at]
+
+    @property
+    def first(self) -> int:
+        while self._heap and self._heap[0] not in self._counts:
+            heappop(self._heap)
+        return self._heap[0] if self._heap else NEVER
+
+    def since(self, earliest: int) -> list[tuple[int, int]]:
+        """Return the times from `earliest` on, each with its count."""
+        return [(at, n) for at, n in self._counts.items() if at >= earliest]
+
+
+class Recent:
+    """Counts the distinct keys that were seen after a given tick, without a scan. Ticks only increase."""
+
+    def __init__(self) -> None:
+        self._last: dict[Hashable, int] = {}
+        self._ticks: list[int] = []
+
+    def see(self, key: Hashable, tick: int) -> None:
+        self.forget(key)
+        self._last[key] = tick
+        self._ticks.append(tick)
+
+    def forget(self, key: Hashable) -> None:
+        if key in self._last:
+            del self._ticks[bisect_left(self._ticks, self._last.pop(key))]
+
+    def after(self, tick: int) -> int:
+        return len(self._ticks) - bisect_right(self._ticks, tick)
 
 
 @dataclass(slots=True)
@@ -28,7 +77,7 @@ class Tenant:
     runs: dict[tuple[str, str], Times] = field(default_factory=dict)
 
     @property
-    def place(self) -> str:
+    def root(self) -> str:
         return self.options.scope if self.options.group is None else self.options.group
 
     def admitted(self, queue: str | None = None) -> int:
@@ -44,7 +93,8 @@ class Domain:
 
     def __init__(self) -> None:
         self.policy = Policy()
-        self.highest = 0
+        self.highest_position = 0
+        # A logical clock that orders the events of the replay.
         self.tick = count(1).__next__
         self._tenants: dict[str, Tenant] = {}
         self._groups: defaultdict[str, set[str]] = defaultdict(set)
@@ -57,38 +107,38 @@ class Domain:
         return self._tenants[scope]
 
     def apply(self, change: Change) -> set[str]:
-        """Make a change and return the places that it affects."""
+        """Apply a change and return the roots that it affects."""
         match change:
             case Runs(scope, state, queue, at, n):
                 runs = self[scope].runs
                 runs.setdefault((state, queue), Times()).add(at, n)
                 if not runs[state, queue].total:
                     del runs[state, queue]
-                return {self[scope].place}
+                return {self[scope].root}
             case Options():
                 return self._configure(change)
             case Position(scope, position):
                 self[scope].position = position
-                self.highest = max(self.highest, position)
-                return {self[scope].place}
+                self.highest_position = max(self.highest_position, position)
+                return {self[scope].root}
             case Nudges():
                 self._nudge(change)
             case Policy():
                 self.policy = change
-                return self.busy_places()
+                return self.busy_roots()
         return set()
 
-    def busy_places(self) -> set[str]:
-        return {tenant.place for tenant in self._tenants.values() if tenant.runs}
+    def busy_roots(self) -> set[str]:
+        return {tenant.root for tenant in self._tenants.values() if tenant.runs}
 
-    def members(self, place: str) -> list[Tenant]:
-        """Return the tenants that share the turn of a place."""
-        if self[place].options.group is None:
-            return [self[place]]
-        return [self[scope] for scope in self._groups[place]]
+    def members(self, root: str) -> list[Tenant]:
+        """Return the tenants that share the turn of a root."""
+        if self[root].options.group is None:
+            return [self[root]]
+        return [self[scope] for scope in self._groups[root]]
 
-    def is_awake(self, place: str, claim: Claim) -> bool:
-        return any(not queue or claim.serves(queue) for queue in self._walk.get(self[place].position, ()))
+    def is_awake(self, root: str, claim: Claim) -> bool:
+        return any(not queue or claim.serves(queue) for queue in self._walk.get(self[root].position, ()))
 
     def awake_since(self, tick: int) -> int:
         """Return how many positions were on the walk at any time after a tick."""
@@ -105,28 +155,28 @@ class Domain:
             self.policy.paused
             or queue in self.policy.paused_queues
             or tenant.options.paused
-            or self[tenant.place].options.paused
+            or self[tenant.root].options.paused
         )
 
-    def live_claims(self, place: str, claim: Claim) -> list[tuple[int, int]]:
-        """Return the times and numbers of a place's unexpired claims in the call's queues."""
+    def live_claims(self, root: str, claim: Claim) -> list[tuple[int, int]]:
+        """Return the times and numbers of a root's unexpired claims in the call's queues."""
         return [
             live
-            for member in self.members(place)
+            for member in self.members(root)
             for (state, queue), times in member.runs.items()
             if state == "claimed" and claim.serves(queue)
             for live in times.since(claim.cutoff)
         ]
 
-    def waiting(self, place: str, claim: Claim) -> tuple[set[str], int]:
-        """Return the tenants of a place that a call could serve in its turn, and when time adds to them."""
+    def waiting(self, root: str, claim: Claim) -> tuple[set[str], int]:
+        """Return a root's tenants that the call could serve, and the next time that another becomes ready."""
         lease = claim.lease + 1
         if self.policy.share == "slots":
-            live = self.live_claims(place, claim)
-            if sum(n for _, n in live) >= self[place].options.weight:
+            live = self.live_claims(root, claim)
+            if sum(n for _, n in live) >= self[root].options.weight:
                 return set(), min(live)[0] + lease
-        members = self.members(place)
-        group = self[place].options
+        members = self.members(root)
+        group = self[root].options
         opens = -NEVER
         if group.group is not None:
             opens = _opens(group.cap, members, group.micros, group.bucket)
@@ -151,14 +201,14 @@ class Domain:
 
     def _configure(self, options: Options) -> set[str]:
         tenant = self[options.scope]
-        before = tenant.place
+        before = tenant.root
         if options.group != tenant.options.group:
             self._groups[before].discard(options.scope)
             if options.group is not None:
                 self._groups[options.group].add(options.scope)
             tenant.joined = self.tick()
         tenant.options = options
-        return {before, tenant.place}
+        return {before, tenant.root}
 
     def _nudge(self, nudges: Nudges) -> None:
         queues = self._walk.setdefault(nudges.position, Counter())
@@ -175,3 +225,63 @@ def _opens(cap: int | None, tenants: Iterable[Tenant], micros: int | None, bucke
     if cap is not None and sum(tenant.admitted() for tenant in tenants) >= cap:
         return NEVER
     return bucket + micros if micros else -NEVER
+
+
+def check_limits(
+    grants: Sequence[Grant],
+    claim: Claim,
+    before: Mapping[str, Options],
+    edited: Set[str],
+    domain: Domain,
+    verdict: Verdict,
+) -> None:
+    """Record every cap, rate, pause and epoch that the grants of one statement broke.
+
+    The domain is as the grants left it, and `before` has the earlier options of their tenants and parents.
+    The tenants in `edited` may have joined their group after the claim counted its runs.
+    """
+    own: Counter[str] = Counter()
+    shared: Counter[str] = Counter()
+    for scope, queue, runs, admitted in grants:
+        tenant = domain[scope]
+        own[scope] += admitted
+        if tenant.options.group is not None:
+            shared[tenant.root] += admitted
+        if not claim.serves(queue):
+            verdict.broken(Rule.WALK, f"{runs} runs of a queue that was not asked for", scope)
+        if domain.is_paused(tenant, queue):
+            verdict.broken(Rule.PAUSE, f"{runs} runs", scope)
+        if admitted and (cap := domain.policy.queue_caps.get(queue)):
+            _check_cap(tenant.admitted(queue), cap, " in one queue", scope, verdict)
+
+    for scope, admitted in own.items():
+        tenant = domain[scope]
+        if (epochs := tenant.options.epoch - before[scope].epoch) != 1:
+            verdict.broken(Rule.EPOCH, f"a grant moved it by {epochs}", scope)
+        if admitted:
+            peak = Peak(tenant.admitted(), domain.cap(tenant))
+            verdict.peaks[scope] = max(verdict.peaks.get(scope, peak), peak, key=lambda p: p.admitted - p.cap)
+            _check_cap(peak.admitted, peak.cap, "", scope, verdict)
+
+    for parent, admitted in shared.items():
+        if admitted and (cap := domain[parent].options.cap):
+            members = domain.members(parent)
+            counted = (m for m in members if m.options.scope in own or m.options.scope not in edited)
+            _check_cap(sum(member.admitted() for member in counted), cap, " in the group", parent, verdict)
+
+    # A parent's own rate applies to its whole group, and the default rate only to its own runs.
+    spent = dict(own) | {parent: n for parent, n in shared.items() if domain[parent].options.micros}
+    for scope, admitted in spent.items():
+        tenant = domain[scope]
+        if admitted and (micros := domain.micros(tenant)):
+            burst = tenant.options.burst or domain.policy.burst or 1
+            empty_at = max(before[scope].bucket, claim.now - burst * micros)
+            if (tokens := (claim.now - empty_at) // micros) < admitted:
+                verdict.broken(Rule.RATE, f"{admitted} admitted with {max(tokens, 0)} tokens", scope)
+            elif tenant.options.bucket != empty_at + admitted * micros:
+                verdict.broken(Rule.RATE, f"the bucket was not charged for {admitted} admitted", scope)
+
+
+def _check_cap(admitted: int, cap: int, where: str, scope: str, verdict: Verdict) -> None:
+    if admitted > cap:
+        verdict.broken(Rule.CAP, f"{admitted} admitted{where}, the cap is {cap}", scope)

@@ -1,4 +1,4 @@
-"""Why there is no certificate."""
+"""The errors of a recording."""
 
 from __future__ import annotations
 
@@ -14,4 +14,4 @@ class RecordingNotAllowed(ConfigurationError):
 
 
 class RecordingLeft(TenantFairError):
-    """Parts of a recording could not be removed; they record nothing any more, or will stop to."""
+    """Parts of a recording could not be removed; they record nothing after its deadline."""

@@ -1,10 +1,11 @@
-"""The rows of a recording as plain values. Times are microseconds since 1970."""
+"""Decodes the rows of a recording, and groups them by claim call. Times are microseconds since 1970."""
 
 from __future__ import annotations
 
 import json
-from collections import Counter
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple, Self
 
@@ -29,7 +30,7 @@ class Snapshot(NamedTuple):
 
 
 class Runs(NamedTuple):
-    """`n` more runs (fewer, if negative) are `queued` or `ready` from `at` on, or `claimed` since `at`."""
+    """A change by `n` in the number of runs that are `queued` or `ready` from `at`, or `claimed` at `at`."""
 
     scope: str
     state: str
@@ -54,7 +55,7 @@ class Grants(NamedTuple):
 
 
 class Loan(NamedTuple):
-    """The last grants were loans."""
+    """Marks the preceding grants as loans."""
 
 
 class Options(NamedTuple):
@@ -74,19 +75,19 @@ class Options(NamedTuple):
 
     @property
     def turns(self) -> tuple[int, Mapping[str, int] | None]:
-        """Where the tenant stands in its group, for all queues and for each set of queues."""
+        """The tenant's order in its group, for all queues and for each set of queues."""
         return self.member_turn, self.queue_turns
 
 
 class Position(NamedTuple):
-    """A tenant got its position on the ring."""
+    """The ring position that a tenant was given."""
 
     scope: str
     position: int
 
 
 class Nudges(NamedTuple):
-    """A position has `n` more nudges for a queue, or for all if that is ''."""
+    """A change by `n` in a position's nudges for one queue, or for all queues if `queue` is ''."""
 
     position: int
     queue: str
@@ -94,7 +95,7 @@ class Nudges(NamedTuple):
 
 
 class Alarm(NamedTuple):
-    """A claim took a due alarm."""
+    """A due alarm that a claim consumed."""
 
     position: int
 
@@ -122,7 +123,7 @@ class Cursor(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """The last row of a call. It saw all that `first` sees, and nothing that `last` does not see."""
+    """The last row of a call. `first` and `last` are the snapshots at the call's start and end."""
 
     first: Snapshot
     last: Snapshot
@@ -162,17 +163,17 @@ class Record(NamedTuple):
     closing: Sequence[Change]
 
     def adds_up(self) -> bool:
-        """Return whether the opening and the journal make the closing, so that no write escaped them."""
+        """Return whether the opening plus the journal equals the closing, so that no write was missed."""
         return _runs((*self.opening, *(row.change for row in self.rows))) == _runs(self.closing)
 
 
-def decode(kind: str, data: str) -> Change:
+def decode(kind: str, document: str) -> Change:
     """Return the change that a row of the journal describes."""
-    return _DECODERS[kind](*json.loads(data))
+    return _DECODERS[kind](*json.loads(document))
 
 
 def microseconds(text: str | None) -> int:
-    """Read a time from JSON. Null is as early as can be."""
+    """Parse a time from JSON. Null is the earliest possible time."""
     if text is None or text.endswith("infinity"):
         return NEVER if text == "infinity" else -NEVER
     return (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1)
@@ -194,11 +195,11 @@ def _claim(call: Any, last: str, ended: str, before: Any, after: Any) -> Claim:
 
 
 def _runs(changes: Iterable[Change]) -> Counter[tuple[object, ...]]:
-    found: Counter[tuple[object, ...]] = Counter()
+    counts: Counter[tuple[object, ...]] = Counter()
     for change in changes:
         if isinstance(change, Runs):
-            found[change[:-1]] += change.n
-    return found
+            counts[change[:-1]] += change.n
+    return counts
 
 
 _DECODERS: Final[dict[str, Callable[..., Change]]] = {
@@ -212,3 +213,69 @@ _DECODERS: Final[dict[str, Callable[..., Change]]] = {
     "policy": Policy,
     "claim": _claim,
 }
+
+
+@dataclass(slots=True)
+class Batch:
+    """The grants of one statement of a call, and what the call wrote until the next one."""
+
+    grants: Sequence[Grant]
+    changes: list[Change] = field(default_factory=list)
+    is_loan: bool = False
+
+
+@dataclass(slots=True)
+class Call:
+    """One committed call, with the changes of other transactions.
+
+    `earlier` were committed since the last call and before this one began, `during` while it ran.
+    `uncommitted` had begun and were committed later, so their rows may have been locked.
+    """
+
+    claim: Claim
+    batches: list[Batch]
+    earlier: list[Change]
+    during: list[Change]
+    uncommitted: list[Change]
+
+
+def split_calls(rows: Sequence[Row]) -> tuple[list[Call], list[Change]]:
+    """Return the calls, and what other transactions committed after the last of them."""
+    # Row numbers by transaction. A call takes those before its last row; the rest are other writes.
+    numbers: defaultdict[int, list[int]] = defaultdict(list)
+    claims = []
+    for number, row in enumerate(rows):
+        if isinstance(row.change, Claim):
+            claims.append((row.xid, row.change, numbers.pop(row.xid, [])))
+        else:
+            numbers[row.xid].append(number)
+
+    def changes(xids: Iterable[int]) -> list[Change]:
+        # A row is numbered while its lock is held, so the numbers are in the order of the changes.
+        return [rows[number].change for number in sorted(n for xid in xids for n in numbers[xid])]
+
+    calls = []
+    coming = deque(sorted(numbers))
+    begun: set[int] = set()
+    for own_xid, claim, own in claims:
+        while coming and (coming[0] < claim.last.xmax or rows[numbers[coming[0]][0]].began <= claim.ended):
+            begun.add(coming.popleft())
+        others = begun - {own_xid}
+        earlier = set(filter(claim.first.sees, others))
+        seen = set(filter(claim.last.sees, others))
+        begun -= seen
+        batches = _batches(rows[number].change for number in own)
+        calls.append(Call(claim, batches, changes(earlier), changes(seen - earlier), changes(others - seen)))
+    return calls, changes([*begun, *coming])
+
+
+def _batches(changes: Iterable[Change]) -> list[Batch]:
+    batches = [Batch(())]
+    for change in changes:
+        if isinstance(change, Grants):
+            batches.append(Batch(change.grants))
+        elif isinstance(change, Loan):
+            batches[-1].is_loan = True
+        else:
+            batches[-1].changes.append(change)
+    return batches

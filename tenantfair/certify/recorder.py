@@ -1,4 +1,8 @@
-"""Makes a recording: an opening snapshot, the journal and a closing snapshot. Then removes it."""
+"""Records claims: installs triggers, takes an opening and a closing snapshot, and removes the triggers.
+
+Creating or dropping a trigger needs a lock that excludes writers, and new writers queue behind a waiting
+request. So the lock is requested in short attempts, each in its own transaction that holds no other lock.
+"""
 
 from __future__ import annotations
 
@@ -6,22 +10,37 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from hashlib import sha256
-from typing import Final
+from typing import Final, NamedTuple, Protocol
 
-from django.db import ProgrammingError, connections, transaction
-from psycopg.errors import UndefinedFunction, UndefinedTable
+from django.db import OperationalError, ProgrammingError, transaction
+from psycopg.errors import (
+    DeadlockDetected,
+    DuplicateTable,
+    LockNotAvailable,
+    UndefinedFunction,
+    UndefinedTable,
+)
 
-from tenantfair.certify import triggers
-from tenantfair.certify.errors import RecordingFailed
+from tenantfair.certify.errors import RecordingFailed, RecordingLeft, RecordingNotAllowed
 from tenantfair.certify.record import Change, Record, Row, decode, microseconds
-from tenantfair.certify.triggers import PATIENCE_SECONDS, Stop, execute
-from tenantfair.sql import load, manifest
+from tenantfair.db import Database
+from tenantfair.sql import install, manifest
 
+# The busiest table comes first, so that the likeliest failure leaves nothing to undo.
+TABLES: Final = tuple(
+    f"tenantfair_{name}" for name in ("run", "schedule", "partition", "policy", "nudge", "alarm", "cursor")
+)
+# Below the 250 ms that a claim waits for a lock, so that the recorder makes no claim fail.
+LOCK_TIMEOUT_MS: Final = 100
+PATIENCE_SECONDS: Final = 20.0
+# Longer, because whatever is left behind must be removed by hand.
+PATIENCE_AT_THE_END_SECONDS: Final = 60.0
+_PAUSE_SECONDS: Final = 0.2
 # How long after the recording's latest end the triggers keep writing, if they are not removed.
 _GRACE_SECONDS: Final = 10.0
-_LOOK_SECONDS: Final = 0.1
+_POLL_SECONDS: Final = 0.1
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -35,7 +54,7 @@ class Limits:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Recording:
-    """A record and how it came about; `ended_by` is one of `seconds`, `calls`, `rows`, `signal`."""
+    """A record, with its times and its end. `ended_by` is one of `seconds`, `calls`, `rows`, `signal`."""
 
     record: Record
     started_at: datetime
@@ -45,55 +64,83 @@ class Recording:
     is_function_replaced: bool
 
 
-def make(alias: str, limits: Limits, stop: Stop) -> Recording:
+class Stop(Protocol):
+    """Requests to end a recording. The first ends it early; the second also ends any wait for a lock."""
+
+    @property
+    def count(self) -> int:
+        """How many requests to stop there were."""
+
+    def wait(self, seconds: float) -> None:
+        """Return after `seconds`, or as soon as there is a request."""
+
+
+class Unstoppable:
+    """A `Stop` that never has a request."""
+
+    count = 0
+
+    def wait(self, seconds: float) -> None:
+        """Sleep."""
+        time.sleep(seconds)
+
+
+class Left(NamedTuple):
+    """An installed recording: its deadline, or None if that is lost, and whether it still records."""
+
+    until: datetime | None
+    records: bool
+
+
+def record_claims(database: Database, limits: Limits, stop: Stop) -> Recording:
     """Record the claims of the running workers, and remove the triggers however the recording ends.
 
     Raises `RecordingNotAllowed`; `RecordingFailed` if another recording is in progress, the domain is not in
     mode tenant_fair, a table stays locked or a row was lost; `RecordingLeft` if parts could not be removed;
     and `RuntimeError` inside a transaction.
     """
-    triggers.require_rights(alias)
-    found = triggers.left(alias)
-    if found and found.records:
+    require_rights(database)
+    earlier = leftover(database)
+    if earlier and earlier.records:
         raise RecordingFailed(
-            f"a recording goes on until {found.until}; `manage.py tenantfair_certify --clean` ends it"
+            f"a recording goes on until {earlier.until}; `manage.py tenantfair_certify --clean` ends it"
         )
-    if found:
-        triggers.take_off(alias, stop)
-    until = _now(alias) + timedelta(seconds=PATIENCE_SECONDS + limits.seconds + _GRACE_SECONDS)
-    triggers.begin(alias, until)
+    if earlier:
+        remove_recording(database, stop)
+    until = database.now() + timedelta(seconds=PATIENCE_SECONDS + limits.seconds + _GRACE_SECONDS)
+    create_journal(database, until)
     try:
-        triggers.put_on(alias, stop, until=until, most=2 * limits.rows)
-        return _recorded(alias, limits, stop, until)
+        add_triggers(database, stop, until=until, most=2 * limits.rows)
+        return _read_recording(database, limits, stop, until)
     except ProgrammingError as error:
         if isinstance(error.__cause__, (UndefinedTable, UndefinedFunction)):
             raise RecordingFailed("somebody has removed the recording") from error
         raise
     except BaseException:
-        # It may be the connection that has broken.
-        connections[alias].close()
+        # The connection may be broken, so the cleanup gets a new one.
+        database.connection.close()
         raise
     finally:
-        triggers.take_off(alias, stop)
+        remove_recording(database, stop)
 
 
-def _recorded(alias: str, limits: Limits, stop: Stop, until: datetime) -> Recording:
-    with _snapshot(alias) as seen:
-        started_at = _now(alias)
-        opening = _changes(alias, "certify_domain") + _changes(alias, "certify_runs")
-        functions = _functions(alias)
+def _read_recording(database: Database, limits: Limits, stop: Stop, until: datetime) -> Recording:
+    with _snapshot(database) as seen:
+        started_at = database.now()
+        opening = _changes(database, "certify_domain") + _changes(database, "certify_runs")
+        functions = _functions(database)
     began = time.monotonic()
-    ended_by = _wait(alias, limits, stop, began)
+    ended_by = _wait(database, limits, stop, began)
     seconds = time.monotonic() - began
-    with _snapshot(alias):
-        closing = _changes(alias, "certify_runs")
-        journal = execute(alias, load("certify_journal"), {"seen": seen})
-        ((_, _, lost),) = execute(alias, load("certify_progress"))
-        is_function_replaced = _functions(alias) != functions
-        (late,) = execute(alias, "SELECT clock_timestamp() >= %s::timestamptz", [until.isoformat()])[0]
-    rows = [Row(xid, microseconds(at), decode(kind, data)) for xid, at, kind, data in journal]
+    with _snapshot(database):
+        closing = _changes(database, "certify_runs")
+        journal = database.rows("certify_journal", {"seen": seen})
+        _, _, lost = database.one("certify_progress")
+        is_function_replaced = _functions(database) != functions
+        is_late = database.now() >= until
+    rows = [Row(xid, microseconds(at), decode(kind, document)) for xid, at, kind, document in journal]
     record = Record(opening, rows, closing)
-    if lost or late or not record.adds_up():
+    if lost or is_late or not record.adds_up():
         raise RecordingFailed("some of what happened is missing from the recording, so it proves nothing")
     return Recording(
         record=record,
@@ -105,16 +152,16 @@ def _recorded(alias: str, limits: Limits, stop: Stop, until: datetime) -> Record
     )
 
 
-def _wait(alias: str, limits: Limits, stop: Stop, began: float) -> str:
+def _wait(database: Database, limits: Limits, stop: Stop, began: float) -> str:
     """Wait for the end of the recording and return what ended it."""
     while True:
-        left = limits.seconds - (time.monotonic() - began)
-        if left <= 0:
+        remaining = limits.seconds - (time.monotonic() - began)
+        if remaining <= 0:
             return "seconds"
-        stop.wait(min(left, _LOOK_SECONDS))
+        stop.wait(min(remaining, _POLL_SECONDS))
         if stop.count:
             return "signal"
-        ((rows, calls, lost),) = execute(alias, load("certify_progress"))
+        rows, calls, lost = database.one("certify_progress")
         if lost:
             raise RecordingFailed("a trigger could not write into the recording, so it proves nothing")
         if rows >= limits.rows:
@@ -124,26 +171,112 @@ def _wait(alias: str, limits: Limits, stop: Stop, began: float) -> str:
 
 
 @contextmanager
-def _snapshot(alias: str) -> Iterator[str]:
-    """Read in one snapshot, and yield it."""
-    with transaction.atomic(using=alias, durable=True):
-        execute(alias, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")
-        found = execute(alias, load("certify_snapshot"))
-        if not found:
+def _snapshot(database: Database) -> Iterator[str]:
+    """Open a read-only transaction, and yield its snapshot."""
+    with transaction.atomic(using=database.alias, durable=True):
+        database.execute("set_read_only_snapshot")
+        snapshot = database.value("certify_snapshot")
+        if snapshot is None:
             raise RecordingFailed("only a domain in mode tenant_fair has a bound; start a worker first")
-        yield found[0][0]
+        yield snapshot
 
 
-def _changes(alias: str, statement: str) -> list[Change]:
-    return [decode(kind, data) for kind, data in execute(alias, load(statement))]
+def _changes(database: Database, statement: str) -> list[Change]:
+    return [decode(kind, document) for kind, document in database.rows(statement)]
 
 
-def _functions(alias: str) -> list[tuple[str, str]]:
+def _functions(database: Database) -> list[tuple[str, str]]:
     """Return the identity and body of each installed function of the manifest."""
-    return execute(alias, load("certify_functions"), {"names": list(manifest.functions())})
+    return database.rows("certify_functions", {"names": list(manifest.functions())})
 
 
-def _now(alias: str) -> datetime:
-    # Not as a time: without USE_TZ a connection hands out times without a zone.
-    ((seconds,),) = execute(alias, "SELECT extract(epoch FROM clock_timestamp())::double precision")
-    return datetime.fromtimestamp(seconds, UTC)
+def leftover(database: Database) -> Left | None:
+    """Return the recording that is installed, even partly, or None."""
+    rows = database.rows("certify_left")
+    return Left(*rows[0]) if rows else None
+
+
+def require_rights(database: Database) -> None:
+    """Raise `RecordingNotAllowed` unless the role owns the tables and may create objects beside them."""
+    owns, creates = database.one("certify_rights")
+    if not (owns and creates):
+        raise RecordingNotAllowed(
+            "a recording puts triggers on the tables of tenantfair: use the role that owns them and may"
+            " create objects in their schema"
+        )
+
+
+def create_journal(database: Database, until: datetime) -> None:
+    """Create the journal and its functions, and store the deadline.
+
+    Raises `RecordingFailed` if another session has just done so.
+    """
+    try:
+        with _transaction(database, certify_until=until.isoformat()):
+            database.raw(install("certify_install"))
+    except ProgrammingError as error:
+        if isinstance(error.__cause__, DuplicateTable):
+            raise RecordingFailed("somebody else has just begun a recording") from error
+        raise
+
+
+def add_triggers(database: Database, stop: Stop, *, until: datetime, most: int) -> None:
+    """Put the triggers on all tables; they write nothing after `until`, nor after `most` rows.
+
+    Raises `RecordingFailed` when a table stays locked.
+    """
+    settings = {"certify_until": until.isoformat(), "certify_most": str(most)}
+    give_up = time.monotonic() + PATIENCE_SECONDS
+    for table in TABLES:
+        if not _retry_locked(database, "certify_trigger", stop, give_up, certify_table=table, **settings):
+            raise RecordingFailed(
+                f"{table} stays locked, by a transaction that has written to it or a vacuum, so no trigger"
+                " can be put on it; try again later"
+            )
+
+
+def remove_recording(database: Database, stop: Stop) -> None:
+    """Remove the triggers and the journal. Raises `RecordingLeft` if a table stays locked.
+
+    The journal is emptied even then, except for the rows of transactions that are still open.
+    """
+    give_up = time.monotonic() + PATIENCE_AT_THE_END_SECONDS
+    stuck = [
+        table
+        for table in TABLES
+        if not _retry_locked(database, "certify_untrigger", stop, give_up, certify_table=table)
+    ]
+    if not stuck and not _retry_locked(database, "certify_drop", stop, give_up):
+        stuck = ["tenantfair_certify_journal"]
+    if stuck:
+        database.execute("certify_clear")
+        raise RecordingLeft(
+            f"{', '.join(stuck)} stayed locked, so triggers or tables of the recording are left; they write"
+            " nothing after its deadline. Run `manage.py tenantfair_certify --clean` later."
+        )
+
+
+@contextmanager
+def _transaction(database: Database, **settings: str) -> Iterator[None]:
+    """Open a transaction with the settings that the SQL files read, and a short lock timeout."""
+    with transaction.atomic(using=database.alias, durable=True):
+        names = ["lock_timeout", *(f"tenantfair.{name}" for name in settings)]
+        values = [f"{LOCK_TIMEOUT_MS}ms", *settings.values()]
+        database.execute("certify_settings", {"names": names, "values": values})
+        yield
+
+
+def _retry_locked(database: Database, name: str, stop: Stop, give_up: float, **settings: str) -> bool:
+    """Retry a statement until it gets its lock; return False on a timeout or a request to stop."""
+    while True:
+        try:
+            with _transaction(database, **settings):
+                database.execute(name)
+        except OperationalError as error:
+            if not isinstance(error.__cause__, (LockNotAvailable, DeadlockDetected)):
+                raise
+            if stop.count > 1 or time.monotonic() > give_up:
+                return False
+            stop.wait(_PAUSE_SECONDS)
+        else:
+            return True

@@ -23,7 +23,8 @@ def main() -> None:
     import django
 
     django.setup()
-    from tenantfair.certify import clean, triggers
+    from tenantfair.certify import clean, recorder
+    from tenantfair.db import Database
     from tests.support.claims import open_claim_domain
 
     figures: dict[tuple[str, bool], list[tuple[float, float, float]]] = {}
@@ -44,8 +45,10 @@ def main() -> None:
             for recording in (False, True):
                 if recording:
                     until = datetime.now(UTC) + timedelta(seconds=600)
-                    triggers.begin("default", until)
-                    triggers.put_on("default", triggers.Unstoppable(), until=until, most=10**9)
+                    recorder.create_journal(Database("default"), until)
+                    recorder.add_triggers(
+                        Database("default"), recorder.Unstoppable(), until=until, most=10**9
+                    )
                 for name, work in works.items():
                     number = 3 if "1000" in name else BATCH
                     figures.setdefault((name, recording), []).append(cost(session, work, number))

@@ -22,10 +22,10 @@ from tenantfair.certify import (
     certify,
     clean,
     recorder,
-    triggers,
 )
-from tenantfair.certify.triggers import Unstoppable
+from tenantfair.certify.recorder import Unstoppable
 from tenantfair.claim import claim_due
+from tenantfair.db import Database
 from tests.certify.scene import Scene, certified, claim
 from tests.support.claims import ClaimDomain, Session, open_claim_domain
 from tests.support.db.domains import migrate, scratch_alias
@@ -68,8 +68,8 @@ def lost(backlogged_domain: ClaimDomain) -> bool:
 def a_recording(seconds: float = 60.0, most: int = 1000) -> None:
     """Begin one, as a process does that then dies."""
     until = datetime.now(UTC) + timedelta(seconds=seconds)
-    triggers.begin("default", until)
-    triggers.put_on("default", Unstoppable(), until=until, most=most)
+    recorder.create_journal(Database("default"), until)
+    recorder.add_triggers(Database("default"), Unstoppable(), until=until, most=most)
 
 
 def test_nothing_is_left_of_a_recording(backlogged_domain: ClaimDomain) -> None:
@@ -233,7 +233,7 @@ def test_what_a_killed_recorder_leaves_stops_after_so_many_rows(backlogged_domai
 def test_table_that_stays_locked_is_not_waited_for(
     backlogged_domain: ClaimDomain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(triggers, "PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(recorder, "PATIENCE_SECONDS", 0.0)
     writer = backlogged_domain.holding(
         "INSERT INTO tenantfair_run (task_path, wake_at) VALUES ('tests.task', now())"
     )
@@ -277,7 +277,7 @@ def test_triggers_that_cannot_be_taken_off_are_named_and_can_be_later(
             )
         )
         claim(backlogged_domain)
-        monkeypatch.setattr(triggers, "PATIENCE_AT_THE_END_SECONDS", 0.0)
+        monkeypatch.setattr(recorder, "PATIENCE_AT_THE_END_SECONDS", 0.0)
 
     with pytest.raises(RecordingLeft, match=r"tenantfair_run stayed locked.*--clean"):
         certified(play)
@@ -430,7 +430,7 @@ def test_parameters_bound_by_the_server_and_pools_are_fine(options: dict[str, bo
         migrate(alias)
         policy.synchronize(using=alias)
         assert certify(alias, stop=Scene(lambda: claim_due(1, using=alias))).calls == 0
-        assert triggers.left(alias) is None
+        assert recorder.leftover(Database(alias)) is None
         connections[alias].close()
         if "pool" in options:
             connections[alias].close_pool()  # type: ignore[attr-defined]

@@ -3,7 +3,7 @@ DROP FUNCTION IF EXISTS tenantfair_certify_note(), tenantfair_certify_state(uuid
 DROP TABLE IF EXISTS tenantfair_certify_journal;
 DROP SEQUENCE IF EXISTS tenantfair_certify_rows, tenantfair_certify_calls, tenantfair_certify_lost;
 
--- What a killed recording of 0.1.0 may have left.
+-- Objects that a killed recording of version 0.1.0 may have left.
 DROP FUNCTION IF EXISTS
     tenantfair_certify_inserted(),
     tenantfair_certify_updated(),

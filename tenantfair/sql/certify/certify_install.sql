@@ -40,7 +40,7 @@ CREATE FUNCTION tenantfair_certify_note()
     SET jit = off
 AS $tenantfair_certify_note$
 DECLARE
-    -- What tenantfair_walk says of the call that is under way.
+    -- The facts that tenantfair_walk publishes about the current call.
     c_claim CONSTANT text := nullif(current_setting('tenantfair.claim', true), '');
 BEGIN
     IF TG_RELID <> pg_catalog.to_regclass(TG_TABLE_NAME::text)::oid OR TG_TABLE_NAME::text <> ALL (ARRAY[
@@ -158,7 +158,7 @@ BEGIN
 END
 $tenantfair_certify_note$;
 
--- The deadline, in case the recording outlives its process.
+-- Stores the deadline, in case the recording outlives its process.
 DO $certify_install$
 BEGIN
     EXECUTE pg_catalog.format(

@@ -1,4 +1,4 @@
--- What is there of a recording: its deadline (null when that is gone) and whether it still records.
+-- The deadline of an installed recording (null if it is lost), and whether it still records. No row if there is none.
 SELECT
     recording.until,
     coalesce(recording.until > clock_timestamp(), false) AS records
@@ -8,8 +8,8 @@ FROM (
 WHERE to_regclass('tenantfair_certify_journal') IS NOT NULL
     OR EXISTS (
         SELECT
-        FROM pg_trigger AS found
-        WHERE found.tgrelid IN (
+        FROM pg_trigger AS installed
+        WHERE installed.tgrelid IN (
             to_regclass('tenantfair_run'),
             to_regclass('tenantfair_schedule'),
             to_regclass('tenantfair_partition'),
@@ -18,5 +18,5 @@ WHERE to_regclass('tenantfair_certify_journal') IS NOT NULL
             to_regclass('tenantfair_alarm'),
             to_regclass('tenantfair_cursor')
         )
-            AND starts_with(found.tgname, 'tenantfair_certify_')
+            AND starts_with(installed.tgname, 'tenantfair_certify_')
     )

@@ -1,4 +1,4 @@
--- How much has been recorded, and lost; null once the recording is gone.
+-- How many rows and calls have been recorded, and whether any row was lost.
 SELECT
     (SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM tenantfair_certify_rows) AS rows,
     (SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM tenantfair_certify_calls) AS calls,

@@ -1,4 +1,4 @@
--- Whether this role may put triggers on our tables and take them off again, and make objects beside them.
+-- Whether this role may create and drop triggers on our tables, and create objects in their schema.
 SELECT
     bool_and(pg_has_role(relation.relowner, 'USAGE')),
     bool_and(has_schema_privilege(relation.relnamespace, 'CREATE'))

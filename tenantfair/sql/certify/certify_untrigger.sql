@@ -1,4 +1,4 @@
--- Takes a recording's triggers off one table.
+-- Drops a recording's triggers from one table.
 DO $certify_untrigger$
 DECLARE
     v_trigger record;

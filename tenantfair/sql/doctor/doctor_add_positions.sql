@@ -1,4 +1,4 @@
--- Adds the ring positions that partitions lack, after all that were ever handed out.
+-- Adds the ring positions that partitions lack, after the highest position ever assigned.
 INSERT INTO tenantfair_schedule (scope_key)
 SELECT part.scope_key
 FROM tenantfair_partition AS part

@@ -12,7 +12,7 @@ capped (label, number, cap) AS (
     SELECT quote_literal(admitted.scope_key), sum(admitted.number), coalesce(admitted.max_active, policy.max_active)
     FROM admitted
     CROSS JOIN policy
-    -- A parent's own cap is its group's.
+    -- A parent's own cap applies to its whole group.
     WHERE admitted.group_key IS DISTINCT FROM admitted.scope_key OR admitted.max_active IS NULL
     GROUP BY admitted.scope_key, admitted.max_active, policy.max_active
     UNION ALL

@@ -1,5 +1,5 @@
--- Deletes the ring positions, locked and counted down to 0, that have no partition to belong to. A scope among
--- them that has runs gets a partition and with it a new position.
+-- Deletes the ring positions that have no partition. The repair has locked them and set their counts to 0. If such a
+-- scope has runs, it then gets a partition and a new position.
 DELETE FROM tenantfair_schedule AS schedule
 WHERE schedule.scope_key = ANY (%(scopes)s::text[])
     AND schedule.unfinished_count = 0

@@ -9,7 +9,7 @@ WITH policy AS (
     FROM tenantfair_policy
     WHERE id = 1
 ),
--- Runs that have been due for long. Those of a group count for its parent.
+-- Runs that have been due for a long time. A member's runs count for its parent.
 due AS MATERIALIZED (
     SELECT
         coalesce(part.group_key, run.scope_key) AS scope_key, run.queue_name, count(*) AS number,
@@ -42,7 +42,7 @@ served AS MATERIALIZED (
     GROUP BY run.queue_name
 ),
 -- Served queues that have a backlog. Their workers are busy, so their other queues may only be waiting behind it.
--- `queues` is such a worker's set, by its cursor; null if no set has the queue, so that the worker serves all.
+-- `queues` is that worker's set of queues, from its cursor. If no set has the queue, it is null: the worker serves all.
 busy AS (
     SELECT stored.queues
     FROM served
@@ -74,7 +74,7 @@ broken (kind, rank, example) AS (
     WHERE (SELECT is_fair FROM policy)
         AND queue_name NOT IN (SELECT queue_name FROM served)
         AND NOT EXISTS (SELECT FROM busy WHERE (waiting.queue_name = ANY (busy.queues)) IS NOT FALSE)
-        -- Workers serve other queues, or all that were ever given queues were given others.
+        -- Workers serve other queues, or there are cursors for sets of queues and none includes this one.
         AND (
             EXISTS (SELECT FROM served)
             OR NOT (SELECT bool_or(waiting.queue_name = ANY (stored.queues)) FROM tenantfair_cursor AS stored)

@@ -88,7 +88,7 @@ broken AS (
                             AND (jsonb_typeof(run.args) <> 'array' OR jsonb_typeof(run.kwargs) <> 'object')
                         THEN 'run_arguments'
                     END,
-                    -- What Python refuses to load: numbers of more than 4,300 digits, values nested very deep.
+                    -- Python cannot load numbers of more than 4,300 digits, or very deeply nested values.
                     CASE
                         WHEN run.finished_at IS NULL AND octet_length(documents.all_of_them::text) > 1000
                         THEN CASE
@@ -138,7 +138,7 @@ broken AS (
                     run.worker_ids
                 ) AS all_of_them
         ) AS documents
-        -- Judged once per run, and before anything is multiplied.
+        -- Evaluate the rules once per run, before a run becomes one row per broken rule.
         OFFSET 0
     ) AS found
     WHERE found.kinds <> '{}'

@@ -50,7 +50,7 @@ session AS (
 ),
 prepared AS (
     SELECT
-        -- A prepared transaction has no process; its locks are those beside the lock on its own id.
+        -- A prepared transaction has no process; its locks are found through the lock on its own id.
         own.virtualtransaction,
         extract(epoch FROM clock_timestamp() - found.prepared) AS age,
         'prepared transaction ' || quote_literal(found.gid)

@@ -1,5 +1,5 @@
--- Keys that are gone and row security that would hide runs, by kind. The rest of the schema's shape is
--- schema_shape's. A unique index counts when it is valid, covers every row and has the column as its only key.
+-- Missing keys, and row security that would hide runs, by kind. schema_shape.sql checks the rest of the
+-- schema. A unique index counts when it is valid, covers every row and has the column as its only key.
 WITH needed (relation, attribute) AS (
     VALUES
         ('tenantfair_policy', 'id'),

@@ -1,6 +1,6 @@
 -- Tenants that are likely to wait longest or to run most, from the ends of indexes that are current without a worker.
 WITH RECURSIVE
--- A tenant with a nudge may have work that can start, so these steps pass over the tenants that a limit has parked.
+-- A tenant with a nudge may have work that can start, so these steps skip the tenants that a limit has parked.
 -- They start at the lowest position, and at the cursor, where the tenants have been without a turn longest.
 ahead (ring_position, scope_key, steps) AS (
     SELECT start, NULL::text COLLATE "C", 0

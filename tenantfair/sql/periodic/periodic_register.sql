@@ -1,4 +1,4 @@
--- Notes when an entry was first seen with a schedule. The earlier note wins if two workers write one.
+-- Records when an entry was first seen with a schedule. If two workers do so, the first write wins.
 INSERT INTO tenantfair_periodictick AS tick (name, schedules)
 VALUES (%(name)s, jsonb_build_object(%(schedule)s::text, least(%(now)s::timestamptz, clock_timestamp())))
 ON CONFLICT (name) DO UPDATE

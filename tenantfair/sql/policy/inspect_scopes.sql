@@ -18,7 +18,7 @@ SELECT
     queued.due IS DISTINCT FROM %(count_limit)s::bigint OR inactive.total IS NOT NULL AS queued_is_exact,
     ready.due AS admitted_ready,
     claimed.admitted AS admitted_claimed,
-    -- Without a cap there is no debt: greatest() passes over the null.
+    -- Without a cap there is no debt: greatest() ignores the null.
     greatest(
         ready.due + ready.early + claimed.admitted - coalesce(partition.max_active, policy.max_active),
         0
@@ -107,7 +107,7 @@ CROSS JOIN LATERAL (
 CROSS JOIN LATERAL (
     SELECT
         count(*) FILTER (WHERE wake_at <= statement_timestamp()) AS due,
-        -- Admitted and not yet due: in no count of its own, but in the cap.
+        -- Runs that are admitted and not yet due have no count of their own, but use the cap.
         count(*) FILTER (WHERE wake_at > statement_timestamp()) AS early,
         min(wake_at) FILTER (WHERE wake_at <= statement_timestamp()) AS oldest
     FROM tenantfair_run

@@ -1,4 +1,4 @@
--- Scopes whose admitted runs are at or over their cap, most over it first.
+-- Scopes whose admitted runs are at or over their cap, the largest excess first.
 --
 -- Reads the admitted runs alone, over the two partial indexes that hold them; caps bound their number.
 WITH admitted AS (

@@ -48,7 +48,7 @@ SELECT
     '',
     CASE
         WHEN NOT found.convalidated THEN 'not validated'
-        -- A restore with --disable-triggers that was broken off leaves even those of a foreign key off.
+        -- An interrupted restore with --disable-triggers leaves even a foreign key's triggers disabled.
         WHEN EXISTS (SELECT FROM pg_trigger AS own WHERE own.tgconstraint = found.oid AND own.tgenabled NOT IN ('O', 'A'))
         THEN 'disabled'
     END

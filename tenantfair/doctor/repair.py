@@ -138,7 +138,7 @@ class _Repair:
         self._changes: list[Change] = []
 
     def run(self, *, can_claim: bool) -> list[Change]:
-        """Run every step. Lost wake-ups are found by the claim's functions, so only if `can_claim`."""
+        """Run the steps. Finding lost wake-ups calls the claim's functions, so it needs `can_claim`."""
         self._move_identities()
         if self._database.execute("restore_policy_row"):
             self._changes.append(Change(what="policy_restored", name="tenantfair_policy"))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from typing import Any
 
 import pytest
@@ -92,7 +91,7 @@ def test_nothing_is_left_when_it_is_broken_off(
 
 def test_nothing_is_left_when_its_connection_dies(backlogged_domain: ClaimDomain) -> None:
     def play() -> None:
-        (pid,) = recorder.execute("default", "SELECT pg_backend_pid()")[0]
+        (pid,) = Database("default").raw("SELECT pg_backend_pid()")[0]
         backlogged_domain.db.execute("SELECT pg_terminate_backend(%s, 5000)", [pid])
 
     class Dying(Scene):
@@ -292,11 +291,11 @@ def test_only_the_owner_may_record(backlogged_domain: ClaimDomain) -> None:
     backlogged_domain.db.execute("CREATE ROLE tf_recorder")
     try:
         backlogged_domain.db.execute("GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_recorder")
-        recorder.execute("default", "SET ROLE tf_recorder")
+        Database("default").raw("SET ROLE tf_recorder")
         with pytest.raises(RecordingNotAllowed, match="owns"):
             certified(lambda: None)
     finally:
-        recorder.execute("default", "RESET ROLE")
+        Database("default").raw("RESET ROLE")
         backlogged_domain.db.execute("DROP OWNED BY tf_recorder")
         backlogged_domain.db.execute("DROP ROLE tf_recorder")
     assert left(backlogged_domain) == []
@@ -407,7 +406,7 @@ def test_no_overload_in_the_schema_is_called_by_what_runs_as_the_owner() -> None
     with scratch_alias("tf_overloads") as alias:
         migrate(alias)
         policy.synchronize(using=alias)
-        execute = partial(recorder.execute, alias)
+        execute = Database(alias).raw
         execute("CREATE SEQUENCE traps")
         execute(OVERLOADS)
 

@@ -4,10 +4,10 @@ DECLARE
     v_trigger record;
 BEGIN
     FOR v_trigger IN
-        SELECT found.tgname AS name
-        FROM pg_trigger AS found
-        WHERE found.tgrelid = to_regclass(current_setting('tenantfair.certify_table'))
-            AND starts_with(found.tgname, 'tenantfair_certify_')
+        SELECT installed.tgname AS name
+        FROM pg_trigger AS installed
+        WHERE installed.tgrelid = to_regclass(current_setting('tenantfair.certify_table'))
+            AND starts_with(installed.tgname, 'tenantfair_certify_')
     LOOP
         EXECUTE pg_catalog.format(
             'DROP TRIGGER %I ON %I',

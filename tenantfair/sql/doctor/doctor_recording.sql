@@ -6,10 +6,10 @@ broken AS (
     SELECT 'table tenantfair_certify_journal' AS example
     WHERE to_regclass('tenantfair_certify_journal') IS NOT NULL
     UNION ALL
-    SELECT 'trigger ' || found.tgname || ' on ' || relation.relname
-    FROM pg_trigger AS found
+    SELECT 'trigger ' || installed.tgname || ' on ' || relation.relname
+    FROM pg_trigger AS installed
     JOIN pg_class AS relation
-        ON relation.oid = found.tgrelid
+        ON relation.oid = installed.tgrelid
     WHERE relation.oid IN (
         to_regclass('tenantfair_run'),
         to_regclass('tenantfair_schedule'),
@@ -19,7 +19,7 @@ broken AS (
         to_regclass('tenantfair_alarm'),
         to_regclass('tenantfair_cursor')
     )
-        AND starts_with(found.tgname, 'tenantfair_certify_')
+        AND starts_with(installed.tgname, 'tenantfair_certify_')
 )
 SELECT
     'recording_left' AS kind,

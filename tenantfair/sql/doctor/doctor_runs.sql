@@ -9,10 +9,10 @@ WITH policy AS (
 ),
 broken AS (
     SELECT
-        unnest(found.kinds) AS kind,
-        found.id,
-        found.run_id,
-        found.scope_key
+        unnest(checked.kinds) AS kind,
+        checked.id,
+        checked.run_id,
+        checked.scope_key
     FROM (
         SELECT
             run.id,
@@ -140,8 +140,8 @@ broken AS (
         ) AS documents
         -- Evaluate the rules once per run, before a run becomes one row per broken rule.
         OFFSET 0
-    ) AS found
-    WHERE found.kinds <> '{}'
+    ) AS checked
+    WHERE checked.kinds <> '{}'
     UNION ALL
     SELECT
         'claim_shared',

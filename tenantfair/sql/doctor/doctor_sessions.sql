@@ -52,15 +52,15 @@ prepared AS (
     SELECT
         -- A prepared transaction has no process; its locks are found through the lock on its own id.
         own.virtualtransaction,
-        extract(epoch FROM clock_timestamp() - found.prepared) AS age,
-        'prepared transaction ' || quote_literal(found.gid)
-        || ' for ' || extract(epoch FROM clock_timestamp() - found.prepared)::integer || ' s' AS label
-    FROM pg_prepared_xacts AS found
+        extract(epoch FROM clock_timestamp() - xact.prepared) AS age,
+        'prepared transaction ' || quote_literal(xact.gid)
+        || ' for ' || extract(epoch FROM clock_timestamp() - xact.prepared)::integer || ' s' AS label
+    FROM pg_prepared_xacts AS xact
     LEFT JOIN pg_locks AS own
         ON own.locktype = 'transactionid'
-        AND own.transactionid = found.transaction
+        AND own.transactionid = xact.transaction
         AND own.pid IS NULL
-    WHERE found.database = current_database()
+    WHERE xact.database = current_database()
 ),
 broken AS (
     SELECT DISTINCT

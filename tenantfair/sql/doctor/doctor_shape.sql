@@ -17,16 +17,16 @@ broken AS (
     FROM needed
     WHERE NOT EXISTS (
         SELECT
-        FROM pg_index AS found
+        FROM pg_index AS key_index
         JOIN pg_attribute AS attribute
-            ON attribute.attrelid = found.indrelid
-            AND attribute.attnum = found.indkey[0]
-        WHERE found.indrelid = to_regclass(needed.relation)
+            ON attribute.attrelid = key_index.indrelid
+            AND attribute.attnum = key_index.indkey[0]
+        WHERE key_index.indrelid = to_regclass(needed.relation)
             AND attribute.attname = needed.attribute
-            AND found.indnkeyatts = 1
-            AND found.indisunique
-            AND found.indisvalid
-            AND found.indpred IS NULL
+            AND key_index.indnkeyatts = 1
+            AND key_index.indisunique
+            AND key_index.indisvalid
+            AND key_index.indpred IS NULL
     )
     UNION ALL
     SELECT

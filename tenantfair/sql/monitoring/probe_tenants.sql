@@ -57,5 +57,5 @@ FROM (
         ORDER BY wake_at DESC LIMIT %(tenants)s
     )
     UNION (SELECT scope_key FROM tenantfair_alarm WHERE due_at <= statement_timestamp() ORDER BY due_at LIMIT %(tenants)s)
-) AS found
+) AS probed
 WHERE scope_key IS NOT NULL

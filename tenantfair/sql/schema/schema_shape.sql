@@ -44,43 +44,45 @@ WHERE attribute.attnum > 0
 UNION ALL
 SELECT
     'constraint',
-    found.conname,
+    installed.conname,
     '',
     CASE
-        WHEN NOT found.convalidated THEN 'not validated'
+        WHEN NOT installed.convalidated THEN 'not validated'
         -- An interrupted restore with --disable-triggers leaves even a foreign key's triggers disabled.
-        WHEN EXISTS (SELECT FROM pg_trigger AS own WHERE own.tgconstraint = found.oid AND own.tgenabled NOT IN ('O', 'A'))
+        WHEN EXISTS (
+            SELECT FROM pg_trigger AS own WHERE own.tgconstraint = installed.oid AND own.tgenabled NOT IN ('O', 'A')
+        )
         THEN 'disabled'
     END
-FROM pg_constraint AS found
+FROM pg_constraint AS installed
 JOIN ours
-    ON ours.oid = found.conrelid
-WHERE found.contype IN ('c', 'f', 'u')
+    ON ours.oid = installed.conrelid
+WHERE installed.contype IN ('c', 'f', 'u')
 UNION ALL
 SELECT
     'index',
     relation.relname,
     '',
-    CASE WHEN NOT found.indisvalid THEN 'not valid' END
-FROM pg_index AS found
+    CASE WHEN NOT installed.indisvalid THEN 'not valid' END
+FROM pg_index AS installed
 JOIN ours
-    ON ours.oid = found.indrelid
+    ON ours.oid = installed.indrelid
 JOIN pg_class AS relation
-    ON relation.oid = found.indexrelid
+    ON relation.oid = installed.indexrelid
 UNION ALL
 SELECT
     'trigger',
-    ours.relname || '.' || found.tgname,
-    CASE WHEN found.tginitdeferred THEN 'deferred' ELSE '' END,
-    CASE WHEN found.tgenabled NOT IN ('O', 'A') THEN 'disabled' END
-FROM pg_trigger AS found
+    ours.relname || '.' || installed.tgname,
+    CASE WHEN installed.tginitdeferred THEN 'deferred' ELSE '' END,
+    CASE WHEN installed.tgenabled NOT IN ('O', 'A') THEN 'disabled' END
+FROM pg_trigger AS installed
 JOIN ours
-    ON ours.oid = found.tgrelid
-WHERE NOT found.tgisinternal
+    ON ours.oid = installed.tgrelid
+WHERE NOT installed.tgisinternal
 UNION ALL
 SELECT
     'function',
-    found.proname,
+    installed.proname,
     (
         SELECT
             coalesce(
@@ -96,30 +98,33 @@ SELECT
                 ),
                 ''
             )
-        FROM unnest(found.proargtypes::oid[]) WITH ORDINALITY AS argument (type, place)
+        FROM unnest(installed.proargtypes::oid[]) WITH ORDINALITY AS argument (type, place)
         JOIN pg_type AS type
             ON type.oid = argument.type
         JOIN pg_namespace AS namespace
             ON namespace.oid = type.typnamespace
     ),
     CASE
-        WHEN found.prokind <> 'f' THEN 'not a plain function'
-        WHEN found.prosecdef <> (found.proname = ANY (%(definers)s::text[]))
-        THEN CASE WHEN found.prosecdef THEN 'run with the rights of its owner' ELSE 'not run with the rights of its owner' END
-        WHEN found.proname = ANY (%(planned)s::text[])
+        WHEN installed.prokind <> 'f' THEN 'not a plain function'
+        WHEN installed.prosecdef <> (installed.proname = ANY (%(definers)s::text[]))
+        THEN CASE
+            WHEN installed.prosecdef THEN 'run with the rights of its owner'
+            ELSE 'not run with the rights of its owner'
+        END
+        WHEN installed.proname = ANY (%(planned)s::text[])
             AND NOT coalesce(
-                found.proconfig
+                installed.proconfig
                     @> '{plan_cache_mode=force_generic_plan,enable_seqscan=off,enable_bitmapscan=off}'::text[],
                 false
             )
             THEN 'without the settings of its plans'
         -- The others have the search path of the function that calls them.
-        WHEN found.proname = ANY (%(bound)s::text[])
-            AND found.provolatile <> 'i'
-            AND NOT coalesce(found.proconfig && home.pinned_paths, false)
+        WHEN installed.proname = ANY (%(bound)s::text[])
+            AND installed.provolatile <> 'i'
+            AND NOT coalesce(installed.proconfig && home.pinned_paths, false)
             THEN 'not bound to its schema'
     END
-FROM pg_proc AS found
+FROM pg_proc AS installed
 JOIN home
-    ON home.oid = found.pronamespace
-WHERE starts_with(found.proname, 'tenantfair_')
+    ON home.oid = installed.pronamespace
+WHERE starts_with(installed.proname, 'tenantfair_')

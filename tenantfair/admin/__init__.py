@@ -1,6 +1,6 @@
 """The admin's pages: the dashboard, tenants, runs, workers, leases, periodic tasks, the policy, the history.
 
-They are registered with Django's default site. For another base class, put the mixin in front of it:
+They are registered with Django's default site. To use another base class, put the mixin in front of it:
 
     admin.site.unregister(Run)
 

@@ -18,7 +18,7 @@ from django.utils.translation import gettext_lazy
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.markup import exact_time, scope_label
-from tenantfair.admin.base.mixins import BoundedAdminMixin
+from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import AuditEntry, Partition, Policy
@@ -40,7 +40,7 @@ _ACTIONS: Final = {
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}
 
 
-class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
+class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
     """A read-only list, newest first. Staff limited to some tenants see the entries of those tenants."""
 
     list_display = ("time", "who", "what", "tenant", "details")
@@ -51,12 +51,6 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
     fields = readonly_fields = list_display
     search_fields = ("scope_key",)
     search_help_text = gettext_lazy("A whole tenant id.")
-
-    def has_add_permission(self, request: HttpRequest) -> bool:
-        return False
-
-    def has_change_permission(self, request: HttpRequest, obj: AuditEntry | None = None) -> bool:
-        return False
 
     def lookup_allowed(self, lookup: str, value: Any, request: HttpRequest | None = None) -> bool:
         return "\0" not in value and super().lookup_allowed(lookup, value, request)
@@ -109,7 +103,7 @@ class AuditEntryAdminMixin(BoundedAdminMixin[AuditEntry]):
 
 
 class AuditEntryAdmin(AuditEntryAdminMixin, ThemedModelAdmin):
-    """`AuditEntryAdminMixin` on the base class of the installed theme."""
+    """The history on the default admin site."""
 
 
 def tenant_history(access: Access, scope_key: str) -> dict[str, Any] | None:

@@ -17,17 +17,18 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import leases, policy
 from tenantfair.admin.base.access import Access, acting_user, actor_of
-from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.counts import bounded_count
+from tenantfair.admin.base.databases import current_alias, url_name
+from tenantfair.admin.base.forms import version_field
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, link, scope_label, short_id, task_name
-from tenantfair.admin.base.mixins import BoundedAdminMixin
+from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
 from tenantfair.core.display import printable
 from tenantfair.exceptions import StaleVersion
 from tenantfair.leases.expired import WINDOW
 from tenantfair.leases.reaping import backoff, refusal
 from tenantfair.models import Lease, Policy, Run
-from tenantfair.policy.domain import MAX_VERSION
 
 LISTED: Final = 100
 
@@ -52,10 +53,10 @@ class GatesForm(forms.Form):
 
     enabled = forms.BooleanField(label=gettext_lazy("Reaper enabled"), required=False, widget=checkbox())
     dry_run_only = forms.BooleanField(label=gettext_lazy("Dry runs only"), required=False, widget=checkbox())
-    expected_version = forms.IntegerField(min_value=0, max_value=MAX_VERSION, widget=forms.HiddenInput)
+    expected_version = version_field()
 
 
-class LeaseAdminMixin(BoundedAdminMixin[Lease]):
+class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
     """One page with the oldest expired leases. Staff limited to some tenants see and reap only theirs."""
 
     class Media:
@@ -63,17 +64,11 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
 
     def get_urls(self) -> list[URLPattern]:
         view = self.admin_site.admin_view(self.changelist_view)
-        return [path("", view, name=f"{self.opts.app_label}_{self.opts.model_name}_changelist")]
+        return [path("", view, name=url_name(self.model, "changelist"))]
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[Lease]:
-        found, access = super().get_queryset(request), Access(self.admin_site, request)
-        return found.filter(pk__in=access.unhidden_runs.values("pk")) if access.is_limited else found
-
-    def has_add_permission(self, request: HttpRequest) -> bool:
-        return False
-
-    def has_change_permission(self, request: HttpRequest, obj: Lease | None = None) -> bool:
-        return False
+        queryset, access = super().get_queryset(request), Access(self.admin_site, request)
+        return queryset.filter(pk__in=access.unhidden_runs.values("pk")) if access.is_limited else queryset
 
     def has_reap_permission(self, request: HttpRequest) -> bool:
         """Return whether the user may reap the leases that the page shows."""
@@ -110,8 +105,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
             "refusal": reason and _REFUSALS[reason],
             "columns": _COLUMNS,
             "rows": self._rows(request, leases.stale(LISTED, among=visible, using=using)),
-            "count": min(count, WINDOW),
-            "is_count_exact": count <= WINDOW,
+            "expired": bounded_count(min(count, WINDOW), is_exact=count <= WINDOW),
             "checkbox_name": ACTION_CHECKBOX_NAME,
             "can_reap": reason is None and self.has_reap_permission(request),
             "gates": GatesForm(initial={**gates, "expected_version": stored.version}),
@@ -142,10 +136,9 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
         if not self.has_reap_permission(request):
             raise PermissionDenied
         using = current_alias()
-        is_confirmed = request.POST.get("post") == "yes"
-        is_whole_page = "listed" in request.POST and not is_confirmed
+        is_whole_page = "listed" in request.POST and not is_confirmed(request)
         chosen = visible if is_whole_page else _ticked(request, visible)
-        if is_confirmed:
+        if is_confirmed(request):
             return self._report(request, leases.reap(actor_of(request), LISTED, among=chosen, using=using))
         if not (expired := leases.stale(LISTED, among=chosen, using=using)):
             return self._back(request, _("No expired lease is selected."), messages.WARNING)
@@ -164,14 +157,14 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
             possible=True,
         )
 
-    def _report(self, request: HttpRequest, result: leases.ReapResult) -> HttpResponse:
-        if result.reason is not None:
-            return self._back(request, str(_REFUSALS[result.reason]), messages.ERROR)
+    def _report(self, request: HttpRequest, reaped: leases.ReapResult) -> HttpResponse:
+        if reaped.reason is not None:
+            return self._back(request, str(_REFUSALS[reaped.reason]), messages.ERROR)
         text = _("Reaped: %(retried)d to be retried, %(poisoned)d poisoned.") % {
-            "retried": result.retried,
-            "poisoned": result.dead_lettered,
+            "retried": reaped.retried,
+            "poisoned": reaped.dead_lettered,
         }
-        if skipped := len(set(request.POST.getlist(ACTION_CHECKBOX_NAME))) - len(result.actions):
+        if skipped := len(set(request.POST.getlist(ACTION_CHECKBOX_NAME))) - len(reaped.actions):
             text += " " + _("Left alone, because locked or no longer expired: %d.") % skipped
         return self._back(request, text, messages.WARNING if skipped else messages.SUCCESS)
 
@@ -195,7 +188,7 @@ class LeaseAdminMixin(BoundedAdminMixin[Lease]):
 
 
 class LeaseAdmin(LeaseAdminMixin, ThemedModelAdmin):
-    """`LeaseAdminMixin` on the base class of the installed theme."""
+    """The expired leases on the default admin site."""
 
 
 def _ticked(request: HttpRequest, visible: QuerySet[Lease]) -> QuerySet[Lease]:

@@ -1,4 +1,4 @@
-"""The form of a periodic task. The model validates the schedule, the task and its arguments."""
+"""The pages of periodic tasks: their form, and a list with the next and the last tick."""
 
 from __future__ import annotations
 
@@ -36,6 +36,12 @@ else:
     _PeriodicTaskForm = forms.ModelForm
 
 
+_PAYLOAD: Final = ("args", "kwargs")
+_EDITED: Final = ("tenant", "name", "task", *_PAYLOAD, "cron", "every", "timezone", "missed", "enabled")
+# The methods that show a field with its invisible characters escaped.
+_ESCAPED: Final = {"tenant": "scope", "name": "label"}
+
+
 class _ArgumentsField(forms.JSONField):
     """JSON of one type that a run can store. An empty input is the empty value of that type."""
 
@@ -45,13 +51,13 @@ class _ArgumentsField(forms.JSONField):
 
     def to_python(self, value: Any) -> Any:
         try:
-            found = super().to_python(value)
-            payloads.encode(found, what="arguments")
+            parsed = super().to_python(value)
+            payloads.encode(parsed, what="arguments")
         except (InvalidPayload, RecursionError, ValueError):
             raise ValidationError(self._message, code="invalid") from None
-        if found is not None and not isinstance(found, self._kind):
+        if parsed is not None and not isinstance(parsed, self._kind):
             raise ValidationError(self._message, code="invalid")
-        return found or self._kind()
+        return parsed or self._kind()
 
     def bound_data(self, data: Any, initial: Any) -> Any:
         """Show the input again as it was typed, without parsing it a second time."""
@@ -59,9 +65,12 @@ class _ArgumentsField(forms.JSONField):
 
 
 class PeriodicTaskForm(_PeriodicTaskForm):
-    """Refuses a row that the person could not see afterwards, so staff stay within their own tenants."""
+    """The form of a periodic task. The model validates the schedule, the task and its arguments.
 
-    # The rows that this person may see. The admin sets it for each request.
+    It refuses a row that the user could not see afterwards, so limited staff stay within their own tenants.
+    """
+
+    # The rows that the user may see. The admin sets it for each request.
     visible: ClassVar[QuerySet[PeriodicTask]]
 
     tenant = TenantField(label=gettext_lazy("Tenant"), required=False)
@@ -127,16 +136,16 @@ class PeriodicTaskForm(_PeriodicTaskForm):
         return super().clean()
 
     def _would_be_visible(self) -> bool:
-        """Ask the host's own filter about a trial row, which is rolled back and sends no signals."""
+        """Test the host's filter on a trial row, which sends no signals and is rolled back."""
         trial = PeriodicTask(**self.cleaned_data | {"name": uuid4().hex})
         with transaction.atomic(using=self.visible.db):
             PeriodicTask.objects.using(self.visible.db).bulk_create([trial])
-            found = self.visible.filter(pk=trial.pk).exists()
+            is_visible = self.visible.filter(pk=trial.pk).exists()
             transaction.set_rollback(True, using=self.visible.db)
-        return found
+        return is_visible
 
     def _update_errors(self, errors: ValidationError) -> None:
-        # The model also finds fault with a field that the form has refused. One message is enough.
+        # The model's validation also rejects a field that the form has rejected. Keep only the form's error.
         by_field = getattr(errors, "error_dict", None)
         if by_field is not None:
             if "args" in by_field and "kwargs" in self.errors:
@@ -144,12 +153,6 @@ class PeriodicTaskForm(_PeriodicTaskForm):
             for name in [name for name in by_field if name in self.errors and name in self.fields]:
                 del by_field[name]
         super()._update_errors(errors)  # type: ignore[misc]
-
-
-_PAYLOAD: Final = ("args", "kwargs")
-_EDITED: Final = ("tenant", "name", "task", *_PAYLOAD, "cron", "every", "timezone", "missed", "enabled")
-# The methods that show a field with its invisible characters escaped.
-_ESCAPED: Final = {"tenant": "scope", "name": "label"}
 
 
 class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
@@ -179,8 +182,8 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         if self.has_change_permission(request, obj):
             return (*_EDITED, *self.readonly_fields)
         hidden = () if request.user.has_perm("tenantfair.view_payload") else _PAYLOAD
-        shown = (_ESCAPED.get(name, name) for name in _EDITED if name not in hidden)
-        return (*shown, *self.readonly_fields)
+        visible = (_ESCAPED.get(name, name) for name in _EDITED if name not in hidden)
+        return (*visible, *self.readonly_fields)
 
     def get_readonly_fields(self, request: HttpRequest, obj: PeriodicTask | None = None) -> Any:
         return (*super().get_readonly_fields(request, obj), *_ESCAPED.values())
@@ -234,15 +237,15 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
             )
         except InvalidEntry:
             return None
-        return _shown(schedule.first_from(_in_utc(obj.open_from)))
+        return _local_text(schedule.first_from(_in_utc(obj.open_from)))
 
     @admin.display(description=gettext_lazy("last tick"))
     def last_tick(self, obj: PeriodicTask) -> str | None:
-        return None if obj.last_tick_at is None else _shown(_in_utc(obj.last_tick_at))
+        return None if obj.last_tick_at is None else _local_text(_in_utc(obj.last_tick_at))
 
 
 class PeriodicTaskAdmin(PeriodicTaskAdminMixin, ThemedModelAdmin):
-    """`PeriodicTaskAdminMixin` on the base class of the installed theme."""
+    """The periodic tasks on the default admin site."""
 
 
 def _in_utc(moment: datetime) -> datetime:
@@ -251,6 +254,6 @@ def _in_utc(moment: datetime) -> datetime:
     return moment.astimezone(UTC)
 
 
-def _shown(moment: datetime) -> str:
+def _local_text(moment: datetime) -> str:
     local = timezone.localtime(moment)
     return f"{date_format(local, 'DATETIME_FORMAT')} {local.tzname()}"

@@ -1,9 +1,9 @@
-"""The policy: one page for the domain's default cap, its pauses and what goes with them."""
+"""The policy: one page for the domain's default cap, scan budget, pauses and settings."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from django import forms
 from django.contrib import messages
@@ -20,7 +20,7 @@ from tenantfair.admin.base.forms import (
     WholeNumberField,
     cap_field,
     conflict,
-    require_options_hold,
+    require_option_support,
     switch_field,
     values_text,
     version_field,
@@ -32,15 +32,16 @@ from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted
 from tenantfair.core.values import queue_problem
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy
+from tenantfair.policy.options import PAUSED
 
 if TYPE_CHECKING:
     _PolicyForm = forms.ModelForm[Policy]
 else:
     _PolicyForm = forms.ModelForm
 
-POLICY_ID = "1"
-PAUSES = ("paused", "paused_queues")
-FROM_SETTINGS = (
+POLICY_ID: Final = "1"
+PAUSES: Final = ("paused", "paused_queues")
+FROM_SETTINGS: Final = (
     "admission_mode",
     "configured_max_active",
     "share",
@@ -51,11 +52,11 @@ FROM_SETTINGS = (
     "lease_recovery",
     "max_attempts",
 )
-_TECHNICAL = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")
+_TECHNICAL: Final = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")
 
 
 class PolicyForm(_PolicyForm):
-    """The values that people set at run time."""
+    """The values of the policy that can be changed at run time."""
 
     max_active = cap_field(
         gettext_lazy("Default cap"),
@@ -72,7 +73,7 @@ class PolicyForm(_PolicyForm):
         min_value=MIN_SCAN_BUDGET,
         max_value=MAX_SCAN_BUDGET,
     )
-    paused = switch_field(gettext_lazy("Pause the domain"))
+    paused = switch_field(gettext_lazy("Pause the domain"), PAUSED.help_text)
     paused_queues = QueuesField(
         label=gettext_lazy("Paused queues"),
         help_text=gettext_lazy("One name on each line. Remove a name to resume that queue."),
@@ -99,21 +100,21 @@ class PolicyForm(_PolicyForm):
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
         # Saving a default cap initialises the policy, so only the legacy engine refuses a pause here.
         if self.changed_pauses and get_settings().engine == "legacy":
-            require_options_hold(current_alias())
+            require_option_support(current_alias())
         if not self.errors and cleaned["expected_version"] != self.instance.policy_version:
             raise conflict(
-                stored=self._values(self.initial),
-                wanted=self._values(cleaned),
+                stored=self._describe(self.initial),
+                wanted=self._describe(cleaned),
                 version=self.instance.policy_version,
             )
         return cleaned
 
-    def _values(self, of: Mapping[str, Any]) -> str:
+    def _describe(self, values: Mapping[str, Any]) -> str:
         caps = _("default cap %(cap)s, scan budget %(budget)s") % {
-            "cap": of["max_active"] or "-",
-            "budget": of["scan_budget"],
+            "cap": values["max_active"] or "-",
+            "budget": values["scan_budget"],
         }
-        return ", ".join([caps, *values_text(self, self.changed_pauses, of)])
+        return ", ".join([caps, *values_text(self, self.changed_pauses, values)])
 
     def save_pauses(self, version: int) -> int:
         """Write the changed pauses if `version` is the stored one, and return the new version."""
@@ -130,7 +131,7 @@ class PolicyForm(_PolicyForm):
 
 
 class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
-    """The one policy row; its list leads straight to it."""
+    """The single policy row. Its list redirects to it."""
 
     form = PolicyForm
     change_form_template = "tenantfair/admin/policy_form.html"
@@ -144,16 +145,11 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
 
     def get_fieldsets(self, request: HttpRequest, obj: Policy | None = None) -> Any:
         editable = ("expected_version",) if self.has_change_permission(request, obj) else ()
+        note = _("A worker start brings these into line with the settings.")
         return [
             (None, {"fields": ("max_active", "scan_budget", *editable)}),
             (_("Pause"), {"fields": PAUSES}),
-            (
-                _("From the settings"),
-                {
-                    "fields": FROM_SETTINGS,
-                    "description": _("A worker start brings these into line with the settings."),
-                },
-            ),
+            (_("From the settings"), {"fields": FROM_SETTINGS, "description": note}),
             (_("Technical details"), {"fields": _TECHNICAL, "classes": ("collapse",)}),
         ]
 
@@ -165,11 +161,8 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
             raise PermissionDenied
         if self.get_queryset(request).filter(pk=POLICY_ID).exists():
             return HttpResponseRedirect(self.url("change", POLICY_ID))
-        self.message_user(
-            request,
-            _("There is no policy row. A worker start puts it back, and so does `migrate`."),
-            messages.WARNING,
-        )
+        text = _("There is no policy row. A worker start puts it back, and so does `migrate`.")
+        self.message_user(request, text, messages.WARNING)
         return super().changelist_view(request, extra_context)
 
     def change_view(
@@ -202,15 +195,15 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
             if name not in form.initial["paused_queues"] and queue_problem(name):
                 text = _("No backend in TASKS has the queue %s, so its pause may hold nothing back.")
                 self.message_user(request, text % quoted(name), messages.WARNING)
-        if "max_active" in form.changed_data and (number := sum(full_scopes().values())):
+        if "max_active" in form.changed_data and (over_cap := sum(full_scopes().values())):
             text = ngettext(
                 "%d tenant is over its cap. Its running runs go on, and no other starts until it is below"
                 " the cap.",
                 "%d tenants are over their cap. Their running runs go on, and no others start until they"
                 " are below the cap.",
-                number,
+                over_cap,
             )
-            self.message_user(request, text % number, messages.WARNING)
+            self.message_user(request, text % over_cap, messages.WARNING)
 
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False

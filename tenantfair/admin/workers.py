@@ -18,15 +18,16 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.markup import duration, exact_time, scope_label, task_name
-from tenantfair.admin.base.mixins import BoundedAdminMixin
+from tenantfair.admin.base.markup import badge, duration, exact_time, link, scope_label, task_name, time_tag
+from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.models.monitoring import SILENCE_LIMIT
 from tenantfair.monitoring.workers import ask_to_drain
+from tenantfair.runs.states import IS_CLAIMED
 
-# The runs shown below the list, and the most recently seen workers among which they are looked for.
+# The table below the list shows this many runs, from this many of the most recently seen workers.
 LONGEST_RUNS: Final = 10
 _SEARCHED_WORKERS: Final = 500
 _RUNS_PER_ROW: Final = 3
@@ -37,13 +38,13 @@ _STATES: Final = {
     "draining": gettext_lazy("draining"),
     "dead": gettext_lazy("dead"),
 }
-# What staff limited to some tenants do not see, because it describes all tenants' work.
+# These fields describe the work of all tenants, so limited staff do not see them.
 _DOMAIN_FIELDS: Final = frozenset({"served_queues", "load"})
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Running:
-    """One run that a worker executes, ready to be shown."""
+    """One run that a worker executes, formatted for display."""
 
     worker: WorkerStatus
     url: str
@@ -55,11 +56,10 @@ class Running:
     @property
     def link(self) -> SafeString:
         """The task's name, linked to the run's page."""
-        task = task_name(self.task_path)
-        return format_html('<a href="{}">{}</a>', self.url, task) if self.url else task
+        return link(task_name(self.task_path), self.url)
 
 
-class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
+class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
     """Read-only pages of workers. They show the runs that the site's run admin shows to the user."""
 
     actions = ("drain_workers",)
@@ -82,12 +82,6 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
 
     class Media:
         css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/workers.css"]}
-
-    def has_add_permission(self, request: HttpRequest) -> bool:
-        return False
-
-    def has_change_permission(self, request: HttpRequest, obj: WorkerStatus | None = None) -> bool:
-        return False
 
     def has_drain_permission(self, request: HttpRequest) -> bool:
         """Return whether the user may drain. A drain affects all tenants, so limited staff may not."""
@@ -145,19 +139,19 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
         self, request: HttpRequest, workers: Iterable[WorkerStatus], limit: int | None = None
     ) -> list[Running]:
         """Return the visible runs that `workers` reported and still hold, the longest first."""
-        # Of two workers with one id that name the same run, the later report counts.
-        holders = {
+        # If two workers with the same id report the same run, the later report wins.
+        reporters = {
             (run_id, worker.worker_id): worker
             for worker in sorted(workers, key=lambda worker: worker.seen_at)
             for run_id in worker.run_ids
         }
         runs = (
             Access(self.admin_site, request)
-            .runs.filter(run_id__in={run_id for run_id, _name in holders}, claim_token__isnull=False)
+            .runs.filter(IS_CLAIMED, run_id__in={run_id for run_id, _name in reporters})
             .order_by("last_attempted_at", "pk")
             .values_list("pk", "run_id", "claimed_by", "task_path", "scope_key", "last_attempted_at", Now())
         )
-        held = [(worker, row) for row in runs if (worker := holders.get((str(row[1]), row[2])))]
+        held = [(worker, row) for row in runs if (worker := reporters.get((str(row[1]), row[2])))]
         return [
             Running(
                 worker=worker,
@@ -174,14 +168,14 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
         try:
             return super().response_action(request, *args, **kwargs)
         except Http404:
-            # Rows go whenever workers stop, so a missing one is ordinary.
+            # A worker deletes its row when it stops, so a missing row is not an error.
             text = _("One of the chosen workers has stopped meanwhile. Nothing was changed.")
             self.message_user(request, text, messages.WARNING)
             return None
 
     @admin.action(description=gettext_lazy("Ask the chosen workers to drain"), permissions=["drain"])
     def drain_workers(self, request: HttpRequest, queryset: QuerySet[Any]) -> HttpResponse | None:
-        if request.POST.get("post") != "yes":
+        if not is_confirmed(request):
             return self._confirm_drain(request, list(queryset))
         if asked := ask_to_drain(queryset):
             text = ngettext("%d worker was asked to drain.", "%d workers were asked to drain.", asked)
@@ -229,12 +223,11 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
 
     @admin.display(description=gettext_lazy("state"))
     def state(self, worker: Any) -> SafeString:
-        badge = '<span class="tenantfair-state tenantfair-worker-{}">{}</span>'
-        return format_html(badge, worker.condition, _STATES[worker.condition])
+        return badge(f"worker-{worker.condition}", _STATES[worker.condition])
 
     @admin.display(description=gettext_lazy("last seen"))
     def last_seen(self, worker: Any) -> SafeString:
-        return _time(exact_time(worker.seen_at), _("%(span)s ago") % {"span": duration(worker.silence)})
+        return time_tag(exact_time(worker.seen_at), _("%(span)s ago") % {"span": duration(worker.silence)})
 
     @admin.display(description=gettext_lazy("started at"))
     def started(self, worker: WorkerStatus) -> str:
@@ -259,7 +252,7 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
         lines = [_line(run) for run in worker.running[:_RUNS_PER_ROW]]
         if more := len(worker.running[_RUNS_PER_ROW:]):
             text = ngettext("and %d more", "and %d more", more) % more
-            lines.append(format_html('<a href="{}">{}</a>', self.url("change", str(worker.pk)), text))
+            lines.append(link(text, self.url("change", str(worker.pk))))
         return _stacked(lines)
 
     @admin.display(description=gettext_lazy("running"))
@@ -268,15 +261,11 @@ class WorkerAdminMixin(BoundedAdminMixin[WorkerStatus]):
 
 
 class WorkerAdmin(WorkerAdminMixin, ThemedModelAdmin):
-    """`WorkerAdminMixin` on the base class of the installed theme."""
-
-
-def _time(exact: str, words: str) -> SafeString:
-    return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact, words)
+    """The workers on the default admin site."""
 
 
 def _line(run: Running) -> SafeString:
-    return format_html("{} · {} · {}", _time(run.since, run.span), run.link, run.tenant)
+    return format_html("{} · {} · {}", time_tag(run.since, run.span), run.link, run.tenant)
 
 
 def _stacked(lines: Sequence[SafeString]) -> SafeString | None:

@@ -128,7 +128,7 @@ def test_a_parent_that_became_a_member_after_validation_is_a_form_error(staff, m
 
 
 def test_a_parents_page_lists_its_first_members(staff, monkeypatch):
-    monkeypatch.setattr(tenant_page, "MEMBERS_SHOWN", 2)
+    monkeypatch.setattr(tenant_page, "MAX_MEMBERS", 2)
     for member in ("c", "a", "b"):
         policy.configure(member, parent="acme")
     assert "Members: a , b and more" in page_of(staff.get(ACME)).text

@@ -1,4 +1,4 @@
-"""Decides what a member of staff may see on the pages that combine several tables."""
+"""Decides what a user may see on pages that combine several models, and names the user in the history."""
 
 from __future__ import annotations
 
@@ -6,30 +6,21 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property, reduce
 from operator import or_
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from django.contrib import admin
 from django.contrib.admin import AdminSite
 from django.db import ProgrammingError, transaction
-from django.db.models import Exists, Model, OuterRef, Q, QuerySet
+from django.db.models import Exists, Model, OuterRef, QuerySet
 from django.http import HttpRequest
 
 from tenantfair import audit
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.db import sqlstates
 from tenantfair.models import Partition, Run
+from tenantfair.runs.states import INDEXED_BY_TENANT
 
 M = TypeVar("M", bound=Model)
-
-# Every run matches one of these, and each is the condition of an index that begins with the tenant.
-_INDEXED_BY_TENANT: Final = (
-    Q(finished_at__isnull=False),
-    Q(wake_at__isnull=False, tenant_admitted_at__isnull=True),
-    Q(wake_at__isnull=False, tenant_admitted_at__isnull=False),
-    Q(claim_token__isnull=False),
-    Q(status="waiting"),
-    Q(poisoned_at__isnull=False),
-)
 
 
 def actor_of(request: HttpRequest) -> str:
@@ -45,7 +36,10 @@ def acting_user(request: HttpRequest) -> AbstractContextManager[None]:
 
 @contextmanager
 def unless_denied(using: str) -> Iterator[None]:
-    """Skip the rest of the block if the database role lacks a right, such as one that 0.1.0 did not need."""
+    """Skip the rest of the block if the database role lacks a privilege.
+
+    A role that was set up for 0.1.0 may have no privileges on the tables that were added since.
+    """
     try:
         with transaction.atomic(using=using):
             yield
@@ -55,9 +49,9 @@ def unless_denied(using: str) -> Iterator[None]:
 
 
 class Access:
-    """The runs and tenants that the site's admin classes of both models show to this request.
+    """The runs and tenants that the site's admin classes of those two models show to one request.
 
-    A limit on tenants hides their runs. If only the runs are limited, a tenant needs a visible run.
+    Hiding a tenant also hides its runs. If only runs are hidden, a tenant is visible if one of its runs is.
     """
 
     def __init__(self, site: AdminSite, request: HttpRequest) -> None:
@@ -86,7 +80,7 @@ class Access:
 
     @cached_property
     def is_limited(self) -> bool:
-        """Whether `get_queryset()` hides some runs or tenants. Such staff see no figure of the domain."""
+        """Whether `get_queryset()` hides some runs or tenants. Such users see no domain-wide figures."""
         return self._is_filtered(Run) or self._is_filtered(Partition)
 
     @cached_property
@@ -103,7 +97,7 @@ class Access:
         tenants = self._queryset(Partition)
         if self._is_filtered(Run) and not self._is_filtered(Partition):
             runs = self._queryset(Run).filter(scope_key=OuterRef("pk"))
-            return tenants.filter(reduce(or_, (Exists(runs.filter(rows)) for rows in _INDEXED_BY_TENANT)))
+            return tenants.filter(reduce(or_, (Exists(runs.filter(index)) for index in INDEXED_BY_TENANT)))
         return tenants
 
     def _is_filtered(self, model: type[Model]) -> bool:

@@ -1,4 +1,4 @@
-"""Pages of a table that may have millions of rows: no full count, no deep offset."""
+"""Counts and pagination that read a bounded number of rows, however large the table is."""
 
 from __future__ import annotations
 
@@ -7,11 +7,28 @@ from math import ceil
 from typing import Any, Final
 
 from django.core.paginator import Paginator
-from django.db import connections
 from django.db.models import QuerySet
 from django.utils.formats import number_format
 
+from tenantfair.db import Database
 from tenantfair.monitoring import Count
+
+# How many rows the pages of one list reach. It bounds both the count and the offset of the last page.
+DEPTH: Final = 2_000
+
+
+def bounded_count(value: int, *, is_exact: bool) -> Count:
+    """Return `value` as an exact count, or as a lower bound if the counting was cut short."""
+    return Count(value, "exact" if is_exact else "at_least")
+
+
+def count_up_to(queryset: QuerySet[Any], limit: int) -> Count:
+    """Count at most `limit` rows. A count that reaches the limit is a lower bound.
+
+    The query keeps its order, so that the index that serves the order also serves the count.
+    """
+    value = queryset.values("pk")[:limit].count()
+    return bounded_count(value, is_exact=value < limit)
 
 
 def number(count: Count | int) -> str:
@@ -26,15 +43,10 @@ def total(*counts: Count) -> Count:
     return Count(sum(map(int, counts)), kind or "exact")
 
 
-# How many rows the pages of one list reach. It bounds both the count and the offset of the last page.
-DEPTH: Final = 2_000
-
-
 class BoundedPaginator(Paginator):  # type: ignore[type-arg]  # not subscriptable at run time on Django 5.2
     """Counts and pages the first `DEPTH` rows of a queryset, in its own order.
 
-    `count` is exact up to `DEPTH`. Where there are more rows and no filter, it is PostgreSQL's estimate. The
-    order stays in the counting query, so that the index that pages the list counts it too.
+    `count` is exact up to `DEPTH`. For a longer list without a filter, it is PostgreSQL's estimate.
     """
 
     object_list: QuerySet[Any]
@@ -48,27 +60,24 @@ class BoundedPaginator(Paginator):  # type: ignore[type-arg]  # not subscriptabl
         query = self.object_list.query
         if not self.is_capped or query.where or query.is_sliced or query.combinator:
             return None
-        with connections[self.object_list.db].cursor() as cursor:
-            cursor.execute(
-                "SELECT reltuples::bigint FROM pg_class WHERE oid = %s::regclass",
-                [self.object_list.model._meta.db_table],
-            )
-            found = int(cursor.fetchone()[0])
-        return found if found > DEPTH else None
+        rows: int = Database(self.object_list.db).value(
+            "estimate_rows", [self.object_list.model._meta.db_table]
+        )
+        return rows if rows > DEPTH else None
 
     @cached_property
-    def reachable(self) -> int:
-        """How many rows the pages hold together; `DEPTH + 1` is never exceeded."""
-        return self.object_list.values("pk")[: DEPTH + 1].count()
+    def reachable(self) -> Count:
+        """The number of rows, counted to one more than the pages hold."""
+        return count_up_to(self.object_list, DEPTH + 1)
 
     @property
     def is_capped(self) -> bool:
         """Whether there are more rows than the pages reach."""
-        return self.reachable > DEPTH
+        return not self.reachable.is_exact
 
     @cached_property
     def count(self) -> int:
-        return self.estimate or min(self.reachable, DEPTH)
+        return self.estimate or min(self.reachable.value, DEPTH)
 
     @cached_property
     def num_pages(self) -> int:

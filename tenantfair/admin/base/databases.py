@@ -1,6 +1,7 @@
-"""The database that the current page shows, and the addresses that name it.
+"""Serves the admin's pages on each of several databases (decision 0046).
 
-With one database nothing is named. With several, `database_views` sets the alias for each request.
+The URL names the database, because a primary key means a different row on each one, and two tabs may show
+different databases. With a single database, no URL names it and nothing here has an effect.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from copy import copy
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from time import monotonic
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar, cast
 from urllib.parse import urlencode, urlsplit
@@ -18,7 +19,7 @@ from django.contrib import admin, messages
 from django.contrib.admin import AdminSite
 from django.contrib.admin.models import LogEntry
 from django.contrib.admin.utils import quote, unquote
-from django.contrib.admin.views.main import SEARCH_VAR, ChangeList
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db import Error
 from django.db.models import Model
@@ -39,42 +40,46 @@ from tenantfair.exceptions import UnknownDatabase
 T = TypeVar("T")
 M = TypeVar("M", bound=Model)
 
-PARAMETER: Final = "database"
-# How long a page waits for another database, and how long it then leaves a silent one alone.
+View = Callable[..., HttpResponse]
+
+DATABASE_VAR: Final = "database"
+# The parameter in which Django carries a list's filters to its forms and back.
+PRESERVED_VAR: Final = "_changelist_filters"
+# How long a page waits for another database, and how long it skips one that has timed out.
 _WAIT_SECONDS: Final = 3
 _SKIP_SECONDS: Final = 30
 
-_shown: Final[ContextVar[str | None]] = ContextVar("tenantfair_admin_database", default=None)
+_current: Final[ContextVar[str | None]] = ContextVar("tenantfair_admin_database", default=None)
 _silent_until: Final[dict[str, float]] = {}
 
 
 def current_alias() -> str:
     """Return the alias that the current page shows and acts on."""
-    return _shown.get() or get_settings().database
+    return _current.get() or get_settings().database
 
 
 def has_many_databases() -> bool:
-    """Return whether there are other databases than the one shown."""
+    """Return whether more than one database is configured."""
     return len(databases.aliases()) > 1
 
 
 @contextmanager
 def use_database(alias: str) -> Iterator[None]:
     """Make the admin's querysets, writes and links use `alias` inside the block."""
-    token = _shown.set(alias)
+    token = _current.set(alias)
     try:
         yield
     finally:
-        _shown.reset(token)
+        _current.reset(token)
 
 
 def with_database(url: str, alias: str | None = None) -> str:
-    """Return `url` on `alias`, or on the database that is shown. With one database it stays as it is."""
+    """Add `alias`, or else the current alias, to `url`. With a single database, `url` is unchanged."""
     if not url or not has_many_databases():
         return url
-    path, _, query = url.partition("?")
+    path, _mark, query = url.partition("?")
     parameters = QueryDict(query, mutable=True)
-    parameters[PARAMETER] = alias or current_alias()
+    parameters[DATABASE_VAR] = alias or current_alias()
     return f"{path}?{parameters.urlencode()}"
 
 
@@ -90,7 +95,7 @@ def admin_url(site: AdminSite, name: str, *args: object, query: str = "") -> str
 
 
 def on_others(read: Callable[[], T]) -> dict[str, T | None]:
-    """Return what `read` returns while each other database is shown; None where one fails or is too slow."""
+    """Call `read` on each other database. Return the results by alias; None for an error or a timeout."""
     return {alias: _read_on(alias, read) for alias in databases.aliases() if alias != current_alias()}
 
 
@@ -108,157 +113,40 @@ def _read_on(alias: str, read: Callable[[], T]) -> T | None:
 
 
 class DatabaseChangeList(ChangeList):
-    """A list that keeps the database in its links and forms, and does not take it for a filter."""
+    """A change list that keeps the database parameter in its links, and does not treat it as a filter."""
 
     def get_filters_params(self, params: Any = None) -> Any:
         lookups = super().get_filters_params(params)
         if has_many_databases():
-            lookups.pop(PARAMETER, None)
+            lookups.pop(DATABASE_VAR, None)
         return lookups
 
 
 def require_current_database(scope_key: str) -> None:
-    """Raise `ValidationError` unless the map assigns the tenant to the database that the page shows."""
+    """Raise `ValidationError` unless `DATABASE_FOR_TENANT` assigns the tenant to the current database."""
     try:
-        home = databases.for_tenant(scope_key)
+        alias = databases.for_tenant(scope_key)
     except UnknownDatabase as error:
         raise ValidationError(_("This tenant has no known database."), code="database") from error
-    if home != current_alias():
-        raise ValidationError(_("This tenant is on the database %s.") % home, code="database")
-
-
-View = Callable[..., HttpResponse]
-
-PRESERVED: Final = "_changelist_filters"
+    if alias != current_alias():
+        raise ValidationError(_("This tenant is on the database %s.") % alias, code="database")
 
 
 def qualified_id(object_id: object) -> str:
-    """Return an id that names a row on the shown database by itself, as the admin's log needs it."""
+    """Return an object id for the admin's log: `ID@ALIAS`, or the plain id on the first database."""
     alias = current_alias()
     return str(object_id) if alias == databases.aliases()[0] else f"{object_id}@{alias}"
 
 
-def on_its_database(page: DatabaseAdminMixin[Any], view: View, name: str | None) -> View:
-    """Return `view`, whose URL pattern is called `name`, for the database that each request is about."""
-    kind = (name or "").removeprefix(f"{page.opts.app_label}_{page.opts.model_name}_")
-
-    @wraps(view)
-    def wrapped(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
-        if not has_many_databases() or not page.admin_site.has_permission(request):
-            return view(request, *args, **kwargs)
-        chosen = _choose(page, request, kind, kwargs.get("object_id"))
-        if isinstance(chosen, str):
-            with use_database(chosen):
-                chosen = _serve(page, request, kind, lambda: view(request, *args, **kwargs))
-        add_never_cache_headers(chosen)
-        return chosen
-
-    return wrapped
-
-
-def _choose(
-    page: DatabaseAdminMixin[Any], request: HttpRequest, kind: str, object_id: str | None
-) -> str | HttpResponse:
-    """Return the alias, or a redirect to an address that names it."""
-    aliases, named = databases.aliases(), _named_in(request.GET)
-    if named is not None and named not in aliases:
-        raise Http404("This is not one of tenantfair's databases.")
-    if object_id is not None and not page.is_keyed_by_tenant:
-        key, at, alias = unquote(object_id).partition("@")
-        if at and key and alias in aliases:
-            path = escape_uri_path(request.path.replace(object_id, quote(key)))
-            return HttpResponseRedirect(with_database(path, alias))
-    tenant = None
-    if kind == "add" and request.method == "POST":
-        tenant = page.tenant_to_add(request)
-    elif named is None and object_id is not None and page.is_keyed_by_tenant:
-        tenant = page.key_of(unquote(object_id))
-    if tenant is not None:
-        with suppress(UnknownDatabase):  # The form reports it.
-            return databases.for_tenant(tenant)
-    if named is not None:
-        return named
-    # Django's breadcrumbs and menus carry no parameter.
-    came_from = _named_by_referrer(page, request)
-    if came_from not in aliases[1:]:
-        return aliases[0]
-    if request.method not in {"GET", "HEAD"}:
-        raise BadRequest("This form does not name its database.")
-    return HttpResponseRedirect(with_database(request.get_full_path(), came_from))
-
-
 def _named_in(query: QueryDict) -> str | None:
-    """Return the alias in a query. Django's links to and from a form carry only the preserved filters."""
-    return query.get(PARAMETER, QueryDict(query.get(PRESERVED)).get(PARAMETER))
-
-
-def _named_by_referrer(page: DatabaseAdminMixin[Any], request: HttpRequest) -> str | None:
-    with suppress(ValueError):
-        referrer = urlsplit(request.headers.get("Referer", ""))
-        if referrer.path.startswith(_own_prefix(page)):
-            return _named_in(QueryDict(referrer.query))
-    return None
-
-
-def _own_prefix(page: DatabaseAdminMixin[Any]) -> str:
-    return reverse("admin:app_list", args=[page.opts.app_label], current_app=page.admin_site.name)
-
-
-def _serve(
-    page: DatabaseAdminMixin[Any], request: HttpRequest, kind: str, respond: Callable[[], HttpResponse]
-) -> HttpResponse:
-    found_on: list[str] = []
-    try:
-        if kind == "changelist" and request.method == "GET" and page.is_search(request):
-            found_on = _search_others(page, request)
-            if found_on and not page.finds(request):
-                return HttpResponseRedirect(_same_search(request, found_on[0]))
-        response = respond()
-        if response.get("Location", "").startswith(_own_prefix(page)):
-            response["Location"] = with_database(response["Location"])
-        if isinstance(response, TemplateResponse):
-            _render_with_switch(page, response, request, found_on)
-    except Error as error:
-        if not databases.is_unreachable(error):
-            raise
-        context = {**page.admin_site.each_context(request), "title": _("Database unavailable")}
-        request.current_app = page.admin_site.name
-        response = TemplateResponse(request, "tenantfair/admin/database_down.html", context, status=503)
-        _render_with_switch(page, response, request, found_on)
-    return response
-
-
-def _search_others(page: DatabaseAdminMixin[Any], request: HttpRequest) -> list[str]:
-    """Return the other databases on which the list's search finds something."""
-    if not page.has_view_or_change_permission(request):
-        return []
-    answers = on_others(lambda: page.finds(request))
-    for alias in (alias for alias, answer in answers.items() if answer is None):
-        text = _("The database %s does not answer, and was not searched.") % alias
-        page.message_user(request, text, messages.WARNING)
-    return [alias for alias, answer in answers.items() if answer]
+    """Return the alias that a query names. Django's links to and from a form have it in the filters."""
+    return query.get(DATABASE_VAR, QueryDict(query.get(PRESERVED_VAR)).get(DATABASE_VAR))
 
 
 def _same_search(request: HttpRequest, alias: str) -> str:
     query = request.GET.copy()
-    query.pop("p", None)
+    query.pop(PAGE_VAR, None)
     return with_database(f"{request.path}?{query.urlencode()}", alias)
-
-
-def _render_with_switch(
-    page: DatabaseAdminMixin[Any], response: TemplateResponse, request: HttpRequest, found_on: list[str]
-) -> None:
-    """Put the switch above the response's own template, and render it while the database is shown."""
-    response.context_data = {
-        **(response.context_data or {}),
-        "page_template": response.resolve_template(response.template_name),
-        "database": current_alias(),
-        "database_query": with_database("?").removeprefix("?"),
-        "database_links": [(one, with_database(page.url("changelist"), one)) for one in databases.aliases()],
-        "found_on": [(alias, _same_search(request, alias)) for alias in found_on],
-    }
-    response.template_name = "tenantfair/admin/database_switch.html"
-    response.render()
 
 
 if TYPE_CHECKING:
@@ -266,15 +154,15 @@ if TYPE_CHECKING:
 else:
 
     class ModelAdmin:
-        """The mixins name no base at run time, so that any ModelAdmin can be put behind them."""
+        """An empty stand-in at run time, so that a mixin can be combined with any ModelAdmin."""
 
-        def __class_getitem__(cls, _: Any) -> type:
+        def __class_getitem__(cls, _model: Any) -> type:
             return cls
 
 
 @cache
 def _keeping_database(changelist: type[Any]) -> type[Any]:
-    """Return a theme's own class of lists with `DatabaseChangeList` in front."""
+    """Return a subclass of `changelist`, which may be a theme's, that mixes in `DatabaseChangeList`."""
     return type(changelist.__name__, (DatabaseChangeList, changelist), {})
 
 
@@ -286,24 +174,19 @@ class DatabaseAdminMixin(ModelAdmin[M]):
 
     @property
     def urls(self) -> list[Any]:
-        """The URL patterns, a subclass's too, each served on the database of its request."""
-        return [
-            URLPattern(one.pattern, on_its_database(self, one.callback, one.name), one.default_args, one.name)
-            if isinstance(one, URLPattern)
-            else one
-            for one in self.get_urls()
-        ]
+        """The URL patterns, including those of a subclass, each served on the database of its request."""
+        return [self._on_its_database(url) if isinstance(url, URLPattern) else url for url in self.get_urls()]
 
     def is_search(self, request: HttpRequest) -> bool:
-        """Return whether the list is asked for something that may be on another database."""
+        """Return whether the request searches for something that may be on another database."""
         return bool(self.search_fields and request.GET.get(SEARCH_VAR, "").strip())
 
     def finds(self, request: HttpRequest) -> bool:
-        """Return whether the request's search has a result on the database that is shown."""
+        """Return whether the request's search has a result on the current database."""
         with index_scans_only(current_alias()):
             term = request.GET[SEARCH_VAR]
-            found = self.get_queryset(request).order_by(*self.get_ordering(request))
-            return "\0" not in term and self.get_search_results(request, found, term)[0].exists()
+            queryset = self.get_queryset(request).order_by(*self.get_ordering(request))
+            return "\0" not in term and self.get_search_results(request, queryset, term)[0].exists()
 
     def tenant_to_add(self, request: HttpRequest) -> str | None:
         """Return the scope of the row that the request adds; None if its form names no valid one."""
@@ -317,15 +200,15 @@ class DatabaseAdminMixin(ModelAdmin[M]):
         preserved = super().get_preserved_filters(request)
         if not has_many_databases():
             return preserved
-        filters = with_database(f"?{QueryDict(preserved).get(PRESERVED, '')}").removeprefix("?")
-        return urlencode({PRESERVED: filters})
+        filters = with_database(f"?{QueryDict(preserved).get(PRESERVED_VAR, '')}").removeprefix("?")
+        return urlencode({PRESERVED_VAR: filters})
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> Any:
-        theirs: Any = super().get_changelist(request, **kwargs)
-        return _keeping_database(theirs) if has_many_databases() else theirs
+        changelist: Any = super().get_changelist(request, **kwargs)
+        return _keeping_database(changelist) if has_many_databases() else changelist
 
     def key_of(self, object_id: str) -> Any:
-        """Return the primary key that an object id names, or None when it can name none."""
+        """Return the primary key for an object id, or None if the id is malformed."""
         # 18 digits always fit a bigint.
         well_formed = object_id.isascii() and object_id.isdecimal() and len(object_id) <= 18
         return int(object_id) if well_formed else None
@@ -339,8 +222,8 @@ class DatabaseAdminMixin(ModelAdmin[M]):
     ) -> HttpResponse:
         if self.is_keyed_by_tenant or qualified_id(object_id) == object_id:
             return super().history_view(request, object_id, extra_context)
-        shown = self._as_logged(cast(M, self.get_object(request, unquote(object_id))))
-        return super().history_view(request, quote(shown.pk), {"object": shown, **(extra_context or {})})
+        logged = self._as_logged(cast(M, self.get_object(request, unquote(object_id))))
+        return super().history_view(request, quote(logged.pk), {"object": logged, **(extra_context or {})})
 
     def log_addition(self, request: HttpRequest, obj: M, message: Any) -> LogEntry:
         return super().log_addition(request, self._as_logged(obj), message)
@@ -353,9 +236,118 @@ class DatabaseAdminMixin(ModelAdmin[M]):
         return super().log_deletions(request, rows)
 
     def _as_logged(self, obj: M) -> M:
-        """Return the row with a key that names its database, by which "Recent actions" links to it."""
+        """Return the row with its qualified id as its key, so that "Recent actions" links to its database."""
         if qualified_id(obj.pk) == str(obj.pk):
             return obj
         logged = copy(obj)
         logged.pk = qualified_id(obj.pk)
         return logged
+
+    # Serving a request
+
+    def _on_its_database(self, pattern: URLPattern) -> URLPattern:
+        """Return `pattern` with a view that runs on the database that each request is about."""
+        view_name = (pattern.name or "").removeprefix(url_name(self.model, ""))
+
+        @wraps(pattern.callback)
+        def view(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+            respond: View = partial(pattern.callback, request, *args, **kwargs)
+            if not has_many_databases() or not self.admin_site.has_permission(request):
+                return respond()
+            chosen = self._choose_database(request, view_name, kwargs.get("object_id"))
+            if isinstance(chosen, str):
+                with use_database(chosen):
+                    chosen = self._serve(request, view_name, respond)
+            add_never_cache_headers(chosen)
+            return chosen
+
+        return URLPattern(pattern.pattern, view, pattern.default_args, pattern.name)
+
+    def _choose_database(
+        self, request: HttpRequest, view_name: str, object_id: str | None
+    ) -> str | HttpResponse:
+        """Return the alias for the request, or a redirect to a URL that names it."""
+        aliases, named = databases.aliases(), _named_in(request.GET)
+        if named is not None and named not in aliases:
+            raise Http404("This is not one of tenantfair's databases.")
+        if object_id is not None and not self.is_keyed_by_tenant:
+            key, at, alias = unquote(object_id).partition("@")
+            if at and key and alias in aliases:
+                path = escape_uri_path(request.path.replace(object_id, quote(key)))
+                return HttpResponseRedirect(with_database(path, alias))
+        tenant = None
+        if view_name == "add" and request.method == "POST":
+            tenant = self.tenant_to_add(request)
+        elif named is None and object_id is not None and self.is_keyed_by_tenant:
+            tenant = self.key_of(unquote(object_id))
+        if tenant is not None:
+            with suppress(UnknownDatabase):  # The form reports it.
+                return databases.for_tenant(tenant)
+        if named is not None:
+            return named
+        # Django's breadcrumbs and menus carry no parameter, so they stay on the referrer's database.
+        previous = self._referrer_database(request)
+        if previous not in aliases[1:]:
+            return aliases[0]
+        if request.method not in {"GET", "HEAD"}:
+            raise BadRequest("This form does not name its database.")
+        return HttpResponseRedirect(with_database(request.get_full_path(), previous))
+
+    def _referrer_database(self, request: HttpRequest) -> str | None:
+        with suppress(ValueError):
+            referrer = urlsplit(request.headers.get("Referer", ""))
+            if self._is_in_app(referrer.path):
+                return _named_in(QueryDict(referrer.query))
+        return None
+
+    def _is_in_app(self, url: str) -> bool:
+        prefix = reverse("admin:app_list", args=[self.opts.app_label], current_app=self.admin_site.name)
+        return url.startswith(prefix)
+
+    def _serve(self, request: HttpRequest, view_name: str, respond: View) -> HttpResponse:
+        """Run the view on the current database, or redirect a search that has results only on another."""
+        also_on: list[str] = []
+        try:
+            if view_name == "changelist" and request.method == "GET" and self.is_search(request):
+                also_on = self._search_other_databases(request)
+                if also_on and not self.finds(request):
+                    return HttpResponseRedirect(_same_search(request, also_on[0]))
+            response = respond()
+            if self._is_in_app(response.get("Location", "")):
+                response["Location"] = with_database(response["Location"])
+            if isinstance(response, TemplateResponse):
+                self._render_with_switch(request, response, also_on)
+        except Error as error:
+            if not databases.is_unreachable(error):
+                raise
+            context = {**self.admin_site.each_context(request), "title": _("Database unavailable")}
+            request.current_app = self.admin_site.name
+            response = TemplateResponse(request, "tenantfair/admin/database_down.html", context, status=503)
+            self._render_with_switch(request, response, also_on)
+        return response
+
+    def _search_other_databases(self, request: HttpRequest) -> list[str]:
+        """Return the other databases on which the request's search has a result."""
+        if not self.has_view_or_change_permission(request):
+            return []
+        answers = on_others(lambda: self.finds(request))
+        for alias in (alias for alias, answer in answers.items() if answer is None):
+            text = _("The database %s does not answer, and was not searched.") % alias
+            self.message_user(request, text, messages.WARNING)
+        return [alias for alias, answer in answers.items() if answer]
+
+    def _render_with_switch(
+        self, request: HttpRequest, response: TemplateResponse, also_on: list[str]
+    ) -> None:
+        """Add the database switch to the page. Render it now, while its database is still the current one."""
+        list_url = self.url("changelist")
+        response.context_data = {
+            **(response.context_data or {}),
+            "page_template": response.resolve_template(response.template_name),
+            "database": current_alias(),
+            "database_query": with_database("?").removeprefix("?"),
+            "database_links": [(alias, with_database(list_url, alias)) for alias in databases.aliases()],
+            "found_on": [(alias, _same_search(request, alias)) for alias in also_on],
+        }
+        response.template_name = "tenantfair/admin/database_switch.html"
+        response.render()

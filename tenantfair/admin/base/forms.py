@@ -1,4 +1,4 @@
-"""Form fields that read a number, a rate or a name as people type it, or refuse it in plain words."""
+"""Form fields that accept values as people type them, and the errors that several forms share."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base.theme import checkbox, text_area, text_input
-from tenantfair.conf import MAX_CAP
 from tenantfair.core.display import printable
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
-from tenantfair.policy.domain import require_scheduler
+from tenantfair.policy.domain import MAX_VERSION, require_scheduler
+from tenantfair.policy.options import CAP
 from tenantfair.quantities import parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
@@ -39,15 +39,15 @@ class WholeNumberField(forms.IntegerField):
         if not text:
             return None
         group, point = (re.escape(get_format(f"{name}_SEPARATOR")) for name in ("THOUSAND", "DECIMAL"))
-        # Three zeros after the decimal point are refused: they are a thousand in another language.
+        # Three zeros after the decimal point are refused: in another language they would mean thousands.
         number = rf"([+-]?(?:[0-9]{{1,30}}|[1-9][0-9]{{0,2}}(?:[ {group}][0-9]{{3}}){{1,9}}))(?:{point}00?)?"
-        if found := re.fullmatch(number, text):
-            return int(re.sub(r"[^0-9-]", "", found[1]))
+        if match := re.fullmatch(number, text):
+            return int(re.sub(r"[^0-9-]", "", match[1]))
         raise ValidationError(self.error_messages["invalid"], code="invalid")
 
 
 class TenantField(forms.CharField):
-    """A tenant id. Accents are composed, because some keyboards send them as characters of their own."""
+    """A tenant id. It is normalized to NFC, because some keyboards send accents as separate characters."""
 
     def __init__(self, **kwargs: Any) -> None:
         super().__init__(widget=text_input(), strip=False, **kwargs)
@@ -98,31 +98,30 @@ class QueuesField(forms.CharField):
         return not self.disabled and self.to_python(initial) != self.to_python(data)
 
 
-def switch_field(label: Any) -> forms.BooleanField:
-    """Return the checkbox for a pause."""
-    help_text = gettext_lazy("Nothing new starts. Running runs end, and enqueues go on.")
+def switch_field(label: Any, help_text: Any) -> forms.BooleanField:
+    """Return an optional checkbox."""
     return forms.BooleanField(label=label, help_text=help_text, required=False, widget=checkbox())
 
 
 def typed_tenant(text: str) -> str:
-    """Return a search term in the form that tenant ids have: trimmed, with accents composed."""
+    """Return a search term in the form that tenant ids have: trimmed and normalized to NFC."""
     return unicodedata.normalize("NFC", text.strip())
 
 
 def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerField:
     """Return a field for a cap."""
     return WholeNumberField(
-        label=label, help_text=help_text, required=required, min_value=1, max_value=MAX_CAP
+        label=label, help_text=help_text, required=required, min_value=1, max_value=CAP.maximum
     )
 
 
 def version_field() -> forms.IntegerField:
-    """Return the hidden field that carries the version a person has seen."""
-    return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=2**63 - 1)
+    """Return the hidden field that carries the version of the row that the user saw."""
+    return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=MAX_VERSION)
 
 
-def require_options_hold(alias: str) -> None:
-    """Raise `ValidationError` in a domain that accepts no scheduling option."""
+def require_option_support(alias: str) -> None:
+    """Raise `ValidationError` if the domain is in legacy mode or not initialised, and so has no options."""
     try:
         require_scheduler(alias)
     except InactiveEngine as error:
@@ -133,7 +132,7 @@ def require_options_hold(alias: str) -> None:
         raise ValidationError(text, code="not_initialized") from error
 
 
-def value_text(value: object) -> str:
+def _value_text(value: object) -> str:
     """Return an option's value in words."""
     if isinstance(value, bool):
         return _("yes") if value else _("no")
@@ -142,11 +141,11 @@ def value_text(value: object) -> str:
 
 def values_text(form: forms.BaseForm, names: list[str], values: Mapping[str, Any]) -> list[str]:
     """Return the label and the value of each named field, for the message about a conflict."""
-    return [f"{form.fields[name].label}: {value_text(values[name])}" for name in names]
+    return [f"{form.fields[name].label}: {_value_text(values[name])}" for name in names]
 
 
 def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:
-    """Return the error of a form whose version is no longer the stored one, with both values."""
+    """Return the error for a form whose row was changed meanwhile. It shows both values."""
     return ValidationError(
         format_html(
             '{} <a href="">{}</a>',

@@ -1,9 +1,4 @@
-"""How a scope is named in an admin URL, a form field and the admin's log.
-
-A scope goes by its key. Two kinds of keys no URL can carry: the tenantless scope's is empty, and one of dots
-alone means a folder, which browsers resolve away. They go by names that no tenant can have: tenant ids do not
-start with white space.
-"""
+"""Object ids of tenants, and links between the admin's pages."""
 
 from __future__ import annotations
 
@@ -23,27 +18,30 @@ from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Partition, Run
 from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
 
+# A tenant's object id is its scope key, except for two keys that no URL can carry: the tenantless scope's is
+# empty, and browsers resolve a key of dots as a relative path. Their ids start with a space, which no tenant
+# id does.
 TENANTLESS_ID: Final = " tenantless"
-BEFORE_DOTS: Final = " "
+_BEFORE_DOTS: Final = " "
 
 
 def to_object_id(scope_key: str) -> str:
     """Return the object id of a scope."""
     if scope_key == TENANTLESS_SCOPE:
         return TENANTLESS_ID
-    return BEFORE_DOTS + scope_key if _is_dots(scope_key) else scope_key
+    return _BEFORE_DOTS + scope_key if _is_dots(scope_key) else scope_key
 
 
 def quoted_id(scope_key: str) -> str:
-    """Return the object id of a scope as the admin's URLs hold it."""
+    """Return the object id of a scope, quoted for an admin URL."""
     return str(quote(to_object_id(scope_key)))
 
 
 def to_scope_key(object_id: str) -> str | None:
-    """Return the scope that an object id names, or None for what no scope can be called."""
+    """Return the scope key for an object id, or None if the id is not valid."""
     if object_id == TENANTLESS_ID:
         return TENANTLESS_SCOPE
-    dots = object_id.removeprefix(BEFORE_DOTS)
+    dots = object_id.removeprefix(_BEFORE_DOTS)
     try:
         return validate_tenant(dots if _is_dots(dots) else object_id)
     except InvalidTenant:

@@ -1,4 +1,4 @@
-"""Small pieces of HTML, without inline style, that several pages show."""
+"""Labels and small pieces of HTML that several pages show. None of them uses inline styles."""
 
 from __future__ import annotations
 
@@ -17,16 +17,12 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.core import display
 from tenantfair.core.display import printable
+from tenantfair.core.reasons import WORDING
 from tenantfair.monitoring.loads import Cause
 
-# The list shows the end of a run id: its beginning is the time, which neighbours share.
+# Lists show the end of a run id, because it begins with a timestamp that neighbouring runs share.
 SHORT_ID_DIGITS: Final = 8
 TENANTLESS_LABEL: Final = gettext_lazy("(tenantless)")
-
-
-def scope_label(scope_key: str) -> str:
-    """Return how people see a scope, with invisible and direction characters escaped."""
-    return display.scope_label(scope_key, str(TENANTLESS_LABEL))
 
 
 # A payload of the largest permitted size would make a page of a megabyte.
@@ -45,9 +41,54 @@ STATE_LABELS: Final = {
 }
 
 
+class Tile(NamedTuple):
+    """A large number that links to what it counts, with lines of detail."""
+
+    label: str
+    value: str
+    url: str = ""
+    details: Sequence[str] = ()
+    is_bad: bool = False
+
+
+def link(text: object, url: str) -> SafeString:
+    """Return `text` as a link, or as plain text if `url` is empty."""
+    return format_html('<a href="{}">{}</a>', url, text) if url else format_html("{}", text)
+
+
+def scope_label(scope_key: str) -> str:
+    """Return a scope's name for display, with invisible and direction characters escaped."""
+    return display.scope_label(scope_key, str(TENANTLESS_LABEL))
+
+
+def badge(kind: str, label: object) -> SafeString:
+    """Return a label with the CSS class that gives `kind` its colour."""
+    return format_html('<span class="tenantfair-state tenantfair-{}">{}</span>', kind, label)
+
+
 def state_badge(state: str) -> SafeString:
-    """Return the state in words, with a class for its colour."""
-    return format_html('<span class="tenantfair-state tenantfair-{}">{}</span>', state, STATE_LABELS[state])
+    """Return the badge of a run's state."""
+    return badge(state, STATE_LABELS[state])
+
+
+def cause_badge(cause: Cause) -> SafeString:
+    """Return the badge of the cause of a wait."""
+    return badge(cause, WORDING[cause].label)
+
+
+def highlight(text: object) -> SafeString:
+    """Return text that needs the reader's attention."""
+    return format_html('<strong class="tenantfair-alert">{}</strong>', text)
+
+
+def with_detail(main: object, detail: object) -> SafeString:
+    """Return `main`, followed by a less prominent `detail`."""
+    return format_html('{} <span class="tenantfair-detail">{}</span>', main, detail)
+
+
+def time_tag(exact: str, words: str) -> SafeString:
+    """Return a `<time>` element that shows `words`, and the exact time on hover."""
+    return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact, words)
 
 
 def moment(when: datetime | None) -> SafeString:
@@ -56,8 +97,7 @@ def moment(when: datetime | None) -> SafeString:
         return SafeString("-")
     ahead = when - now()
     text = _("in %(span)s") if ahead > timedelta(0) else _("%(span)s ago")
-    words = text % {"span": duration(abs(ahead))}
-    return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact_time(when), words)
+    return time_tag(exact_time(when), text % {"span": duration(abs(ahead))})
 
 
 def exact_time(when: datetime) -> str:
@@ -77,7 +117,7 @@ def task_name(path: str) -> SafeString:
 
 
 def block(text: str, length: int = 0) -> SafeString:
-    """Return text, cut to fit the page. If `text` is cut already, `length` is its full length."""
+    """Return text, cut to fit the page. If `text` is an excerpt, `length` is the full length."""
     length = max(length, len(text))
     if length > LONGEST_TEXT:
         text = _("%(start)s\n… (%(number)d more characters)") % {
@@ -133,33 +173,3 @@ def short_id(run_id: UUID) -> SafeString:
     """Return the last digits of a run's id, with the whole id as their title."""
     end = run_id.hex[-SHORT_ID_DIGITS:]
     return format_html('<code class="tenantfair-code" title="{}">…{}</code>', run_id, end)
-
-
-CAUSE_LABELS: Final = {
-    "paused": gettext_lazy("paused"),
-    "at_cap": gettext_lazy("at its cap"),
-    "rate_limited": gettext_lazy("rate limited"),
-    "no_worker": gettext_lazy("no worker"),
-    "workers_full": gettext_lazy("workers full"),
-    "awaiting_turn": gettext_lazy("awaiting its turn"),
-}
-
-
-class Tile(NamedTuple):
-    """A large number that leads to what it counts, with lines of detail."""
-
-    label: str
-    value: str
-    url: str = ""
-    details: Sequence[str] = ()
-    is_bad: bool = False
-
-
-def link(text: object, url: str) -> SafeString:
-    """Return `text` as a link, or as plain text if `url` is empty."""
-    return format_html('<a href="{}">{}</a>', url, text) if url else format_html("{}", text)
-
-
-def cause_badge(cause: Cause) -> SafeString:
-    """Return the cause of a wait in words, with a class for its colour."""
-    return format_html('<span class="tenantfair-state tenantfair-{}">{}</span>', cause, CAUSE_LABELS[cause])

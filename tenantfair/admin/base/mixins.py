@@ -1,4 +1,4 @@
-"""What the admin pages share: bounded lists, 404 for hidden rows, and compare-and-set forms."""
+"""The base classes of all pages: bounded lists, 404 for hidden rows, actions and compare-and-set forms."""
 
 from __future__ import annotations
 
@@ -19,21 +19,23 @@ from django.db import connections, transaction
 from django.db.models import Model, QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, QueryDict
 from django.template.response import TemplateResponse
+from django.urls import URLPattern, path
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 from django.views.decorators.http import require_http_methods
 
 from tenantfair import policy, runs
 from tenantfair.admin.base.access import Access, acting_user, unless_denied
-from tenantfair.admin.base.counts import BoundedPaginator
+from tenantfair.admin.base.counts import BoundedPaginator, count_up_to
 from tenantfair.admin.base.databases import (
-    PRESERVED,
+    PRESERVED_VAR,
     DatabaseAdminMixin,
     ModelAdmin,
     View,
     current_alias,
     has_many_databases,
     qualified_id,
+    url_name,
 )
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.theme import STYLE_SHEETS
@@ -45,7 +47,7 @@ from tenantfair.runs import Explanation
 
 M = TypeVar("M", bound=Model)
 
-# A confirmation page sends up to two fields for a chosen row, and Django takes 1,000 fields unless told more.
+# A confirmation page posts up to two fields for each chosen row, and Django accepts 1,000 fields by default.
 MAX_CHOSEN: Final = 400
 
 
@@ -59,8 +61,18 @@ def require_tables() -> None:
         raise Http404("tenantfair has no tables on this database, which is not PostgreSQL.")
 
 
+def selects_all(request: HttpRequest) -> bool:
+    """Return whether an action was posted with Django's "select all"."""
+    return bool(forms.BooleanField(required=False).to_python(request.POST.get("select_across")))
+
+
+def is_confirmed(request: HttpRequest) -> bool:
+    """Return whether an action was posted from its confirmation page."""
+    return request.POST.get("post") == "yes"
+
+
 class BoundedAdminMixin(DatabaseAdminMixin[M]):
-    """Lists that cost the same on ten rows and on ten million, on the database that the address names.
+    """The base of every page. Its lists read a bounded number of rows, on the database that the URL names.
 
     Override `get_queryset` to limit staff to some tenants: lists, searches, pages, actions and the dashboard
     see nothing else.
@@ -71,7 +83,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
     list_max_show_all = 0
     show_facets = admin.ShowFacets.NEVER
     sortable_by: ClassVar[tuple[str, ...]] = ()
-    # Parameters that a list's address may carry; every other lookup is refused, also those into payloads.
+    # The parameters that a list's URL may carry. Other lookups are refused, such as those into payloads.
     list_parameters: ClassVar[frozenset[str]] = frozenset()
 
     class Media:
@@ -89,10 +101,10 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         with acting_user(request):
-            return super().changelist_view(request, {"pause_notes": pause_notes, **(extra_context or {})})
+            return super().changelist_view(request, {"pause_notes": _pause_notes, **(extra_context or {})})
 
     def changeform_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
-        # Django's own transaction is on the router's database.
+        # Django opens its own transaction on the router's database, which may not be the current one.
         is_write = request.method == "POST" and has_many_databases()
         with acting_user(request), transaction.atomic(current_alias()) if is_write else nullcontext():
             return super().changeform_view(request, *args, **kwargs)
@@ -100,11 +112,10 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
     ) -> HttpResponse:
-        scope_key = getattr(context["adminform"].form.instance, "scope_key", None)
-        context["pause_notes"] = pause_notes(None if context.get("object_id") is None else scope_key)
-        if context.get("object_id") is not None:
-            shown = context["adminform"].form.instance
-            context["explanation"] = explanation_of(Access(self.admin_site, request), shown)
+        obj = None if context.get("object_id") is None else context["adminform"].form.instance
+        context["pause_notes"] = _pause_notes(getattr(obj, "scope_key", None))
+        if isinstance(obj, Run | Partition):
+            context["explanation"] = _explanation(Access(self.admin_site, request), obj)
         return super().render_change_form(request, context, *args, **kwargs)
 
     def has_module_permission(self, request: HttpRequest) -> bool:
@@ -122,7 +133,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         return lookup in self.list_parameters or self._limits_choices(lookup, value)
 
     def _limits_choices(self, lookup: str, value: Any) -> bool:
-        """Return whether a foreign key of the host limits its choices to this, as its popup then asks."""
+        """Return whether the lookup is the `limit_choices_to` of a foreign key, which its popup sends."""
         declared = (limit() if callable(limit) else limit for limit in self.opts.related_fkey_lookups)
         return any((lookup, value) in url_params_from_lookup_dict(limit).items() for limit in declared)
 
@@ -133,29 +144,26 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         if not self.is_keyed_by_tenant:
             object_id = object_id.removesuffix(qualified_id(""))
         key = object_id if from_field else self.key_of(object_id)
-        found = None if key is None else super().get_object(request, key, from_field or None)
-        if found is None:
+        obj = None if key is None else super().get_object(request, key, from_field or None)
+        if obj is None:
             raise Http404
-        return found
+        return obj
 
     def response_action(
         self, request: HttpRequest, queryset: QuerySet[M], *where: Any, **location: Any
     ) -> HttpResponse | None:
-        """Run an action on the chosen rows; one of them missing, hidden or malformed is a 404.
+        """Run an action on the chosen rows. Raise `Http404` if one of them is missing, hidden or malformed.
 
-        The chosen rows are those that were ticked, also where the list's filter no longer shows them.
+        A row that was ticked counts as chosen even if it no longer matches the list's filter.
         """
         given = [self.key_of(object_id) for object_id in request.POST.getlist(ACTION_CHECKBOX_NAME)]
         keys = set(given)
         ticked = self.get_queryset(request).filter(pk__in=keys)
-        across = forms.BooleanField(required=False).to_python(request.POST.get("select_across"))
+        across = selects_all(request)
         chosen = queryset if across else ticked
-        if len(keys) > MAX_CHOSEN or (across and chosen.values("pk")[: MAX_CHOSEN + 1].count() > MAX_CHOSEN):
-            self.message_user(
-                request,
-                _("At most %(number)d can be chosen at once. Nothing was changed.") % {"number": MAX_CHOSEN},
-                messages.ERROR,
-            )
+        if len(keys) > MAX_CHOSEN or (across and not count_up_to(chosen, MAX_CHOSEN + 1).is_exact):
+            text = _("At most %(number)d can be chosen at once. Nothing was changed.")
+            self.message_user(request, text % {"number": MAX_CHOSEN}, messages.ERROR)
             return None
         if None in keys or ticked.count() != len(keys):
             raise Http404
@@ -181,11 +189,11 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         return self.render_page(request, "confirm_action.html", {"title": title, **form, **context})
 
     def list_url(self, request: HttpRequest) -> str:
-        """Return the address of this model's list, filtered as the person left it, from the first page on.
+        """Return the URL of this model's list, with the filters that the user had chosen.
 
-        An action may leave fewer pages than there were.
+        It leads to the first page, because an action may leave fewer pages than there were.
         """
-        preserved = QueryDict(self.get_preserved_filters(request)).get(PRESERVED, "")
+        preserved = QueryDict(self.get_preserved_filters(request)).get(PRESERVED_VAR, "")
         filters = QueryDict(preserved, mutable=True)
         filters.pop(PAGE_VAR, None)
         return self.url("changelist", query=filters.urlencode())
@@ -195,11 +203,9 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         return Links(Access(self.admin_site, request)).named(model, name, *args)
 
     def warn_with_near_matches(self, request: HttpRequest, text: str, tenant_id: str) -> None:
-        """Warn with `text`, and suggest the tenants like `tenant_id` whose partitions this person may see."""
-        if self.admin_site.is_registered(Partition):
-            partitions = self.admin_site.get_model_admin(Partition)
-            may_view = partitions.has_view_or_change_permission(request)
-            near = similar_tenants(tenant_id, using=current_alias()) if may_view else []
+        """Warn with `text`, and suggest the visible tenants whose ids are similar to `tenant_id`."""
+        if partitions := Access(self.admin_site, request).admin_of(Partition):
+            near = similar_tenants(tenant_id, using=current_alias())
             visible = set(partitions.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
             if names := [quoted(key) for key in near if key in visible]:
                 text += " " + _("Did you mean %s?") % get_text_list([*names])
@@ -219,19 +225,29 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         )
 
 
+class ReadOnlyAdminMixin(BoundedAdminMixin[M]):
+    """A page whose rows cannot be added or edited. It may still have actions."""
+
+    def has_add_permission(self, request: HttpRequest) -> bool:
+        return False
+
+    def has_change_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
+        return False
+
+
 class CompareAndSetMixin(ModelAdmin[M]):
     """A change form whose write fails if another user has changed the row."""
 
     def changeform_view(self, *args: Any, **kwargs: Any) -> Any:
-        """Show a lost race as a form error, by validating the form again."""
+        """Validate the form again after a concurrent change, so that it shows as a form error."""
         try:
             return super().changeform_view(*args, **kwargs)
         except (InvalidOption, StaleVersion):
             return super().changeform_view(*args, **kwargs)
 
 
-def batched_view(page: BoundedAdminMixin[Any], view: View) -> View:
-    """Return an admin view that acts as its user and commits in batches, also with `ATOMIC_REQUESTS`."""
+def batched_path(page: BoundedAdminMixin[Any], route: str, view: View, view_name: str) -> URLPattern:
+    """Return the URL pattern of a view that commits in batches, which is exempt from `ATOMIC_REQUESTS`."""
 
     @require_http_methods(["GET", "HEAD", "POST"])
     def as_user(request: HttpRequest, **kwargs: Any) -> HttpResponse:
@@ -241,15 +257,10 @@ def batched_view(page: BoundedAdminMixin[Any], view: View) -> View:
     wrapped: View = page.admin_site.admin_view(as_user)
     for alias in connections:
         wrapped = transaction.non_atomic_requests(using=alias)(wrapped)
-    return wrapped
+    return path(route, wrapped, name=url_name(page.model, view_name))
 
 
-def question_page(page: BoundedAdminMixin[Any], request: HttpRequest, **context: Any) -> TemplateResponse:
-    """Return a page with a question, some facts, and a form that posts to the same address."""
-    return page.render_page(request, "question.html", context)
-
-
-def pause_notes(scope_key: str | None = None) -> list[str]:
+def _pause_notes(scope_key: str | None = None) -> list[str]:
     """Return a sentence for each pause of the domain, of queues, and of this scope or its parent."""
     default = policy.get_default(using=current_alias())
     notes = [_("The domain is paused: no run starts.")] if default.paused else []
@@ -268,28 +279,28 @@ def pause_notes(scope_key: str | None = None) -> list[str]:
     return notes
 
 
-def explanation_of(access: Access, obj: object) -> Explanation | None:
-    """Return what this member of staff may know about why a run or a tenant waits; None for other objects.
+def _explanation(access: Access, obj: Run | Partition) -> Explanation | None:
+    """Return why a run or a tenant waits, as far as the user may know.
 
-    The page does without it if the run has just been deleted, or if the database role lacks a right.
+    Return None if the run has just been deleted, or if the database role lacks a privilege.
     """
-    if not isinstance(obj, Run | Partition):
-        return None
-    found = None
+    explanation = None
     with suppress(InvalidTenant, RunNotFound), unless_denied(access.using):
         if isinstance(obj, Run):
-            found = runs.explain(obj.run_id, using=access.using)
+            explanation = runs.explain(obj.run_id, using=access.using)
         else:
-            found = runs.explain_tenant(obj.scope_key or None, using=access.using)
-    return None if found is None else _visible_part(access, found)
+            explanation = runs.explain_tenant(obj.scope_key or None, using=access.using)
+    return None if explanation is None else _visible_part(access, explanation)
 
 
-def _visible_part(access: Access, found: Explanation) -> Explanation:
-    if found.parent is not None and not access.tenants.filter(pk=found.parent).exists():
-        found = replace(found, parent=None)
+def _visible_part(access: Access, explanation: Explanation) -> Explanation:
+    if explanation.parent is not None and not access.tenants.filter(pk=explanation.parent).exists():
+        explanation = replace(explanation, parent=None)
     if not access.is_limited:
-        return found
-    if found.limited_by == "parent":
+        return explanation
+    if explanation.limited_by == "parent":
         # A group's slots and tokens are used by all its members, of which some may be hidden.
-        found = replace(found, running=None, idle_slots=None, cap=None, next_token_at=None)
-    return replace(found, max_other_starts=None, threads=None, workers=0 if found.workers == 0 else None)
+        explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)
+    return replace(
+        explanation, max_other_starts=None, threads=None, workers=0 if explanation.workers == 0 else None
+    )

@@ -1,7 +1,7 @@
-"""Lays out the bar charts that `chart.html` draws as SVG.
+"""The charts of starts, failures and waits, laid out for `chart.html` to draw as SVG.
 
 Horizontal positions are percentages and vertical ones pixels, so a chart fills any width while its labels
-keep their size. Both are text here, because a template would localize a number.
+keep their size. Both are strings, because a template would localize a number.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ _FILL: Final = 0.8
 # Steps of a time axis in seconds. Above them, it counts in days.
 _TIME_STEPS: Final = (0.05, 0.1, 0.25, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800)
 _HOUR_STEPS: Final = (1, 2, 3, 6, 12)
+_MINUTES_PER_TICK: Final = {"hour": 15, "day": 360}
 
 
 class Column(NamedTuple):
@@ -63,69 +64,8 @@ class Plot:
     height: int = HEIGHT
 
 
-def count_step(least: float) -> float:
-    """Return the smallest round whole number that is at least `least`."""
-    steps = (digit * 10**power for power in count() for digit in (1, 2, 3, 5))
-    return float(next(step for step in steps if step >= least))
-
-
-def time_step(least: float) -> float:
-    """Return the smallest round number of seconds that is at least `least`."""
-    steps = (*_TIME_STEPS, *(hours * 3_600 for hours in _HOUR_STEPS))
-    return next((step for step in steps if step >= least), count_step(least / 86_400) * 86_400)
-
-
-def plot(
-    columns: Sequence[Column],
-    *,
-    step_for: Callable[[float], float],
-    label: Callable[[float], str],
-    minutes_per_tick: int,
-) -> Plot:
-    """Lay out columns of equal width, over an axis that starts at zero and has two round steps."""
-    step = step_for(max((max(column.value, column.peak) for column in columns), default=0) / 2)
-    width = 100 / max(len(columns), 1)
-
-    def extent(value: float) -> tuple[str, str]:
-        # One failure among thousands must still be visible.
-        height = max(value / (2 * step) * HEIGHT, 1.5) if value else 0
-        return f"{HEIGHT - height:.1f}", f"{height:.1f}"
-
-    bars = [
-        Bar(f"{n * width:.2f}%", f"{width * _FILL:.2f}%", *extent(one.value), *extent(one.peak), one.text)
-        for n, one in enumerate(columns)
-    ]
-    x_ticks = [
-        Tick(f"{n * width:.2f}%", clock_time(one.at))
-        for n, one in enumerate(columns)
-        if _minute_of_day(one.at) % minutes_per_tick < _minutes_per_column(columns)
-    ]
-    y_ticks = [Tick(f"{HEIGHT - n * HEIGHT / 2:g}", label(n * step)) for n in range(3)]
-    return Plot(bars, x_ticks, y_ticks)
-
-
-def clock_time(at: datetime) -> str:
-    """Return the hour and minute in the reader's time zone."""
-    return f"{_local(at):%H:%M}"
-
-
-def _local(at: datetime) -> datetime:
-    return localtime(at) if is_aware(at) else at
-
-
-def _minute_of_day(at: datetime) -> int:
-    return _local(at).hour * 60 + _local(at).minute
-
-
-def _minutes_per_column(columns: Sequence[Column]) -> float:
-    return (columns[1].at - columns[0].at).total_seconds() / 60 if len(columns) > 1 else 1
-
-
-_MINUTES_PER_TICK: Final = {"hour": 15, "day": 360}
-
-
 class Chart(NamedTuple):
-    """One chart. `value` and `note` sum it up, also for readers who do not see it."""
+    """One chart. `value` and `note` summarize it, also for screen readers."""
 
     name: str
     title: str
@@ -136,12 +76,12 @@ class Chart(NamedTuple):
 
 
 def activity(period: Period, links: Links, *, using: str) -> dict[str, Any]:
-    """Return the three charts of a period, and its rows with the newest first."""
+    """Return the three charts of a period, and the same numbers as table rows, the newest first."""
     points = corrected_series(period, using=using)
     width = timedelta(seconds=BUCKETS[period][0])
     rows = [
         (
-            clock_time(point.start),
+            _clock_time(point.start),
             number(point.starts),
             link(
                 number(point.failed),
@@ -183,7 +123,7 @@ def _waits(points: list[Point], period: Period, links: Links) -> Chart:
             point.mean_wait or 0,
             text
             % {
-                "time": clock_time(point.start),
+                "time": _clock_time(point.start),
                 "mean": _seconds(point.mean_wait),
                 "longest": _seconds(point.max_wait),
             },
@@ -191,17 +131,17 @@ def _waits(points: list[Point], period: Period, links: Links) -> Chart:
         )
         for point in points
     ]
-    drawn = plot(columns, step_for=time_step, label=_seconds, minutes_per_tick=_MINUTES_PER_TICK[period])
+    drawn = _plot(columns, step_for=_time_step, label=_seconds, period=period)
     note = _("on average, at most %s") % _seconds(longest) if starts else _("no run started")
     return Chart("waits", _("Waits"), _seconds(mean), links.tenants_by("oldest_wait"), note, drawn)
 
 
 def _counts(points: list[Point], values: list[int], period: Period) -> Plot:
     columns = [
-        Column(point.start, value, f"{clock_time(point.start)}: {number(value)}")
+        Column(point.start, value, f"{_clock_time(point.start)}: {number(value)}")
         for point, value in zip(points, values, strict=True)
     ]
-    return plot(columns, step_for=count_step, label=_short, minutes_per_tick=_MINUTES_PER_TICK[period])
+    return _plot(columns, step_for=_count_step, label=_short, period=period)
 
 
 def _short(count: float) -> str:
@@ -212,7 +152,7 @@ def _short(count: float) -> str:
 
 
 def _seconds(seconds: float | None) -> str:
-    """Return a wait in one unit. Unlike `duration()`, it tells apart the waits below a second."""
+    """Return a wait in one unit. Unlike `duration()`, it also shows fractions of a second."""
     if seconds is None:
         return "-"
     units = ((86_400, _("%s d")), (3_600, _("%s h")), (60, _("%s min")), (1, _("%s s")))
@@ -224,3 +164,65 @@ def _rounded(value: float) -> str:
     """Return a number with one decimal if it is below ten and not whole."""
     rounded = round(value, 1 if value < 10 else 0)
     return number(int(rounded)) if rounded.is_integer() else number_format(rounded, 1)
+
+
+# Layout
+
+
+def _count_step(least: float) -> float:
+    """Return the smallest round whole number that is at least `least`."""
+    steps = (digit * 10**power for power in count() for digit in (1, 2, 3, 5))
+    return float(next(step for step in steps if step >= least))
+
+
+def _time_step(least: float) -> float:
+    """Return the smallest round number of seconds that is at least `least`."""
+    steps = (*_TIME_STEPS, *(hours * 3_600 for hours in _HOUR_STEPS))
+    return next((step for step in steps if step >= least), _count_step(least / 86_400) * 86_400)
+
+
+def _plot(
+    columns: Sequence[Column],
+    *,
+    step_for: Callable[[float], float],
+    label: Callable[[float], str],
+    period: Period,
+) -> Plot:
+    """Lay out columns of equal width, over an axis that starts at zero and has two round steps."""
+    step = step_for(max((max(column.value, column.peak) for column in columns), default=0) / 2)
+    width = 100 / max(len(columns), 1)
+
+    def extent(value: float) -> tuple[str, str]:
+        # One failure among thousands must still be visible.
+        height = max(value / (2 * step) * HEIGHT, 1.5) if value else 0
+        return f"{HEIGHT - height:.1f}", f"{height:.1f}"
+
+    bar_width = f"{width * _FILL:.2f}%"
+    bars = [
+        Bar(f"{n * width:.2f}%", bar_width, *extent(column.value), *extent(column.peak), column.text)
+        for n, column in enumerate(columns)
+    ]
+    x_ticks = [
+        Tick(f"{n * width:.2f}%", _clock_time(column.at))
+        for n, column in enumerate(columns)
+        if _minute_of_day(column.at) % _MINUTES_PER_TICK[period] < _minutes_per_column(columns)
+    ]
+    y_ticks = [Tick(f"{HEIGHT - n * HEIGHT / 2:g}", label(n * step)) for n in range(3)]
+    return Plot(bars, x_ticks, y_ticks)
+
+
+def _clock_time(at: datetime) -> str:
+    """Return the hour and minute in the reader's time zone."""
+    return f"{_local(at):%H:%M}"
+
+
+def _local(at: datetime) -> datetime:
+    return localtime(at) if is_aware(at) else at
+
+
+def _minute_of_day(at: datetime) -> int:
+    return _local(at).hour * 60 + _local(at).minute
+
+
+def _minutes_per_column(columns: Sequence[Column]) -> float:
+    return (columns[1].at - columns[0].at).total_seconds() / 60 if len(columns) > 1 else 1

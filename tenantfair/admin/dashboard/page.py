@@ -13,32 +13,25 @@ from django.utils.translation import gettext as _
 
 from tenantfair import monitoring
 from tenantfair.admin.base.access import Access, unless_denied
-from tenantfair.admin.base.databases import has_many_databases
+from tenantfair.admin.base.databases import has_many_databases, url_name
 from tenantfair.admin.base.forms import typed_tenant
-from tenantfair.admin.base.links import Links, quoted_id, to_scope_key
-from tenantfair.admin.base.mixins import BoundedAdminMixin, require_tables
+from tenantfair.admin.base.links import Links, to_scope_key
+from tenantfair.admin.base.mixins import BoundedAdminMixin, ReadOnlyAdminMixin, require_tables
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.dashboard import charts, tables
-from tenantfair.admin.dashboard.summary import (
-    all_databases,
-    domain_alerts,
-    domain_tiles,
-    policy_alerts,
-    tenant_alerts,
-    tenant_tiles,
-)
+from tenantfair.admin.dashboard.summary import Parts, alerts_and_tiles, all_databases, policy_alerts
 from tenantfair.admin.runs.filters import PERIOD_LABELS
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
-from tenantfair.db.transactions import one_snapshot
 from tenantfair.models import Dashboard, Partition, Run
 from tenantfair.monitoring import Figures
 from tenantfair.monitoring.activity import Period
 
-# Seconds between two reloads, where a person asks for them.
+# The seconds between two reloads of a page that was opened with `?refresh`.
 REFRESH_SECONDS: Final = 15
 
 
-class DashboardAdminMixin(BoundedAdminMixin[Dashboard]):
+class DashboardAdminMixin(ReadOnlyAdminMixin[Dashboard]):
     """The dashboard, for staff who have `view_dashboard` or may view tenants.
 
     It shows tenants and runs only as far as the site's admin classes of those models do.
@@ -51,15 +44,9 @@ class DashboardAdminMixin(BoundedAdminMixin[Dashboard]):
     def has_module_permission(self, request: HttpRequest) -> bool:
         return super().has_module_permission(request) and self.has_view_permission(request)
 
-    def has_add_permission(self, request: HttpRequest) -> bool:
-        return False
-
-    def has_change_permission(self, request: HttpRequest, obj: Dashboard | None = None) -> bool:
-        return False
-
     def get_urls(self) -> list[URLPattern]:
         view = self.admin_site.admin_view(self.changelist_view)
-        return [path("", view, name=f"{self.opts.app_label}_{self.opts.model_name}_changelist")]
+        return [path("", view, name=url_name(self.model, "changelist"))]
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
@@ -76,7 +63,7 @@ class DashboardAdmin(DashboardAdminMixin, ThemedModelAdmin):
 def render_dashboard(
     page: BoundedAdminMixin[Any], request: HttpRequest, extra_context: dict[str, Any] | None = None
 ) -> HttpResponse:
-    """Return the dashboard, or lead to the tenant that was asked for. The caller checks the permission."""
+    """Return the dashboard, or redirect to the tenant in `?tenant=`. The caller checks the permission."""
     require_tables()
     access = Access(page.admin_site, request)
     if "tenant" in request.GET and (url := _find_tenant(access, request.GET["tenant"])):
@@ -105,18 +92,18 @@ def render_dashboard(
 
 
 def _find_tenant(access: Access, typed: str) -> str:
-    """Return the address of this tenant's page, or of the search for it if no visible tenant has the id."""
+    """Return the URL of a tenant's page, or of a search for it if no visible tenant has that id."""
     links, scope_key = Links(access), to_scope_key(typed_tenant(typed))
     if scope_key is not None and access.tenants.filter(pk=scope_key).exists():
-        return links.page(Partition, "change", quoted_id(scope_key))
+        return links.tenant_page(scope_key)
     return links.page(Partition, query=urlencode({"q": typed}))
 
 
-def _parts(access: Access, period: Period) -> dict[str, Any]:
+def _parts(access: Access, period: Period) -> Parts:
     """Read the parts that this user may see."""
     links = Links(access)
-    with one_snapshot(access.using), index_scans_only(access.using):
-        parts: dict[str, Any] = {"alerts": policy_alerts(access, links), "is_denied": True}
+    with Database(access.using).snapshot(), index_scans_only(access.using):
+        parts: Parts = {"alerts": policy_alerts(links), "is_denied": True}
         if access.may_view(Run):
             parts["longest_runs"] = tables.longest_runs(access, links)
         with unless_denied(access.using):
@@ -125,27 +112,22 @@ def _parts(access: Access, period: Period) -> dict[str, Any]:
     return parts
 
 
-def _summary(access: Access) -> dict[str, Any]:
+def _summary(access: Access) -> Parts:
     """Read the alerts and the totals alone, for a database that the page does not show."""
     links = Links(access)
     with index_scans_only(access.using):
-        parts = _alerts_and_tiles(_read(access), access, links)
-        return parts | {"alerts": parts["alerts"] + policy_alerts(access, links)}
+        parts = alerts_and_tiles(_read(access), links)
+        return parts | {"alerts": parts["alerts"] + policy_alerts(links)}
 
 
 def _read(access: Access) -> Figures:
     return monitoring.read(among=access.unhidden_tenants if access.is_limited else None, using=access.using)
 
 
-def _alerts_and_tiles(figures: Figures, access: Access, links: Links) -> dict[str, Any]:
-    if access.is_limited:
-        return {"alerts": tenant_alerts(figures, links), "tiles": tenant_tiles(figures, access)}
-    return {"alerts": domain_alerts(figures, links), "tiles": domain_tiles(figures, links)}
-
-
-def _monitored_parts(access: Access, links: Links, period: Period) -> dict[str, Any]:
+def _monitored_parts(access: Access, links: Links, period: Period) -> Parts:
+    """Read the parts that need privileges on the monitoring tables."""
     figures = _read(access)
-    parts = _alerts_and_tiles(figures, access, links)
+    parts = alerts_and_tiles(figures, links)
     if not access.is_limited:
         parts["activity"] = charts.activity(period, links, using=access.using)
     if access.may_view(Partition):

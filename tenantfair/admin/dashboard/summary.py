@@ -1,4 +1,4 @@
-"""The banner: what is wrong now, each with a link to the page that fixes it."""
+"""The top of the dashboard: the banner of alerts, the row of totals, and a line for each database."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import databases, monitoring, policy
-from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.counts import number, total
+from tenantfair.admin.base.counts import bounded_count, number, total
 from tenantfair.admin.base.databases import current_alias, on_others, with_database
-from tenantfair.admin.base.links import Links, quoted_id
+from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import Tile, duration, link, scope_label
 from tenantfair.admin.runs.listing import count_failures
 from tenantfair.conf import get_settings
@@ -24,6 +23,9 @@ from tenantfair.monitoring import Count, Figures, Problem
 from tenantfair.monitoring.findings import RECENT_MINUTES
 
 _MOST_PAUSED: Final = 100
+
+# The template context of some parts of the dashboard.
+Parts = dict[str, Any]
 
 
 class Alert(NamedTuple):
@@ -35,40 +37,61 @@ class Alert(NamedTuple):
     detail: str
     remedy: str
     url: str
-    # The alias, where there are several.
+    # The alias of its database, if there are several.
     database: str = ""
 
 
-def domain_alerts(figures: Figures, links: Links) -> list[Alert]:
+class Line(NamedTuple):
+    """The line of one database. A database that is down has no tiles."""
+
+    alias: str
+    url: str
+    is_up: bool
+    tiles: Sequence[Tile]
+    alerts: Sequence[Alert]
+
+    @property
+    def problems(self) -> int:
+        """How many of its alerts need action."""
+        return sum(alert.level == "error" for alert in self.alerts)
+
+
+def alerts_and_tiles(figures: Figures, links: Links) -> Parts:
+    """Return the alerts and the totals of the domain, or for limited staff those of their tenants."""
+    if links.access.is_limited:
+        return {"alerts": _tenant_alerts(figures, links), "tiles": _tenant_tiles(figures, links)}
+    return {"alerts": _domain_alerts(figures, links), "tiles": _domain_tiles(figures, links)}
+
+
+# Alerts
+
+
+def _domain_alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return an alert for each problem of the domain."""
-    found = (_alert(problem, figures, links) for problem in monitoring.problems(figures=figures))
-    return [alert for alert in found if alert is not None]
+    alerts = (_alert(problem, figures, links) for problem in monitoring.problems(figures=figures))
+    return [alert for alert in alerts if alert is not None]
 
 
-def tenant_alerts(figures: Figures, links: Links) -> list[Alert]:
+def _tenant_alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return the alerts for staff who see only some tenants."""
-    found = []
+    alerts = []
     if wait := figures.worst_waits().get("no_worker"):
         detail = _("A run has waited for %s.") % duration(wait.wait)
         url = links.runs(state="waiting", tenant=wait.scope_key)
         headline = _("No worker serves some of your runs.")
-        found.append(Alert("no_worker", "error", headline, detail, _("Show waiting runs"), url))
+        alerts.append(Alert("no_worker", "error", headline, detail, _("Show waiting runs"), url))
     if expired := sum(int(tenant.counts["expired"]) for tenant in figures.tenants):
-        found.append(_expired_leases(Count(expired), links))
-    return found
+        alerts.append(_expired_leases(Count(expired), links))
+    return alerts
 
 
-def policy_alerts(access: Access, links: Links) -> list[Alert]:
-    """Return the alerts for pauses, and for a domain in which caps do not hold."""
-    default = policy.get_default(using=access.using)
+def policy_alerts(links: Links) -> list[Alert]:
+    """Return the alerts for pauses, and for a domain that does not enforce caps."""
+    default = policy.get_default(using=links.access.using)
     # A new domain is in legacy mode too, until its first worker starts.
     is_legacy = default.mode == "legacy" and (default.cap is not None or get_settings().engine == "legacy")
     notes = [
-        (
-            is_legacy,
-            "legacy",
-            _("This domain runs in legacy mode: caps do not hold here."),
-        ),
+        (is_legacy, "legacy", _("This domain runs in legacy mode: caps do not hold here.")),
         (
             default.cap is None and not is_legacy,
             "not_initialized",
@@ -82,20 +105,20 @@ def policy_alerts(access: Access, links: Links) -> list[Alert]:
         ),
     ]
     remedy, url = _("Open the policy"), links.page(Policy)
-    found = [Alert(kind, "warning", text, "", remedy, url) for applies, kind, text in notes if applies]
-    return found + _paused_tenants(access, links)
+    alerts = [Alert(kind, "warning", text, "", remedy, url) for applies, kind, text in notes if applies]
+    return alerts + _paused_tenants(links)
 
 
-def _paused_tenants(access: Access, links: Links) -> list[Alert]:
-    paused = access.tenants.filter(paused=True).order_by("pk").values_list("pk", flat=True)
+def _paused_tenants(links: Links) -> list[Alert]:
+    paused = links.access.tenants.filter(paused=True).order_by("pk").values_list("pk", flat=True)
     keys = list(paused[:_MOST_PAUSED])
     if not keys:
         return []
     if len(keys) == 1:
         headline = _("The tenant %s is paused.") % scope_label(keys[0])
-        remedy, url = _("Open the tenant"), links.page(Partition, "change", quoted_id(keys[0]))
+        remedy, url = _("Open the tenant"), links.tenant_page(keys[0])
     else:
-        count = Count(len(keys), "exact" if len(keys) < _MOST_PAUSED else "at_least")
+        count = bounded_count(len(keys), is_exact=len(keys) < _MOST_PAUSED)
         headline = ngettext("%s tenant is paused.", "%s tenants are paused.", len(keys)) % number(count)
         remedy, url = _("Show paused tenants"), links.page(Partition, query="load=paused")
     return [Alert("tenants_paused", "warning", headline, "", remedy, url)]
@@ -119,7 +142,7 @@ def _alert(problem: Problem, figures: Figures, links: Links) -> Alert | None:
         since = timezone.now().replace(second=0, microsecond=0) - timedelta(minutes=RECENT_MINUTES - 1)
         remedy, url = _("Show failed runs"), links.runs(state="failed", period=(since, None))
     elif wait is None or not totals.live_workers:
-        # The default thresholds yield no other kind. Without a worker, a stall needs no alert of its own.
+        # With the default thresholds, every other problem has a wait. `no_worker` already covers a stall.
         return None
     elif problem.kind == "queue_unserved":
         headline = _("No worker serves the queue %s.") % quoted(wait.queue or "")
@@ -144,7 +167,10 @@ def _expired_leases(count: Count, links: Links) -> Alert:
     return Alert("expired_leases", "error", headline, detail, _("Show expired leases"), url)
 
 
-def domain_tiles(figures: Figures, links: Links) -> list[Tile]:
+# Totals
+
+
+def _domain_tiles(figures: Figures, links: Links) -> list[Tile]:
     """Return the totals of the whole domain."""
     totals = figures.totals
     poisoned = link(_("%s poisoned") % number(totals.poisoned), links.runs(state="poisoned"))
@@ -165,21 +191,20 @@ def domain_tiles(figures: Figures, links: Links) -> list[Tile]:
     ]
 
 
-def tenant_tiles(figures: Figures, access: Access) -> list[Tile]:
+def _tenant_tiles(figures: Figures, links: Links) -> list[Tile]:
     """Return the totals of the tenants and runs that limited staff see."""
-    links = Links(access)
-    found = []
+    access, tiles = links.access, []
     if access.may_view(Partition):
-        nothing = Count(0, "exact" if figures.is_complete else "at_least")
+        zero = bounded_count(0, is_exact=figures.is_complete)
         counts = (
-            total(nothing, *(tenant.counts[state] for tenant in figures.tenants))
+            total(zero, *(tenant.counts[state] for tenant in figures.tenants))
             for state in ("running", "expired", "due", "scheduled")
         )
-        tenants = Count(len(figures.tenants), nothing.kind)
-        found += _unfinished(figures, links, tenants, counts)
+        tenants = bounded_count(len(figures.tenants), is_exact=figures.is_complete)
+        tiles += _unfinished(figures, links, tenants, counts)
     if access.may_view(Run):
-        found.append(_failed(count_failures(access), links, []))
-    return found
+        tiles.append(_failed(count_failures(access), links, []))
+    return tiles
 
 
 def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable[Count]) -> list[Tile]:
@@ -206,28 +231,13 @@ def _failed(count: Count, links: Links, details: list[str]) -> Tile:
     return Tile(_("failed"), number(count), links.runs(state="failed"), details, is_bad=bool(count))
 
 
-Parts = dict[str, Any]
+# Databases
 
 
-class Line(NamedTuple):
-    """One database. One that is down has no tiles."""
-
-    alias: str
-    url: str
-    is_up: bool
-    tiles: Sequence[Tile]
-    alerts: Sequence[Alert]
-
-    @property
-    def problems(self) -> int:
-        """How many of its alerts need action."""
-        return sum(alert.level == "error" for alert in self.alerts)
-
-
-def all_databases(shown: Parts, read_summary: Callable[[], Parts], url: str) -> Parts:
-    """Return the lines, and the alerts of all databases with the errors first."""
-    found = {**on_others(read_summary), current_alias(): shown}
-    lines = [_line(alias, found[alias], with_database(url, alias)) for alias in databases.aliases()]
+def all_databases(current: Parts, read_summary: Callable[[], Parts], url: str) -> Parts:
+    """Return a line for each database, and the alerts of all of them with the errors first."""
+    summaries = {**on_others(read_summary), current_alias(): current}
+    lines = [_line(alias, summaries[alias], with_database(url, alias)) for alias in databases.aliases()]
     alerts = [alert._replace(database=line.alias) for line in lines for alert in line.alerts]
     return {
         "databases": lines,

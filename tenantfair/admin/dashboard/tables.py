@@ -14,21 +14,22 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import SHORT_ID_DIGITS, cause_badge, duration, link, moment
 from tenantfair.admin.runs.filters import ERROR_CLASS, PERIODS, RunFilters
-from tenantfair.admin.runs.listing import CLAIMED, failed_runs
+from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, lease_has_expired
 from tenantfair.monitoring import Count, Figures
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
+from tenantfair.runs.states import SLICES
 
-SHOWN: Final = 8
-SHOWN_PER_CAUSE: Final = 4
-RUNS_SHOWN: Final = 5
+MAX_ROWS: Final = 8
+MAX_ROWS_PER_CAUSE: Final = 4
+MAX_RUNS: Final = 5
 
 Table = dict[str, Any]
 
@@ -44,18 +45,18 @@ def waits(figures: Figures, links: Links) -> Table:
                 "wait": duration(tenant.wait),
                 "backlog": link(number(tenant.backlog), links.runs(state="waiting", tenant=tenant.scope_key)),
             }
-            for tenant in figures.rank("wait", cause=worst.cause, limit=SHOWN_PER_CAUSE)
+            for tenant in figures.rank("wait", cause=worst.cause, limit=MAX_ROWS_PER_CAUSE)
         ]
     return {"rows": rows, "url": links.tenants_by("oldest_wait")}
 
 
 def shares(figures: Figures, links: Links) -> Table:
-    """Return the tenants with the most running runs, each with its part of the workers' threads.
+    """Return the tenants with the most running runs, each with its share of the workers' threads.
 
-    Limited staff do not learn the number of threads: the parts are those of their own running runs.
+    Limited staff must not learn the number of threads, so they get shares of their own running runs.
     """
-    counts = Counter({one.scope_key: one.running + int(one.counts["expired"]) for one in figures.tenants})
-    ranked = (+counts).most_common(SHOWN)
+    counts = Counter({load.scope_key: load.running + int(load.counts["expired"]) for load in figures.tenants})
+    ranked = (+counts).most_common(MAX_ROWS)
     running, idle = counts.total(), 0
     if figures.among is None:
         totals = figures.totals
@@ -81,7 +82,9 @@ def failures(access: Access, links: Links, period: Period) -> Table:
     if is_earlier:
         groups = _failure_groups(access, None)
     rows = []
-    for (task, error), (count, last_at) in sorted(groups.items(), key=lambda item: -int(item[1][0]))[:SHOWN]:
+    for (task, error), (count, last_at) in sorted(groups.items(), key=lambda item: -int(item[1][0]))[
+        :MAX_ROWS
+    ]:
         state, error_filter = ("poisoned", None) if error == POISONED else ("failed_only", error)
         url = links.runs(state=state, task=task, error=error_filter, period=None if is_earlier else period)
         rows.append(
@@ -98,7 +101,7 @@ def failures(access: Access, links: Links, period: Period) -> Table:
 
 
 def _task(path: str) -> SafeString:
-    """Return a task's path with its name stressed, and a place to break the line before it."""
+    """Return a task's path with its module dimmed, and an optional line break before its name."""
     module, dot, name = printable(path).rpartition(".")
     return format_html('<span class="tenantfair-quiet">{}{}</span><wbr>{}', module, dot, name)
 
@@ -115,11 +118,10 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
     times = defaultdict(list)
     for task, error, poisoned_at, at in latest:
         times[task, POISONED if poisoned_at else error or ""].append(at)
-    if len(latest) < LATEST_FAILURES:
-        return {pair: (Count(len(each)), max(each)) for pair, each in times.items()}
-    groups = {pair: (Count(len(each), "at_least"), max(each)) for pair, each in times.items()}
-    if period is not None and not access.is_limited:
-        for task, error, count, last_at in failure_groups(period, limit=SHOWN, using=access.using):
+    is_exact = len(latest) < LATEST_FAILURES
+    groups = {pair: (bounded_count(len(each), is_exact=is_exact), max(each)) for pair, each in times.items()}
+    if not is_exact and period is not None and not access.is_limited:
+        for task, error, count, last_at in failure_groups(period, limit=MAX_ROWS, using=access.using):
             if count > len(times[task, error]):
                 groups[task, error] = (Count(count, "surveyed"), last_at)
     return groups
@@ -127,16 +129,20 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
 
 def longest_runs(access: Access, links: Links) -> Table:
     """Return the running runs whose attempts began first."""
-    running = CLAIMED.of(access.runs, None).values(
-        "pk",
-        "run_id",
-        "scope_key",
-        "task_path",
-        "claimed_by",
-        age=Now() - Coalesce(F("last_attempted_at"), F("claimed_at")),
-        has_expired=ExpressionWrapper(lease_has_expired(), BooleanField()),
+    running = (
+        SLICES["claimed"]
+        .of(access.runs, None)
+        .values(
+            "pk",
+            "run_id",
+            "scope_key",
+            "task_path",
+            "claimed_by",
+            age=Now() - Coalesce(F("last_attempted_at"), F("claimed_at")),
+            has_expired=ExpressionWrapper(lease_has_expired(), BooleanField()),
+        )
     )
-    found = list(running[:LIVE_ROWS])
+    examined = list(running[:LIVE_ROWS])
     rows = [
         {
             "run": link(run["run_id"].hex[-SHORT_ID_DIGITS:], links.page(Run, "change", run["pk"])),
@@ -146,7 +152,7 @@ def longest_runs(access: Access, links: Links) -> Table:
             "age": duration(run["age"]),
             "has_expired": run["has_expired"],
         }
-        for run in sorted(found, key=lambda run: run["age"], reverse=True)[:RUNS_SHOWN]
+        for run in sorted(examined, key=lambda run: run["age"], reverse=True)[:MAX_RUNS]
     ]
-    among = number(LIVE_ROWS) if len(found) == LIVE_ROWS else ""
+    among = number(LIVE_ROWS) if len(examined) == LIVE_ROWS else ""
     return {"rows": rows, "url": links.runs(state="running"), "among": among}

@@ -1,4 +1,4 @@
-"""The actions that cancel and retry runs: their confirmation page and their writes."""
+"""Cancels and retries runs after a confirmation: the chosen ones, or all that match a list's filters."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
 
-from django import forms
 from django.contrib import messages
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ERROR_FLAG, ORDER_VAR, PAGE_VAR
@@ -23,9 +22,9 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
 from tenantfair import runs
-from tenantfair.admin.base.databases import PARAMETER, current_alias, has_many_databases
+from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
 from tenantfair.admin.base.markup import code, scope_label, state_badge
-from tenantfair.admin.base.mixins import BoundedAdminMixin, question_page
+from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed, selects_all
 from tenantfair.admin.runs.filters import PARAMETERS, SEARCH, RunFilters
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
@@ -33,6 +32,13 @@ from tenantfair.models.runs import FAILED_AT
 from tenantfair.runs import states
 from tenantfair.runs.bulk import PartialResult, change_all
 from tenantfair.runs.states import database_now
+
+# How many runs one request changes at most, so that it ends within a proxy's timeout.
+RUNS_PER_REQUEST: Final = 50_000
+
+_FILTERS: Final = PARAMETERS | {SEARCH}
+# The parameters of a list that do not filter.
+_PRESENTATION: Final = frozenset({PAGE_VAR, ORDER_VAR, ERROR_FLAG})
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -62,7 +68,7 @@ class RunAction:
 
     def ask(self, number: int) -> str:
         """Return the sentence that says how many runs will change."""
-        return _count(self.question, number)
+        return _with_number(self.question, number)
 
     def is_allowed(self, page: BoundedAdminMixin[Run], request: HttpRequest) -> bool:
         """Return whether the user has the permission, and the host has not removed the action."""
@@ -103,20 +109,28 @@ RETRY: Final = RunAction(
 ACTIONS: Final = (CANCEL, RETRY)
 
 
-def act(
+def listed_state(run: Run) -> str:
+    """Return the state that `RunAdminMixin.get_queryset()` has annotated."""
+    return str(vars(run)["derived"])
+
+
+# The chosen runs
+
+
+def act_on_chosen(
     page: BoundedAdminMixin[Run], request: HttpRequest, queryset: QuerySet[Run], action: RunAction
 ) -> HttpResponse | None:
     """Ask for confirmation, then change each chosen run separately."""
-    if request.POST.get("post") != "yes":
-        return _ask(page, request, list(queryset), action)
-    report(page, request, action, **_do(page, request, list(queryset), action))
+    if not is_confirmed(request):
+        return _confirm_chosen(page, request, list(queryset), action)
+    _report(page, request, action, **_change_chosen(page, request, list(queryset), action))
     return None
 
 
-def _ask(
+def _confirm_chosen(
     page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
 ) -> HttpResponse:
-    possible = sum(derived(run) in action.states for run in chosen)
+    possible = sum(listed_state(run) in action.states for run in chosen)
     return page.confirmation(
         request,
         action=action.name,
@@ -128,26 +142,25 @@ def _ask(
         rows=[
             {
                 "object_id": run.pk,
-                "hidden": [],
                 "cells": [
                     run.run_id,
-                    state_badge(derived(run)),
+                    state_badge(listed_state(run)),
                     scope_label(run.scope_key),
                     code(run.task_path),
                 ],
-                "left_alone": derived(run) not in action.states,
+                "left_alone": listed_state(run) not in action.states,
             }
             for run in chosen
         ],
     )
 
 
-def _do(
+def _change_chosen(
     page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
 ) -> Counter[str]:
     counted: Counter[str] = Counter()
     for run in chosen:
-        if derived(run) not in action.states:
+        if listed_state(run) not in action.states:
             counted["unfit"] += 1
             continue
         try:
@@ -164,7 +177,7 @@ def _do(
     return counted
 
 
-def report(
+def _report(
     page: BoundedAdminMixin[Run],
     request: HttpRequest,
     action: RunAction,
@@ -176,7 +189,7 @@ def report(
 ) -> None:
     """Tell the user how many runs were changed, and why others were not."""
     if done:
-        page.message_user(request, _count(action.done, done), messages.SUCCESS)
+        page.message_user(request, _with_number(action.done, done), messages.SUCCESS)
     if busy:
         text = ngettext(
             "%d run is held by another session at this moment and was left alone. Try again.",
@@ -200,56 +213,49 @@ def report(
         page.message_user(request, text % unfit, messages.WARNING)
 
 
-def _count(text: Promise, number: int) -> str:
-    """Return a text that depends on one number, with the reader's thousands separator."""
+def _with_number(text: Promise, number: int) -> str:
+    """Format a plural message with its number, using the reader's thousands separator."""
     return str(text % number).replace(str(number), number_format(number, force_grouping=True), 1)
 
 
-def derived(run: Run) -> str:
-    """Return the state that the admin's queryset annotates."""
-    return str(vars(run)["derived"])
-
-
-# How many runs one request changes at most, so that it ends within a proxy's timeout.
-RUNS_PER_REQUEST: Final = 50_000
-
-_FILTERS: Final = PARAMETERS | {SEARCH}
-_PRESENTATION: Final = frozenset({PAGE_VAR, ORDER_VAR, ERROR_FLAG})
+# All runs that match
 
 
 @dataclass(frozen=True, slots=True)
-class _Position:
+class _Progress:
     """When the confirmation was first shown, and the id of the last run that the action has reached."""
 
-    shown_at: datetime
+    asked_at: datetime
     after: int = 0
 
     def sign(self, salt: str) -> str:
-        return signing.dumps([self.shown_at.isoformat(), self.after], salt=salt)
+        return signing.dumps([self.asked_at.isoformat(), self.after], salt=salt)
 
     @classmethod
-    def read(cls, signed: str, salt: str) -> _Position:
+    def read(cls, signed: str, salt: str) -> _Progress:
         try:
-            shown_at, after = signing.loads(signed, salt=salt)
+            asked_at, after = signing.loads(signed, salt=salt)
         except signing.BadSignature:
             raise BadRequest("This action was not confirmed with these filters.") from None
-        return cls(datetime.fromisoformat(shown_at), after)
+        return cls(datetime.fromisoformat(asked_at), after)
 
 
-def has_only_own_filters(request: HttpRequest) -> bool:
-    """Return whether the address has no filter of the host's, which an action on all matches would ignore."""
-    database = {PARAMETER} if has_many_databases() else set()
+def _has_only_own_filters(request: HttpRequest) -> bool:
+    """Return whether the URL has only our filters. An action on all matches would ignore any other."""
+    database = {DATABASE_VAR} if has_many_databases() else set()
     return request.GET.keys() <= _FILTERS | _PRESENTATION | database
 
 
 def confirmation_url(page: BoundedAdminMixin[Run], request: HttpRequest, action: RunAction) -> str:
-    """Return the address of the confirmation for the list that the request shows."""
+    """Return the URL of the confirmation for the list that the request shows."""
     return page.url(action.bulk_view, query=_query(request))
 
 
-def tools(page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters) -> list[tuple[str, Any]]:
-    """Return the address and label of each action that the user may apply to all runs of this list."""
-    if not filters.conditions() or filters.seeks_one or not has_only_own_filters(request):
+def bulk_tools(
+    page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters
+) -> list[tuple[str, Any]]:
+    """Return the URL and label of each action that the user may apply to all runs of this list."""
+    if not filters.conditions() or filters.is_id_search or not _has_only_own_filters(request):
         return []
     return [
         (confirmation_url(page, request, action), action.bulk_title)
@@ -260,85 +266,84 @@ def tools(page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilter
 
 def action_on_all(page: BoundedAdminMixin[Run], request: HttpRequest) -> RunAction | None:
     """Return the action that a list's form asks for, if it is one of ours and all runs are selected."""
-    across = forms.BooleanField(required=False).to_python(request.POST.get("select_across"))
-    if not across or request.POST.get("post") == "yes" or not has_only_own_filters(request):
+    if not selects_all(request) or is_confirmed(request) or not _has_only_own_filters(request):
         return None
     # A list can have a form above and below its rows; the index names the one that was sent.
-    actions = {str(index): name for index, name in enumerate(request.POST.getlist("action"))}
-    name = actions.get(request.POST.get("index", "0"))
-    return next((one for one in ACTIONS if one.name == name and one.is_allowed(page, request)), None)
+    posted = {str(index): name for index, name in enumerate(request.POST.getlist("action"))}
+    name = posted.get(request.POST.get("index", "0"))
+    action = next((action for action in ACTIONS if action.name == name), None)
+    return action if action and action.is_allowed(page, request) else None
 
 
-def view(page: BoundedAdminMixin[Run], action: RunAction, request: HttpRequest) -> HttpResponse:
+def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: HttpRequest) -> HttpResponse:
     """Ask on GET. On POST change the runs, and ask again if one request could not reach them all."""
     if not (page.has_view_or_change_permission(request) and action.is_allowed(page, request)):
         raise PermissionDenied
     visible = page.get_queryset(request)
     salt = f"tenantfair.admin.{action.bulk_view}.{current_alias()}?{_query(request)}"
     if request.method == "POST":
-        position = _Position.read(request.POST.get("position", ""), salt)
+        progress = _Progress.read(request.POST.get("position", ""), salt)
     else:
-        position = _Position(database_now(current_alias()))
+        progress = _Progress(database_now(current_alias()))
     try:
-        filters = RunFilters.parse(request.GET, now=position.shown_at)
+        filters = RunFilters.parse(request.GET, now=progress.asked_at)
     except IncorrectLookupParameters:
         filters = None
-    if filters is None or not has_only_own_filters(request):
+    if filters is None or not _has_only_own_filters(request):
         return _refuse(page, request, _("These filters are not valid. Nothing was changed."))
     if not filters.conditions():
         text = _("Choose a filter first: all runs cannot be changed at once. Nothing was changed.")
         return _refuse(page, request, text)
 
-    runs = _as_shown(visible, filters, position.shown_at)
+    matching = _confirmed_runs(visible, filters, progress.asked_at)
     list_url = page.url("changelist", query=_query(request))
     if request.method == "POST":
-        result = change_all(
+        outcome = change_all(
             action.transition,
-            runs,
+            matching,
             scope_key=filters.scope_key,
             filters=_for_audit(filters, action),
             limit=RUNS_PER_REQUEST,
-            after=position.after,
+            after=progress.after,
         )
-        report(page, request, action, done=result.changed, busy=result.locked, taken=result.key_taken)
-        if not isinstance(result, PartialResult):
-            if not (result.changed or result.locked or result.key_taken):
+        _report(page, request, action, done=outcome.changed, busy=outcome.locked, taken=outcome.key_taken)
+        if not isinstance(outcome, PartialResult):
+            if not (outcome.changed or outcome.locked or outcome.key_taken):
                 page.message_user(request, _("No run matches any longer."), messages.INFO)
             return HttpResponseRedirect(list_url)
-        position = _Position(position.shown_at, result.last_id)
+        progress = _Progress(progress.asked_at, outcome.last_id)
 
-    left = change_all(action.transition, runs, after=position.after, dry_run=True)
+    remaining = change_all(action.transition, matching, after=progress.after, dry_run=True)
     notes = [action.explanation, _("Runs that are enqueued or fail from now on are left alone.")]
-    if left.key_taken:
+    if remaining.key_taken:
         text = ngettext(
             "%d more run matches, but another run has its unique key.",
             "%d more runs match, but other runs have their unique keys.",
-            left.key_taken,
+            remaining.key_taken,
         )
-        notes.append(text % left.key_taken)
-    button = _("Continue") if position.after else _("Yes, I’m sure")  # noqa: RUF001 - Django's text
-    return question_page(
-        page,
-        request,
-        title=action.bulk_title,
-        question=action.ask(left.changed),
-        facts=filters.in_words(),
-        notes=notes,
-        fields={"position": position.sign(salt)},
-        button=button if left.changed else "",
-        has_begun=bool(position.after),
-        back_url=list_url,
-    )
+        notes.append(text % remaining.key_taken)
+    button = _("Continue") if progress.after else _("Yes, I’m sure")  # noqa: RUF001 - Django's text
+    context = {
+        "title": action.bulk_title,
+        "question": action.ask(remaining.changed),
+        "facts": filters.in_words(),
+        "notes": notes,
+        "fields": {"position": progress.sign(salt)},
+        "button": button if remaining.changed else "",
+        "has_begun": bool(progress.after),
+        "back_url": list_url,
+    }
+    return page.render_page(request, "question.html", context)
 
 
-def _as_shown(visible: QuerySet[Run], filters: RunFilters, shown_at: datetime) -> QuerySet[Run]:
-    """Return the runs that match, without those that were enqueued or failed after `shown_at`."""
-    not_failed_later = Q(IsNull(FAILED_AT, True)) | Q(LessThanOrEqual(FAILED_AT, shown_at))
-    return visible.filter(*filters.conditions().values(), not_failed_later, enqueued_at__lte=shown_at)
+def _confirmed_runs(visible: QuerySet[Run], filters: RunFilters, asked_at: datetime) -> QuerySet[Run]:
+    """Return the runs that match, without those that were enqueued or failed after `asked_at`."""
+    not_failed_later = Q(IsNull(FAILED_AT, True)) | Q(LessThanOrEqual(FAILED_AT, asked_at))
+    return visible.filter(*filters.conditions().values(), not_failed_later, enqueued_at__lte=asked_at)
 
 
 def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
-    found = {
+    values = {
         "state": filters.state and [state for state in filters.states if state in action.states],
         "task": filters.task,
         "queue": filters.queue,
@@ -348,7 +353,7 @@ def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
         "until": filters.until and filters.until.isoformat(),
         "run_id": filters.search,
     }
-    return {name: value for name, value in found.items() if value}
+    return {name: value for name, value in values.items() if value}
 
 
 def _query(request: HttpRequest) -> str:

@@ -1,4 +1,4 @@
-"""The filters of a list of runs: read from its address, as a condition, and in words."""
+"""The filters of a list of runs: their URL parameters, their conditions, and their side bar."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ from tenantfair.admin.base.markup import (
 from tenantfair.core.display import printable
 from tenantfair.models import Run
 from tenantfair.runs import STATE_EXPRESSION
+from tenantfair.runs.states import IS_CLAIMED, SLICES
 
 STATE: Final = "state"
 SCOPE: Final = "scope"
@@ -46,6 +47,8 @@ SINCE: Final = "since"
 UNTIL: Final = "until"
 SEARCH: Final = "q"
 PARAMETERS: Final = frozenset({STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, PERIOD, SINCE, UNTIL})
+# The parameter of the link "Older runs".
+OLDER: Final = "id__lt"
 
 DUE: Final = "due"
 UNSUCCESSFUL: Final = "failed_or_poisoned"
@@ -58,22 +61,23 @@ STATE_CHOICES: Final = {
 }
 PERIODS: Final = {"hour": timedelta(hours=1), "day": timedelta(days=1)}
 PERIOD_LABELS: Final = {"hour": gettext_lazy("last hour"), "day": gettext_lazy("last 24 hours")}
+MOST_SUGGESTIONS: Final = 6
 _SHORT_ID: Final = re.compile(rf"\s*(?:…|\.\.\.)?([0-9a-fA-F]{{{SHORT_ID_DIGITS}}})\s*")
 
 LAST_ERROR: Final = KeyTransform("-1", "errors")
 ERROR_CLASS: Final = Cast(KeyTextTransform("exception_class_path", LAST_ERROR), TextField())
-# The time that the filters ask about: when the run ended, else when its running attempt or its wait began.
+# The time filters compare this: when the run ended, else when its running attempt began, else its enqueue.
 RUN_TIME: Final = Coalesce(
     "finished_at",
     "poisoned_at",
-    Case(When(claim_token__isnull=False, then=F("last_attempted_at"))),
+    Case(When(IS_CLAIMED, then=F("last_attempted_at"))),
     "enqueued_at",
 )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunFilters:
-    """What an address asks for. An empty text or None does not filter, except for an empty `scope_key`."""
+    """The filters of a URL. None and "" do not filter, but an empty `scope_key` is the tenantless scope."""
 
     state: str = ""
     scope_key: str | None = None
@@ -109,16 +113,16 @@ class RunFilters:
     @property
     def states(self) -> tuple[str, ...]:
         """The states that match."""
-        return GROUPS.get(self.state, (self.state,)) if self.state else tuple(STATE_LABELS)
+        return GROUPS.get(self.state, (self.state,)) if self.state else tuple(SLICES)
 
     @property
-    def seeks_one(self) -> bool:
+    def is_id_search(self) -> bool:
         """Whether the search is for a whole run id, which an index finds whatever the other filters are."""
         return bool(self.search) and not _SHORT_ID.fullmatch(self.search)
 
     def conditions(self) -> dict[str, Q]:
         """Return the condition of each filter that is set, by its parameter."""
-        found = {
+        conditions = {
             STATE: self.state and Q(In(STATE_EXPRESSION, self.states)),
             SCOPE: self.scope_key is not None and Q(scope_key=self.scope_key),
             TASK: self.task and Q(task_path=self.task),
@@ -129,11 +133,11 @@ class RunFilters:
             UNTIL: self.until and Q(LessThan(RUN_TIME, self.until)),
             SEARCH: self.search and _has_id(self.search),
         }
-        return {name: condition for name, condition in found.items() if isinstance(condition, Q)}
+        return {name: condition for name, condition in conditions.items() if isinstance(condition, Q)}
 
     def in_words(self) -> list[tuple[str, str]]:
         """Return the name and the value of each filter that is set."""
-        found = [
+        words = [
             (_("tenant"), self.scope_key is not None and scope_label(self.scope_key)),
             (_("state"), self.state and STATE_CHOICES[self.state]),
             (_("task"), printable(self.task)),
@@ -144,7 +148,7 @@ class RunFilters:
             (_("until"), self.until and exact_time(self.until)),
             (_("run id"), printable(self.search)),
         ]
-        return [(name, str(value)) for name, value in found if value]
+        return [(name, str(value)) for name, value in words if value]
 
 
 def _has_id(term: str) -> Q:
@@ -174,31 +178,27 @@ def _scope_key(given: str) -> str | None:
 
 def _moment(query: QueryDict, name: str) -> datetime | None:
     given = _text(query, name)
-    return parse_moment(given) if given else None
+    return _parse_moment(given) if given else None
 
 
-def parse_moment(text: str) -> datetime:
+def _parse_moment(text: str) -> datetime:
     """Read an ISO 8601 date or time; without an offset it is in the reader's time zone."""
     try:
-        found = datetime.fromisoformat(text)
-        found = found if timezone.is_aware(found) else timezone.make_aware(found)
+        when = datetime.fromisoformat(text)
+        when = when if timezone.is_aware(when) else timezone.make_aware(when)
         # The conversions overflow at the ends of the calendar.
-        local = timezone.make_naive(found.astimezone(UTC))
+        local = timezone.make_naive(when.astimezone(UTC))
     except (ValueError, OverflowError):
         raise IncorrectLookupParameters from None
-    return found if settings.USE_TZ else local
-
-
-OLDER: Final = "id__lt"
-MOST_SUGGESTIONS: Final = 6
+    return when if settings.USE_TZ else local
 
 
 class _Filter(admin.ListFilter):
-    """A list of links that each set one parameter."""
+    """A side bar filter, whose links each set one parameter. It only builds URLs; `listing` selects runs."""
 
     # Themes expect every filter to have a field path or a parameter name.
     parameter_name: ClassVar[str]
-    # The parameters that a link removes besides.
+    # Other parameters that a link removes.
     replaces: ClassVar[tuple[str, ...]] = ()
 
     def __init__(self, request: HttpRequest, params: dict[str, Any], model: Any, model_admin: Any) -> None:
@@ -268,13 +268,13 @@ class TimeFilter(_Filter):
         """Yield the name, label and local time of each end of the range."""
         for name, label in ((SINCE, gettext_lazy("From")), (UNTIL, gettext_lazy("To"))):
             given = self.query.get(name, "").strip()
-            when = parse_moment(given) if given else None
+            when = _parse_moment(given) if given else None
             local = timezone.make_naive(when) if when and timezone.is_aware(when) else when
             yield name, label, local.isoformat(timespec="seconds") if local else ""
 
 
 class _TextFilter(_Filter):
-    """A value that is typed, or chosen from those of the runs on the page: that needs no further query."""
+    """A filter with a text input. It suggests the values of the runs on the page, which needs no query."""
 
     template = "tenantfair/admin/text_filter.html"
     attribute: ClassVar[str]
@@ -287,8 +287,8 @@ class _TextFilter(_Filter):
 
     def values(self, changelist: Any) -> list[str]:
         """Return the first few values among the runs on the page."""
-        found = dict.fromkeys(getattr(run, self.attribute) for run in changelist.result_list)
-        return sorted([value for value in found if value][:MOST_SUGGESTIONS])
+        distinct = dict.fromkeys(getattr(run, self.attribute) for run in changelist.result_list)
+        return sorted([value for value in distinct if value][:MOST_SUGGESTIONS])
 
     def labels(self, changelist: Any) -> dict[str, Any]:
         return {value: printable(value) for value in self.values(changelist)}

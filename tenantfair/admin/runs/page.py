@@ -1,4 +1,4 @@
-"""The columns of the list of runs and the fields of a run's page."""
+"""The admin for runs, which can be viewed, cancelled and retried, but not edited."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.db.models import Func, QuerySet, TextField
 from django.db.models.functions import Cast, Left, Length
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
-from django.urls import URLPattern, path
+from django.urls import URLPattern
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.text import Truncator
@@ -20,6 +20,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.databases import url_name
 from tenantfair.admin.base.links import quoted_id, to_scope_key
 from tenantfair.admin.base.markup import (
     LONGEST_TEXT,
@@ -29,30 +30,71 @@ from tenantfair.admin.base.markup import (
     error_list,
     exact_time,
     json_block,
+    link,
     moment,
     scope_label,
     short_id,
     state_badge,
+    with_detail,
 )
-from tenantfair.admin.base.mixins import BoundedAdminMixin, batched_view
+from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, batched_path
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.admin.runs.actions import (
     ACTIONS,
     CANCEL,
     RETRY,
-    act,
+    act_on_chosen,
+    act_on_matching,
     action_on_all,
     confirmation_url,
-    derived,
-    view,
+    listed_state,
 )
 from tenantfair.admin.runs.filters import FILTERS, OLDER, PARAMETERS, SCOPE
-from tenantfair.admin.runs.listing import RunChangeList, search
+from tenantfair.admin.runs.listing import RunChangeList, search_by_id
 from tenantfair.core.display import printable
 from tenantfair.models import Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
 
+PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
+# Lists do not load these columns. The claim token authorizes writes to a run, so no page loads it.
+UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "claim_token")
+
+# The sections of a run's page.
+_GENERAL: Final = (
+    "whole_id",
+    "standing",
+    "tenant_link",
+    "task",
+    "last_duration",
+    "queue_name",
+    "priority",
+    "backend",
+)
+_TIMES: Final = (
+    "enqueued_at_shown",
+    "wake_at_shown",
+    "tenant_admitted_at_shown",
+    "claimed_at_shown",
+    "started_at_shown",
+    "last_attempted_at_shown",
+    "finished_at_shown",
+    "updated_at_shown",
+)
+_ATTEMPTS: Final = (
+    "claim_attempts",
+    "failures",
+    "retry_limit",
+    "claim_abandons",
+    "checkpoint_seq",
+    "poisoned_at_shown",
+    "poison_reason",
+    "workers",
+)
+
 EMPTY: Final = "-"
+# The length to which an error's message is cut.
+_LONGEST_IN_LIST: Final = 120
+_LONGEST_ON_PAGE: Final = 500
 
 
 def _excerpt(run: Run, field: str) -> SafeString:
@@ -63,15 +105,160 @@ def _to_the_second(field: str, label: Any = None) -> Callable[[Any, Run], str]:
     """Return a method that shows a time of the run with its seconds, which Django's format leaves out."""
 
     @admin.display(description=label or getattr(Run, field).field.verbose_name)
-    def shown(page: Any, run: Run) -> str:
+    def display(page: Any, run: Run) -> str:
         when = getattr(run, field)
         return EMPTY if when is None else exact_time(when)
 
-    return shown
+    return display
 
 
-class RunColumns:
-    """The display methods of `RunAdminMixin`."""
+class RunAdminMixin(ReadOnlyAdminMixin[Run]):
+    """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
+
+    list_display = ("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts")
+    list_display_links = ("short_id",)
+    list_filter = FILTERS
+    list_parameters = PARAMETERS | {OLDER}
+    ordering = ("-id",)
+    list_per_page = 50
+    search_fields = ("run_id",)
+    search_help_text = gettext_lazy("A run id, or its last eight digits.")
+    actions = ("cancel_runs", "retry_runs")
+    change_list_template = "tenantfair/admin/run_list.html"
+    change_form_template = "tenantfair/admin/run_form.html"
+
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
+
+    # Permissions
+
+    def has_cancel_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.cancel_run"))
+
+    def has_retry_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.retry_run"))
+
+    def has_payload_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.view_payload"))
+
+    # Rows
+
+    def get_queryset(self, request: HttpRequest) -> QuerySet[Run]:
+        return super().get_queryset(request).annotate(derived=STATE_EXPRESSION).defer(*UNLISTED)
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[RunChangeList]:
+        return RunChangeList
+
+    def get_search_results(
+        self, request: HttpRequest, queryset: QuerySet[Run], search_term: str
+    ) -> tuple[QuerySet[Run], bool]:
+        return (search_by_id(queryset, search_term) if search_term else queryset), False
+
+    def is_search(self, request: HttpRequest) -> bool:
+        return super().is_search(request) or bool(request.GET.get(SCOPE))
+
+    def finds(self, request: HttpRequest) -> bool:
+        """Return whether this database has the run that is searched for, or else the tenant of the filter."""
+        if super().is_search(request):
+            return super().finds(request)
+        scope_key = to_scope_key(request.GET[SCOPE])
+        return Access(self.admin_site, request).tenants.filter(pk=scope_key).exists()
+
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Run:
+        run = super().get_object(request, object_id, from_field)
+        # The database cuts the payloads, so that only what the page shows is sent.
+        excerpts: dict[str, Func] = {}
+        for field in self._payload(request):
+            text = Cast(field, TextField())
+            excerpts |= {f"{field}_start": Left(text, LONGEST_TEXT), f"{field}_length": Length(text)}
+        row = Run.objects.using(run._state.db).filter(pk=run.pk)
+        details = row.values("errors", "worker_ids", **excerpts).first()
+        if details is None:
+            raise Http404
+        tenant_url = self.link_to(request, Partition, url_name(Partition, "change"), quoted_id(run.scope_key))
+        vars(run).update(details, tenant_url=tenant_url)
+        return run
+
+    def _payload(self, request: HttpRequest) -> tuple[str, ...]:
+        return PAYLOAD if self.has_payload_permission(request) else ()
+
+    # Pages
+
+    def get_urls(self) -> list[URLPattern]:
+        bulk = [
+            batched_path(
+                self,
+                f"{action.transition.name}-matching/",
+                partial(act_on_matching, self, action),
+                action.bulk_view,
+            )
+            for action in ACTIONS
+        ]
+        return [*bulk, *super().get_urls()]
+
+    def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
+        errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
+        sections = [
+            (None, {"fields": _GENERAL}),
+            (_("Times"), {"fields": _TIMES}),
+            (_("Attempts"), {"fields": (*_ATTEMPTS, errors)}),
+        ]
+        if payload := self._payload(request):
+            # A unique key is made from the arguments, so it needs the same permission.
+            key = ("unique_key",) if obj is not None and obj.unique_key else ()
+            sections.append((_("Payload"), {"fields": (*key, *(f"{field}_shown" for field in payload))}))
+        return sections
+
+    def change_view(
+        self,
+        request: HttpRequest,
+        object_id: str,
+        form_url: str = "",
+        extra_context: dict[str, Any] | None = None,
+    ) -> HttpResponse:
+        context = {"checkbox_name": ACTION_CHECKBOX_NAME, "changelist_url": self.list_url(request)}
+        return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
+
+    def render_change_form(
+        self,
+        request: HttpRequest,
+        context: dict[str, Any],
+        add: bool = False,
+        change: bool = False,
+        form_url: str = "",
+        obj: Run | None = None,
+    ) -> HttpResponse:
+        context["tools"] = [
+            (action.name, action.tool)
+            for action in ACTIONS
+            if action.is_allowed(self, request) and obj is not None and listed_state(obj) in action.states
+        ]
+        if obj is not None:
+            context["scope_url"] = vars(obj).get("tenant_url")
+            context["last_error"] = _last_error(obj, with_message=self.has_payload_permission(request))
+        return super().render_change_form(request, context, add, change, form_url, obj)
+
+    # Actions
+
+    def response_action(
+        self, request: HttpRequest, queryset: QuerySet[Run], *where: Any, **location: Any
+    ) -> HttpResponse | None:
+        """Send Django's "select all" to the action on all runs that match, which has no limit."""
+        if action := action_on_all(self, request):
+            return HttpResponseRedirect(confirmation_url(self, request, action))
+        return super().response_action(request, queryset, *where, **location)
+
+    @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen runs"))
+    def cancel_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
+        """Ask for confirmation, then cancel the chosen runs that have not finished."""
+        return act_on_chosen(self, request, queryset, CANCEL)
+
+    @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen runs"))
+    def retry_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
+        """Ask for confirmation, then retry the chosen runs that are poisoned or have failed."""
+        return act_on_chosen(self, request, queryset, RETRY)
+
+    # Columns and fields
 
     enqueued_at_shown = _to_the_second("enqueued_at")
     wake_at_shown = _to_the_second("wake_at")
@@ -101,15 +288,15 @@ class RunColumns:
 
     @admin.display(description=gettext_lazy("state"))
     def standing(self, obj: Run) -> SafeString:
-        badge = state_badge(derived(obj))
+        state = state_badge(listed_state(obj))
         if obj.claimed_by is None:
-            return badge
+            return state
         where = format_html(
             _("on {worker}, started {when}"),
             worker=printable(obj.claimed_by),
             when=moment(obj.last_attempted_at),
         )
-        return format_html('{} <span class="tenantfair-detail">{}</span>', badge, where)
+        return with_detail(state, where)
 
     @admin.display(description=gettext_lazy("state"))
     def state_since(self, obj: Run) -> SafeString:
@@ -119,17 +306,13 @@ class RunColumns:
             when = moment(ended)
         else:
             return self.standing(obj)
-        return format_html('{} <span class="tenantfair-detail">{}</span>', self.standing(obj), when)
+        return with_detail(self.standing(obj), when)
 
     @admin.display(description=gettext_lazy("task"))
     def short_task(self, obj: Run) -> SafeString:
         module, _dot, name = obj.task_path.rpartition(".")
-        return format_html(
-            '<span title="{}">{} <span class="tenantfair-detail">{}</span></span>',
-            printable(obj.task_path),
-            code(name),
-            printable(module),
-        )
+        label = with_detail(code(name), printable(module))
+        return format_html('<span title="{}">{}</span>', printable(obj.task_path), label)
 
     @admin.display(description=gettext_lazy("last error"))
     def last_error(self, obj: Run) -> str:
@@ -143,8 +326,7 @@ class RunColumns:
 
     @admin.display(description=gettext_lazy("tenant"))
     def tenant_link(self, obj: Run) -> SafeString:
-        url = vars(obj).get("tenant_url")
-        return format_html('<a href="{}">{}</a>', url, self.scope(obj)) if url else self.scope(obj)
+        return link(self.scope(obj), vars(obj).get("tenant_url", ""))
 
     @admin.display(description=gettext_lazy("task"))
     def task(self, obj: Run) -> SafeString:
@@ -195,242 +377,36 @@ class RunColumns:
         return _excerpt(obj, "pending_signals")
 
 
-PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
-# Loaded for one run at a time. The token is a holder's key and is never read here.
-UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "claim_token")
-
-
-class RunAdminMixin(RunColumns, BoundedAdminMixin[Run]):
-    """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
-
-    list_display = ("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts")
-    list_display_links = ("short_id",)
-    list_filter = FILTERS
-    list_parameters = PARAMETERS | {OLDER}
-    ordering = ("-id",)
-    list_per_page = 50
-    search_fields = ("run_id",)
-    search_help_text = gettext_lazy("A run id, or its last eight digits.")
-    actions = ("cancel_runs", "retry_runs")
-    change_list_template = "tenantfair/admin/run_list.html"
-    change_form_template = "tenantfair/admin/run_form.html"
-
-    class Media:
-        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
-
-    # Permissions
-
-    def has_add_permission(self, request: HttpRequest) -> bool:
-        return False
-
-    def has_change_permission(self, request: HttpRequest, obj: Run | None = None) -> bool:
-        return False
-
-    def has_cancel_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.cancel_run"))
-
-    def has_retry_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.retry_run"))
-
-    def has_payload_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.view_payload"))
-
-    # Rows
-
-    def get_queryset(self, request: HttpRequest) -> QuerySet[Run]:
-        return super().get_queryset(request).annotate(derived=STATE_EXPRESSION).defer(*UNLISTED)
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[RunChangeList]:
-        return RunChangeList
-
-    def get_search_results(
-        self, request: HttpRequest, queryset: QuerySet[Run], search_term: str
-    ) -> tuple[QuerySet[Run], bool]:
-        return (search(queryset, search_term) if search_term else queryset), False
-
-    def is_search(self, request: HttpRequest) -> bool:
-        return super().is_search(request) or bool(request.GET.get(SCOPE))
-
-    def finds(self, request: HttpRequest) -> bool:
-        """Return whether this database has the run that is searched for, or else the tenant of the filter."""
-        if super().is_search(request):
-            return super().finds(request)
-        scope_key = to_scope_key(request.GET[SCOPE])
-        return Access(self.admin_site, request).tenants.filter(pk=scope_key).exists()
-
-    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Run:
-        found = super().get_object(request, object_id, from_field)
-        # The database cuts the payloads, so that only what the page shows is sent.
-        excerpts: dict[str, Func] = {}
-        for field in self._payload(request):
-            text = Cast(field, TextField())
-            excerpts |= {f"{field}_start": Left(text, LONGEST_TEXT), f"{field}_length": Length(text)}
-        row = Run.objects.using(found._state.db).filter(pk=found.pk)
-        details = row.values("errors", "worker_ids", **excerpts).first()
-        if details is None:
-            raise Http404
-        tenant_url = self.link_to(
-            request, Partition, "tenantfair_partition_change", quoted_id(found.scope_key)
-        )
-        vars(found).update(details, tenant_url=tenant_url)
-        return found
-
-    def _payload(self, request: HttpRequest) -> tuple[str, ...]:
-        return PAYLOAD if self.has_payload_permission(request) else ()
-
-    # Pages
-
-    def get_urls(self) -> list[URLPattern]:
-        bulk = [
-            path(
-                f"{action.transition.name}-matching/",
-                batched_view(self, partial(view, self, action)),
-                name=f"{self.opts.app_label}_{self.opts.model_name}_{action.bulk_view}",
-            )
-            for action in ACTIONS
-        ]
-        return [*bulk, *super().get_urls()]
-
-    def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
-        errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
-        sections = [
-            (
-                None,
-                {
-                    "fields": (
-                        "whole_id",
-                        "standing",
-                        "tenant_link",
-                        "task",
-                        "last_duration",
-                        "queue_name",
-                        "priority",
-                        "backend",
-                    )
-                },
-            ),
-            (
-                _("Times"),
-                {
-                    "fields": (
-                        "enqueued_at_shown",
-                        "wake_at_shown",
-                        "tenant_admitted_at_shown",
-                        "claimed_at_shown",
-                        "started_at_shown",
-                        "last_attempted_at_shown",
-                        "finished_at_shown",
-                        "updated_at_shown",
-                    )
-                },
-            ),
-            (
-                _("Attempts"),
-                {
-                    "fields": (
-                        "claim_attempts",
-                        "failures",
-                        "retry_limit",
-                        "claim_abandons",
-                        "checkpoint_seq",
-                        "poisoned_at_shown",
-                        "poison_reason",
-                        "workers",
-                        errors,
-                    )
-                },
-            ),
-        ]
-        if payload := self._payload(request):
-            # A unique key is made from the arguments, so it needs the same permission.
-            key = ("unique_key",) if obj is not None and obj.unique_key else ()
-            sections.append((_("Payload"), {"fields": (*key, *(f"{field}_shown" for field in payload))}))
-        return sections
-
-    def change_view(
-        self,
-        request: HttpRequest,
-        object_id: str,
-        form_url: str = "",
-        extra_context: dict[str, Any] | None = None,
-    ) -> HttpResponse:
-        context = {"checkbox_name": ACTION_CHECKBOX_NAME, "changelist_url": self.list_url(request)}
-        return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
-
-    def render_change_form(
-        self,
-        request: HttpRequest,
-        context: dict[str, Any],
-        add: bool = False,
-        change: bool = False,
-        form_url: str = "",
-        obj: Run | None = None,
-    ) -> HttpResponse:
-        context["tools"] = [
-            (action.name, action.tool)
-            for action in ACTIONS
-            if action.is_allowed(self, request) and obj is not None and derived(obj) in action.states
-        ]
-        if obj is not None:
-            context["scope_url"] = vars(obj).get("tenant_url")
-            context["last_error"] = in_full(obj, with_message=self.has_payload_permission(request))
-        return super().render_change_form(request, context, add, change, form_url, obj)
-
-    # Actions
-
-    def response_action(
-        self, request: HttpRequest, queryset: QuerySet[Run], *where: Any, **location: Any
-    ) -> HttpResponse | None:
-        """Send Django's "select all" to the action on all runs that match, which has no limit."""
-        if action := action_on_all(self, request):
-            return HttpResponseRedirect(confirmation_url(self, request, action))
-        return super().response_action(request, queryset, *where, **location)
-
-    @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen runs"))
-    def cancel_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
-        """Ask, then cancel the chosen runs that have not finished."""
-        return act(self, request, queryset, CANCEL)
-
-    @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen runs"))
-    def retry_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
-        """Ask, then queue the chosen runs again that are poisoned or have failed."""
-        return act(self, request, queryset, RETRY)
-
-
 class RunAdmin(RunAdminMixin, ThemedModelAdmin):
     """The runs on the default admin site."""
-
-
-_LONGEST_IN_LIST: Final = 120
-_LONGEST_ON_PAGE: Final = 500
 
 
 def message_of(class_path: str, traceback: str) -> str:
     """Return the first line of the exception's message, or else the last line of the traceback."""
     lines = [line for line in traceback.split("\n") if line.strip()]
-    # Python leaves out these two modules, and draws a margin around a group of exceptions.
+    # A traceback omits these two module names, and indents the members of an exception group with `|`.
     name = class_path.removeprefix("builtins.").removeprefix("__main__.")
     for line in reversed(lines):
-        start, _, message = line.lstrip(" |").partition(": ")
+        start, _colon, message = line.lstrip(" |").partition(": ")
         if start == name:
             return message
     return lines[-1].strip() if lines else ""
 
 
-def in_full(run: Run, *, with_message: bool) -> dict[str, str]:
+def _last_error(run: Run, *, with_message: bool) -> dict[str, str]:
     """Return the class of a run's last error and, on demand, its message and traceback; empty without one."""
     if not run.errors:
         return {}
     class_path, traceback = (run.errors[-1].get(key, "") for key in ("exception_class_path", "traceback"))
-    shown = {"class_path": printable(class_path)}
+    error = {"class_path": printable(class_path)}
     if with_message:
         message = Truncator(message_of(class_path, traceback)).chars(_LONGEST_ON_PAGE)
-        shown |= {"message": printable(message), "traceback": block(traceback)}
-    return shown
+        error |= {"message": printable(message), "traceback": block(traceback)}
+    return error
 
 
 def _error_summary(run: Run) -> SafeString | None:
-    """Return the last error of a run from `with_last_error()` as a cell of a list; None if it has none."""
+    """Return a list's cell for the last error, from the annotations of `RunChangeList`; None without one."""
     class_path = vars(run).get("error_class")
     if not class_path:
         return format_html("{}", printable(run.poison_reason)) if run.poison_reason else None

@@ -1,9 +1,8 @@
-"""The actions that pause and resume the chosen tenants."""
+"""The actions on tenants: pausing and resuming, resetting overrides, and removal."""
 
 from __future__ import annotations
 
 from collections import Counter
-from functools import partial
 from typing import Final
 
 from django.contrib import messages
@@ -13,17 +12,16 @@ from django.core.exceptions import PermissionDenied, ValidationError
 from django.db.models import QuerySet
 from django.db.models.functions import Coalesce
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
-from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
-from django.utils.translation import ngettext
+from django.utils.translation import ngettext, ngettext_lazy
 
 from tenantfair import policy
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.forms import require_options_hold
+from tenantfair.admin.base.forms import require_option_support
 from tenantfair.admin.base.links import quoted_id, to_object_id
 from tenantfair.admin.base.markup import scope_label
-from tenantfair.admin.base.mixins import BoundedAdminMixin, batched_view, question_page
+from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed
 from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
 from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.exceptions import InvalidOption, NotInitialized, StaleVersion, TenantMoved
@@ -31,23 +29,59 @@ from tenantfair.models import Partition
 from tenantfair.runs.removal import RemovalResult, removal_step, remove_tenant
 from tenantfair.tenants import TENANTLESS
 
+_VERSION_FIELD: Final = "expected_version"
+_REMOVE_PERMISSION: Final = "tenantfair.remove_tenant"
+# How many runs one request of a removal cancels, and how many it deletes, at most.
+RUNS_PER_REQUEST: Final = 25_000
+
+_RESET_MESSAGES: Final = {
+    "reset": (messages.SUCCESS, ngettext_lazy("%d override was reset.", "%d overrides were reset.")),
+    "inherits": (messages.INFO, ngettext_lazy("%d tenant has no override.", "%d tenants have no override.")),
+    "stale": (
+        messages.WARNING,
+        ngettext_lazy(
+            "%d override was changed meanwhile and left alone.",
+            "%d overrides were changed meanwhile and left alone.",
+        ),
+    ),
+    "moved": (
+        messages.WARNING,
+        ngettext_lazy(
+            "%d tenant has moved to another database and was left alone.",
+            "%d tenants have moved to another database and were left alone.",
+        ),
+    ),
+    "not_initialized": (
+        messages.ERROR,
+        ngettext_lazy(
+            "%d override was left alone: the policy is not initialised.",
+            "%d overrides were left alone: the policy is not initialised.",
+        ),
+    ),
+}
+
+TenantAdmin = BoundedAdminMixin[Partition]
+
+
+# Pausing and resuming
+
 
 def set_paused(
-    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
+    page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
 ) -> HttpResponse | None:
     """Pause or resume the chosen tenants. The button on a tenant's page leads back to that page."""
-    _write(page, request, queryset, paused=paused)
+    _write_pauses(page, request, queryset, paused=paused)
     if "_continue" in request.POST and (tenant := queryset.first()):
         return HttpResponseRedirect(page.url("change", quoted_id(tenant.scope_key)))
     return None
 
 
-def _write(
-    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
+def _write_pauses(
+    page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
 ) -> None:
-    """Change each tenant that is not in that state yet, and say how many that were."""
+    """Change each tenant that is not in that state yet, and report how many were changed."""
     try:
-        require_options_hold(current_alias())
+        require_option_support(current_alias())
     except ValidationError as error:
         page.message_user(request, error.messages[0], messages.ERROR)
         return
@@ -55,27 +89,35 @@ def _write(
         page.message_user(
             request, _("Tenants that have moved to another database were left alone."), messages.WARNING
         )
-    # While a move holds a tenant, the operator's pause is in own_pause.
+    # While a move holds a tenant, `paused` is always set and the operator's pause is in `own_pause`.
     here = queryset.filter(moved_to__isnull=True).alias(is_paused=Coalesce("own_pause", "paused"))
     partitions = list(here.exclude(is_paused=paused).order_by("scope_key"))
     write = policy.pause if paused else policy.resume
     for partition in partitions:
         written = write(to_tenant(partition.scope_key), using=current_alias())
         page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
-    number = len(partitions)
+    changed = len(partitions)
     if paused:
-        text = ngettext("%d tenant was paused.", "%d tenants were paused.", number)
+        text = ngettext("%d tenant was paused.", "%d tenants were paused.", changed)
     else:
-        text = ngettext("%d tenant was resumed.", "%d tenants were resumed.", number)
-    page.message_user(request, text % number, messages.SUCCESS if number else messages.INFO)
+        text = ngettext("%d tenant was resumed.", "%d tenants were resumed.", changed)
+    page.message_user(request, text % changed, messages.SUCCESS if changed else messages.INFO)
 
 
-VERSION_NAME = "expected_version"
+# Resetting overrides
 
 
-def confirm_reset(
-    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition]
-) -> HttpResponse:
+def reset_after_confirmation(
+    page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition]
+) -> HttpResponse | None:
+    """Ask for confirmation, then reset the chosen overrides that have not changed since."""
+    if not is_confirmed(request):
+        return _confirm_reset(page, request, queryset)
+    _report_resets(page, request, _reset(page, request, queryset))
+    return None
+
+
+def _confirm_reset(page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse:
     """Return the confirmation page, which carries each scope's current version."""
     partitions = list(queryset)
     attach_inspections(partitions)
@@ -99,7 +141,7 @@ def confirm_reset(
         rows=[
             {
                 "object_id": to_object_id(partition.scope_key),
-                "hidden": [(VERSION_NAME, partition.partition_version)],
+                "hidden": [(_VERSION_FIELD, partition.partition_version)],
                 "cells": [
                     scope_label(partition.scope_key),
                     override_text(partition.max_active),
@@ -112,40 +154,35 @@ def confirm_reset(
     )
 
 
-def reset_scopes(
-    page: BoundedAdminMixin[Partition], request: HttpRequest, queryset: QuerySet[Partition]
-) -> None:
-    """Reset the chosen scopes one by one; a failed one leaves the others alone and is counted."""
-    shown = _shown_versions(request)
-    counted: Counter[str] = Counter()
+def _reset(page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition]) -> Counter[str]:
+    """Reset each override separately, so that one failure does not affect the others. Count the outcomes."""
+    versions = _confirmed_versions(request)
+    outcomes: Counter[str] = Counter()
     for partition in queryset:
-        expected = shown.get(partition.scope_key)
-        if partition.max_active is None:
-            counted["inherits"] += 1
+        before, expected = partition.max_active, versions.get(partition.scope_key)
+        if before is None or expected is None:
+            outcomes["inherits" if before is None else "stale"] += 1
             continue
-        before = partition.max_active
         try:
-            if expected is None:
-                raise StaleVersion(0, partition.partition_version)
             written = policy.reset_override(
                 to_tenant(partition.scope_key), expected_version=expected, using=current_alias()
             )
         except StaleVersion:
-            counted["stale"] += 1
+            outcomes["stale"] += 1
         except TenantMoved:
-            counted["moved"] += 1
+            outcomes["moved"] += 1
         except NotInitialized:
-            counted["not_initialized"] += 1
+            outcomes["not_initialized"] += 1
         else:
-            counted["reset"] += 1
+            outcomes["reset"] += 1
             partition.max_active, partition.partition_version = written.cap, written.version
             page.log_change(request, partition, change_text(before, partition))
-    _report(page, request, counted)
+    return outcomes
 
 
-def _shown_versions(request: HttpRequest) -> dict[str, int]:
+def _confirmed_versions(request: HttpRequest) -> dict[str, int]:
     """Return each scope's version from the confirmation page; both fields have the same order."""
-    versions = request.POST.getlist(VERSION_NAME)
+    versions = request.POST.getlist(_VERSION_FIELD)
     scope_keys = request.POST.getlist(ACTION_CHECKBOX_NAME)
     return {
         scope_key: int(version)
@@ -154,64 +191,23 @@ def _shown_versions(request: HttpRequest) -> dict[str, int]:
     }
 
 
-def _report(page: BoundedAdminMixin[Partition], request: HttpRequest, counted: Counter[str]) -> None:
-    texts = {
-        "reset": (
-            messages.SUCCESS,
-            ngettext("%d override was reset.", "%d overrides were reset.", counted["reset"]),
-        ),
-        "inherits": (
-            messages.INFO,
-            ngettext("%d tenant has no override.", "%d tenants have no override.", counted["inherits"]),
-        ),
-        "stale": (
-            messages.WARNING,
-            ngettext(
-                "%d override was changed meanwhile and left alone.",
-                "%d overrides were changed meanwhile and left alone.",
-                counted["stale"],
-            ),
-        ),
-        "moved": (
-            messages.WARNING,
-            ngettext(
-                "%d tenant has moved to another database and was left alone.",
-                "%d tenants have moved to another database and were left alone.",
-                counted["moved"],
-            ),
-        ),
-        "not_initialized": (
-            messages.ERROR,
-            ngettext(
-                "%d override was left alone: the policy is not initialised.",
-                "%d overrides were left alone: the policy is not initialised.",
-                counted["not_initialized"],
-            ),
-        ),
-    }
-    for outcome, (level, text) in texts.items():
-        if counted[outcome]:
-            page.message_user(request, text % counted[outcome], level)
+def _report_resets(page: TenantAdmin, request: HttpRequest, outcomes: Counter[str]) -> None:
+    for outcome, (level, text) in _RESET_MESSAGES.items():
+        if outcomes[outcome]:
+            page.message_user(request, text % outcomes[outcome], level)
 
 
-PERMISSION: Final = "tenantfair.remove_tenant"
-# How many runs one request cancels, and how many it deletes, at most.
-RUNS_PER_REQUEST: Final = 25_000
+# Removal
 
 
-def removal_pattern(page: BoundedAdminMixin[Partition]) -> URLPattern:
-    """Return the URL pattern of the page."""
-    view = batched_view(page, partial(_view, page))
-    return path("<path:object_id>/remove/", view, name=f"{page.opts.app_label}_{page.opts.model_name}_remove")
+def removal_url(page: TenantAdmin, request: HttpRequest, scope_key: str) -> str:
+    """Return the URL of the page that removes a tenant; empty if the user may not remove tenants."""
+    return page.url("remove", quoted_id(scope_key)) if request.user.has_perm(_REMOVE_PERMISSION) else ""
 
 
-def removal_url(page: BoundedAdminMixin[Partition], request: HttpRequest, scope_key: str) -> str:
-    """Return the address of the page for a tenant; empty if the user may not remove tenants."""
-    return page.url("remove", quoted_id(scope_key)) if request.user.has_perm(PERMISSION) else ""
-
-
-def _view(page: BoundedAdminMixin[Partition], request: HttpRequest, object_id: str) -> HttpResponse:
-    if not request.user.has_perm(PERMISSION):
+def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> HttpResponse:
+    """Ask on GET. On POST do one bounded step of the removal, without waiting for running runs."""
+    if not request.user.has_perm(_REMOVE_PERMISSION):
         raise PermissionDenied
     scope_key = page.get_object(request, unquote(object_id)).scope_key
     if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
@@ -226,30 +222,29 @@ def _view(page: BoundedAdminMixin[Partition], request: HttpRequest, object_id: s
                 page.message_user(request, _("The tenant %s was removed.") % name, messages.SUCCESS)
                 return HttpResponseRedirect(page.url("changelist"))
             page.message_user(request, _why_not_yet(step), messages.WARNING)
-        left = remove_tenant(tenant, dry_run=True, using=using)
+        remaining = remove_tenant(tenant, dry_run=True, using=using)
     except InvalidOption:
         text = _("%s has members. Remove them or give them another parent first.") % name
         page.message_user(request, text, messages.ERROR)
         return HttpResponseRedirect(tenant_url)
-    return question_page(
-        page,
-        request,
-        title=_("Remove tenant"),
-        question=_("%s will be removed, with its runs, limits and periodic tasks.") % name,
-        facts=[
-            (_("runs to cancel"), left.cancelled),
-            (_("running runs to wait for"), left.running),
-            (_("runs to delete"), left.deleted),
-            (_("periodic tasks to delete"), left.periodic_tasks),
+    context = {
+        "title": _("Remove tenant"),
+        "question": _("%s will be removed, with its runs, limits and periodic tasks.") % name,
+        "facts": [
+            (_("runs to cancel"), remaining.cancelled),
+            (_("running runs to wait for"), remaining.running),
+            (_("runs to delete"), remaining.deleted),
+            (_("periodic tasks to delete"), remaining.periodic_tasks),
         ],
-        notes=[
+        "notes": [
             _("This cannot be undone. The history is kept, and a new run creates the tenant again."),
             _("The tenant is paused first. It stays paused if you stop before it is removed."),
         ],
-        button=_("Continue") if has_begun else _("Remove tenant"),
-        has_begun=has_begun,
-        back_url=tenant_url,
-    )
+        "button": _("Continue") if has_begun else _("Remove tenant"),
+        "has_begun": has_begun,
+        "back_url": tenant_url,
+    }
+    return page.render_page(request, "question.html", context)
 
 
 def _why_not_yet(step: RemovalResult) -> str:

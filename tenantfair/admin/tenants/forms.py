@@ -1,9 +1,9 @@
-"""The form fields for a tenant's weight, rate, burst, parent and pause, and what saves them."""
+"""The forms that set a tenant's cap override and scheduling options, by compare-and-set."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from django import forms
 from django.core.exceptions import PermissionDenied, ValidationError
@@ -20,76 +20,91 @@ from tenantfair.admin.base.forms import (
     WholeNumberField,
     cap_field,
     conflict,
-    require_options_hold,
+    require_option_support,
     switch_field,
     values_text,
     version_field,
 )
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.models import Partition
-from tenantfair.policy.options import MAX_WEIGHT, options_of
-from tenantfair.quantities import MAX_BURST
+from tenantfair.policy.options import SCHEDULING, Option, options_of
 from tenantfair.tenants import TENANTLESS_SCOPE
+
+if TYPE_CHECKING:
+    _PartitionForm = forms.ModelForm[Partition]
+else:
+    _PartitionForm = forms.ModelForm
 
 
 def to_tenant(scope_key: str) -> str | None:
-    """Return the tenant id that the policy facade takes for a scope."""
+    """Return the tenant id that `tenantfair.policy` takes for a scope."""
     return None if scope_key == TENANTLESS_SCOPE else scope_key
 
 
-OPTIONS: Final = ("weight", "rate", "burst", "parent", "paused")
+def override_text(cap: int | None) -> str:
+    """Return an override in words."""
+    return _("the default") if cap is None else str(cap)
 
 
-class OptionFields(forms.Form):
-    """The options of the partition `instance`. An option that a request leaves out stays as it is.
+def change_text(before: int | None, partition: Partition) -> str:
+    """Return a change of an override for the log."""
+    now = partition.max_active or "default"
+    return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
 
-    A tenant can join or leave only the group of a parent that is `visible`.
+
+def _option_field(option: Option) -> forms.Field:
+    texts: dict[str, Any] = {"label": option.label, "help_text": option.help_text}
+    match option.kind:
+        case "integer":
+            return WholeNumberField(required=False, min_value=1, max_value=option.maximum, **texts)
+        case "rate":
+            return RateField(required=False, **texts)
+        case "tenant":
+            return TenantField(required=False, **texts)
+        case "switch":
+            return switch_field(**texts)
+
+
+# The admin accepts a name in a fieldset only if the form declares that field, so `__init__` cannot add these.
+_OptionFields: Any = type(
+    "OptionFields", (forms.Form,), {option.name: _option_field(option) for option in SCHEDULING}
+)
+
+
+class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the first base is built above
+    """One tenant's cap override and scheduling options. An empty override inherits the default cap.
+
+    An option that the request omits is left unchanged. A tenant can join or leave only the group of a parent
+    that is `visible`.
     """
 
     visible: ClassVar[QuerySet[Partition]]
-    instance: Partition
 
-    weight = WholeNumberField(
-        label=gettext_lazy("Weight"),
-        help_text=gettext_lazy("Starts per turn. A member of a group uses its parent's weight."),
-        required=False,
-        min_value=1,
-        max_value=MAX_WEIGHT,
-    )
-    rate = RateField(
-        label=gettext_lazy("Rate"),
-        help_text=gettext_lazy("Such as 100/m; also /s, /h and /d. Leave it empty to inherit the default."),
+    max_active = cap_field(
+        gettext_lazy("Cap override"),
+        gettext_lazy("Leave it empty to inherit the default cap."),
         required=False,
     )
-    burst = WholeNumberField(
-        label=gettext_lazy("Burst"),
-        help_text=gettext_lazy("How many runs the rate lets start at once after a quiet time."),
-        required=False,
-        min_value=1,
-        max_value=MAX_BURST,
-    )
-    parent = TenantField(
-        label=gettext_lazy("Parent"),
-        help_text=gettext_lazy("Tenants with one parent share its turn, and its cap, rate and pause."),
-        required=False,
-    )
-    paused = switch_field(gettext_lazy("Paused"))
+    expected_version = version_field()
 
-    def load_options(self) -> None:
-        """Show the stored options, and keep those that the request does not carry."""
+    class Meta:
+        model = Partition
+        fields = ("max_active",)
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.initial["expected_version"] = self.instance.partition_version
         stored = options_of(self.instance)
-        self.initial.update({name: getattr(stored, name) for name in OPTIONS})
-        for name in OPTIONS:
-            # A browser leaves out an empty checkbox, but then it sends the weight.
-            is_sent = name in self.data or (name == "paused" and "weight" in self.data)
-            self.fields[name].disabled = self.is_bound and not is_sent
+        for option in SCHEDULING:
+            self.initial[option.name] = getattr(stored, option.name)
+            # A browser omits an unticked checkbox, but it always sends the weight.
+            is_sent = option.name in self.data or (option.kind == "switch" and "weight" in self.data)
+            self.fields[option.name].disabled = self.is_bound and not is_sent
 
     @property
     def changed_options(self) -> list[str]:
-        return [name for name in OPTIONS if name in self.changed_data]
-
-    def clean_weight(self) -> int:
-        return self.cleaned_data["weight"] or 1
+        """The names of the scheduling options that the user has changed."""
+        return [option.name for option in SCHEDULING if option.name in self.changed_data]
 
     def clean_parent(self) -> str | None:
         parent: str | None = self.cleaned_data["parent"] or None
@@ -118,6 +133,31 @@ class OptionFields(forms.Form):
             raise ValidationError(_("That tenant has a parent, so it cannot be one."), code="parent")
         return parent
 
+    def clean(self) -> dict[str, Any]:
+        cleaned: dict[str, Any] = super().clean() or self.cleaned_data
+        for option in SCHEDULING:
+            if option.name in cleaned and cleaned[option.name] is None:
+                cleaned[option.name] = option.default
+        _require_initialized()
+        _require_not_moved(self.instance)
+        if self.changed_options:
+            require_option_support(current_alias())
+        if cleaned.get("expected_version") != self.instance.partition_version and not self.errors:
+            raise conflict(
+                stored=self._describe(self.initial),
+                wanted=self._describe(cleaned),
+                version=self.instance.partition_version,
+            )
+        return cleaned
+
+    def _describe(self, values: Mapping[str, Any]) -> str:
+        cap = override_text(values["max_active"])
+        if not self.changed_options:
+            return cap
+        return ", ".join(
+            [f"{self.fields['max_active'].label}: {cap}", *values_text(self, self.changed_options, values)]
+        )
+
     def save_options(self, version: int) -> int:
         """Write the changed options if `version` is the stored one, and return the new version."""
         tenant = to_tenant(self.instance.scope_key)
@@ -135,79 +175,11 @@ class OptionFields(forms.Form):
         return version
 
 
-if TYPE_CHECKING:
-    _PartitionForm = forms.ModelForm[Partition]
-else:
-    _PartitionForm = forms.ModelForm
-
-
-def require_initialized() -> None:
-    """Raise `ValidationError` where the domain accepts no override yet."""
-    if policy.get_default(using=current_alias()).cap is None:
-        raise ValidationError(
-            _("The policy is not initialised: start a worker once, or set the default cap."),
-            code="not_initialized",
-        )
-
-
-def override_text(cap: int | None) -> str:
-    """Return an override in words."""
-    return _("the default") if cap is None else str(cap)
-
-
-def change_text(before: int | None, partition: Partition) -> str:
-    """Return a change of an override for the log."""
-    now = partition.max_active or "default"
-    return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
-
-
-class OverrideForm(OptionFields, _PartitionForm):
-    """One scope's override and options; an empty override inherits the default."""
-
-    max_active = cap_field(
-        gettext_lazy("Cap override"),
-        gettext_lazy("Leave it empty to inherit the default cap."),
-        required=False,
-    )
-    expected_version = version_field()
-
-    class Meta:
-        model = Partition
-        fields = ("max_active",)
-
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self.initial["expected_version"] = self.instance.partition_version
-        self.load_options()
-
-    def clean(self) -> dict[str, Any]:
-        cleaned: dict[str, Any] = super().clean() or self.cleaned_data
-        require_initialized()
-        _require_here(self.instance)
-        if self.changed_options:
-            require_options_hold(current_alias())
-        if cleaned.get("expected_version") != self.instance.partition_version and not self.errors:
-            raise conflict(
-                stored=self._values(self.initial),
-                wanted=self._values(cleaned),
-                version=self.instance.partition_version,
-            )
-        return cleaned
-
-    def _values(self, of: Mapping[str, Any]) -> str:
-        cap = override_text(of["max_active"])
-        if not self.changed_options:
-            return cap
-        return ", ".join(
-            [f"{self.fields['max_active'].label}: {cap}", *values_text(self, self.changed_options, of)]
-        )
-
-
 class NewOverrideForm(_PartitionForm):
-    """An override for a scope that has none, known or not.
+    """A new override, for a tenant that has none or does not exist yet.
 
-    A scope that is known but not `visible` is refused with `PermissionDenied`: a form error would show its
-    override.
+    A tenant that exists but is not `visible` is refused with `PermissionDenied`, because a form error would
+    reveal its override.
     """
 
     visible: ClassVar[QuerySet[Partition]]
@@ -237,11 +209,11 @@ class NewOverrideForm(_PartitionForm):
             raise ValidationError(_("Either name a tenant or tick “No tenant”."), code="scope")
         scope_key = cleaned["tenant"] or TENANTLESS_SCOPE
         require_current_database(scope_key)
-        require_initialized()
+        _require_initialized()
         stored = Partition.objects.using(current_alias()).filter(scope_key=scope_key).first()
         if stored is not None and not self.visible.filter(pk=scope_key).exists():
             raise PermissionDenied
-        _require_here(stored)
+        _require_not_moved(stored)
         if stored is not None and stored.max_active is not None:
             text = _("%(tenant)s already has an override of %(cap)d. Nothing was saved.")
             raise ValidationError(
@@ -258,7 +230,16 @@ class NewOverrideForm(_PartitionForm):
         return cleaned
 
 
-def _require_here(partition: Partition | None) -> None:
+def _require_initialized() -> None:
+    """Raise `ValidationError` if the domain has no default cap yet, and so accepts no override."""
+    if policy.get_default(using=current_alias()).cap is None:
+        raise ValidationError(
+            _("The policy is not initialised: start a worker once, or set the default cap."),
+            code="not_initialized",
+        )
+
+
+def _require_not_moved(partition: Partition | None) -> None:
     if partition is not None and partition.moved_to is not None:
         text = _("This tenant has moved to another database. Change its limits there.")
         raise ValidationError(text, code="moved")

@@ -8,7 +8,6 @@ from typing import Any, Final, Literal
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ORDER_VAR
-from django.db import connections
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.formats import localize
@@ -16,8 +15,10 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
 from tenantfair.admin.base.access import Access, unless_denied
+from tenantfair.admin.base.counts import bounded_count
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.base.links import Links, quoted_id
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count, TenantLoad
@@ -25,7 +26,6 @@ from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.loads import Measure
 from tenantfair.policy import Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
-from tenantfair.sql import load
 
 # The sortable columns. Django sees them as ordered by the key; `PartitionChangeList` replaces that order.
 MEASURES: Final[dict[str, Measure]] = {"running": "running", "backlog": "backlog", "oldest_wait": "wait"}
@@ -33,10 +33,10 @@ MEASURES: Final[dict[str, Measure]] = {"running": "running", "backlog": "backlog
 
 def attach_inspections(partitions: Iterable[Partition]) -> None:
     """Give every partition its caps and counts, all from one statement."""
-    keys = (one.scope_key for one in partitions)
-    found = policy.inspect_many(keys, count_limit=COUNT_LIMIT, using=current_alias())
+    keys = (partition.scope_key for partition in partitions)
+    inspections = policy.inspect_many(keys, count_limit=COUNT_LIMIT, using=current_alias())
     for partition in partitions:
-        vars(partition)["inspection"] = found[partition.scope_key]
+        vars(partition)["inspection"] = inspections[partition.scope_key]
 
 
 def inspection_of(partition: Partition) -> Inspection:
@@ -45,43 +45,42 @@ def inspection_of(partition: Partition) -> Inspection:
     return inspection
 
 
-def attach_figures(partitions: Iterable[Partition], access: Access) -> None:
+def _attach_figures(partitions: Iterable[Partition], access: Access) -> None:
     """Give every tenant its inspection, its load and the links for this user."""
     attach_inspections(partitions)
     among = Partition.objects.filter(pk__in=[partition.scope_key for partition in partitions])
     loads = {}
     with unless_denied(access.using):
-        loads = {one.scope_key: one for one in monitoring.read(among=among, using=access.using).tenants}
+        loads = {load.scope_key: load for load in monitoring.read(among=among, using=access.using).tenants}
     links = Links(access)
     for partition in partitions:
         vars(partition).update(load=loads.get(partition.scope_key), links=links)
 
 
 def load_of(partition: Partition) -> TenantLoad | None:
-    """Return the load from `attach_figures`; None without unfinished runs, or if it could not be read."""
+    """Return the load of a listed tenant; None without unfinished runs, or if it could not be read."""
     return vars(partition).get("load")
 
 
-def backlog_of(found: Inspection) -> Count:
+def backlog_of(inspection: Inspection) -> Count:
     """Return the number of runs that are due and have not started."""
-    return Count(found.queued + found.admitted_ready, "exact" if found.queued_is_exact else "at_least")
+    return bounded_count(inspection.queued + inspection.admitted_ready, is_exact=inspection.queued_is_exact)
 
 
-def queued_text(found: Inspection) -> str:
+def queued_text(inspection: Inspection) -> str:
     """Return the number of queued runs, with a plus sign where it is a lower bound."""
-    return localize(found.queued) + ("" if found.queued_is_exact else "+")
+    return localize(inspection.queued) + ("" if inspection.queued_is_exact else "+")
 
 
 def full_scopes() -> dict[str, bool]:
-    """Return the scopes at or over their cap, most over it first, each with whether it is in debt.
+    """Return the scopes at or over their cap, the fullest first, each with whether it is over the cap.
 
     There is no limit, because callers filter the result by permission and search. The number of admitted runs
     bounds its length.
     """
     alias = current_alias()
-    with index_scans_only(alias), connections[alias].cursor() as cursor:
-        cursor.execute(load("scopes_by_load"))
-        return dict(cursor.fetchall())
+    with index_scans_only(alias):
+        return dict(Database(alias).rows("scopes_by_load"))
 
 
 class PartitionChangeList(DatabaseChangeList):
@@ -113,7 +112,7 @@ class PartitionChangeList(DatabaseChangeList):
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
         access = Access(self.model_admin.admin_site, request)
-        attach_figures(self.result_list, access)
+        _attach_figures(self.result_list, access)
         self.default = policy.get_default(using=access.using)
         self.is_cut_short = self.measure is not None and self.result_count >= LIVE_ROWS
 
@@ -123,7 +122,7 @@ class PartitionChangeList(DatabaseChangeList):
 
 
 class LoadFilter(admin.SimpleListFilter):
-    """Tenants by how full they are; none of the choices counts runs that are not admitted."""
+    """Filters tenants by their load. No choice counts queued runs, whose number is unbounded."""
 
     title = gettext_lazy("load")
     parameter_name = "load"
@@ -154,7 +153,7 @@ class LoadFilter(admin.SimpleListFilter):
 
 
 class CapFilter(admin.SimpleListFilter):
-    """Tenants by where their cap comes from."""
+    """Filters tenants by whether they have a cap override."""
 
     title = gettext_lazy("cap")
     parameter_name = "cap"

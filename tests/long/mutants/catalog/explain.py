@@ -25,6 +25,6 @@ MUTANTS = (
         "explain-limited-staff",
         "Limited staff see no numbers of other tenants in an explanation.",
         PythonFunction("tenantfair.admin.base.mixins._visible_part", "not access.is_limited", "True"),
-        "admin/test_explanations.py::test_limited_staff_get_the_reason_without_names_and_counts_of_others",
+        "admin/base/test_mixins.py::test_limited_staff_get_the_reason_without_names_and_counts_of_others",
     ),
 )

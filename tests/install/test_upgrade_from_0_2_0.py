@@ -157,8 +157,7 @@ def test_a_new_worker_finishes_the_runs_that_the_release_left_unfinished(old, ne
     ]
 
 
-def test_a_running_process_of_the_release_works_at_every_step_of_the_upgrade_and_after_it(old, new, aliases):
-    assert old("claim_and_finish") == 2
+def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(old, new, aliases):
     enqueued = old("serve_requests")
 
     with around_each_commit(aliases["default"], lambda: enqueued.extend(old("serve_requests"))):
@@ -168,5 +167,13 @@ def test_a_running_process_of_the_release_works_at_every_step_of_the_upgrade_and
     assert old("open_the_admin") == [200]
     assert new("work") == 0
     assert old("results", enqueued) == [2] * len(enqueued)
-    assert old("claim_and_finish") == 2
     assert new("grave_findings") == []
+
+
+def test_a_released_worker_that_is_running_goes_on_after_the_upgrade(old, aliases):
+    old("start_worker")
+    assert old("run_on_that_worker") == 2
+
+    migrate_both(aliases)
+
+    assert old("run_on_that_worker") == 2

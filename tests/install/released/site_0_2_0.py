@@ -5,8 +5,10 @@ The upgrade test runs it in one process that imports 0.2.0 and in one that impor
 
 import os
 import pickle
+import queue
 import subprocess
 import sys
+import threading
 import time
 from dataclasses import asdict, is_dataclass
 from datetime import timedelta
@@ -62,6 +64,7 @@ from tenantfair.worker import Worker
 ALIASES = ("default", "east")
 urlpatterns = [path("admin/", admin.site.urls)]
 held_leases = []
+settled = queue.SimpleQueue()
 
 
 def database_for(tenant_id):
@@ -226,8 +229,8 @@ def set_options():
         enqueue(tenant)
     for priority in (-5, 50, 0):
         enqueue("ordered", args=[priority], priority=priority)
-    for queue in ("mail", "mail", "mail", "reports"):
-        enqueue("queues", queue_name=queue)
+    for name in ("mail", "mail", "mail", "reports"):
+        enqueue("queues", queue_name=name)
     enqueue("keyed", add_once, args=[1])
     runs.signal(enqueue("scheduled", run_after=timedelta(days=1)), {"early": True})
     span = trace.NonRecordingSpan(trace.SpanContext(1, 2, is_remote=False, trace_flags=trace.TraceFlags(1)))
@@ -374,12 +377,21 @@ def serve_requests():
     return [result.id, copied, keyed]
 
 
-def claim_and_finish():
-    """Do what a worker does with one run."""
-    lease = claim_one("worker")
-    runs.checkpoint(lease, 1)
-    runs.finish([runs.Completed(lease, 2)])
-    return runs.get(lease.run_id).result
+def start_worker():
+    """Start a worker that runs until this process ends."""
+
+    def observe(event, **_):
+        if event == "run_settled":
+            settled.put(event)
+
+    options = {"until_idle": False, "queues": ["mail"], "interval": 0.1, "on_event": observe}
+    threading.Thread(target=work, kwargs=options, daemon=True).start()
+
+
+def run_on_that_worker():
+    run_id = enqueue("worker", queue_name="mail")
+    settled.get(timeout=60)
+    return runs.get(run_id).result
 
 
 def results(ids):

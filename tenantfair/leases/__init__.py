@@ -1,4 +1,4 @@
-"""Lists expired leases, and ends them when a person says so.
+"""Lists expired leases, and ends them on an operator's request.
 
 `using` names a database alias; without it a call covers every database. `among` is a queryset of runs that
 limits a call, for example to some tenants.

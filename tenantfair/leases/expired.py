@@ -13,11 +13,14 @@ from django.db.models.functions import Now
 from tenantfair import databases
 from tenantfair.conf import MAX_CAP
 from tenantfair.databases import on_each
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only, pk_in
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.models.runs import expired_before, lease_has_expired
 from tenantfair.policy import DefaultPolicy, get_default
+from tenantfair.quantities import is_integer
+from tenantfair.runs.states import SLICES
 
 DEFAULT_LIMIT: Final = 100
 # How many expired leases are compared to find the oldest. An index on their age would slow every claim.
@@ -49,7 +52,7 @@ class StaleLease:
 def stale(
     limit: int = DEFAULT_LIMIT, *, among: QuerySet[Any] | None = None, using: str | None = None
 ) -> list[StaleLease]:
-    """Return up to `limit` expired leases, the oldest first. It takes no lock and needs no open gate.
+    """Return up to `limit` expired leases, oldest first. It locks nothing, and works while reaping is off.
 
     It reads at most 1,000 expired leases, or `limit` if that is more, and returns the oldest of those.
     Raises `InvalidOption` for a bad `limit` or `among`.
@@ -61,22 +64,26 @@ def stale(
 def count_stale(limit: int = WINDOW, *, among: QuerySet[Any] | None = None, using: str | None = None) -> int:
     """Return how many leases have expired. The count stops at `limit`."""
     validate_selection(limit, among)
-    counts = on_each(lambda alias: len(_expired_keys(limit, among, databases.get(alias).alias)), using)
+    counts = on_each(lambda alias: len(_expired_keys(limit, among, databases.get(alias))), using)
     return min(sum(counts.values()), limit)
 
 
 def oldest(limit: int, among: QuerySet[Any] | None, using: str | None) -> list[tuple[str, StaleLease]]:
     """Return the leases that are the most overdue on any database, each with its alias."""
-    found = on_each(
-        lambda alias: find(limit, among, get_default(using=databases.get(alias).alias), using=alias), using
-    )
-    merged = [(alias, lease) for alias, by_key in found.items() for lease in by_key.values()]
+
+    def find_on(alias: str) -> dict[int, StaleLease]:
+        database = databases.get(alias)
+        return find(database, limit, among, get_default(using=alias))
+
+    merged = [
+        (alias, lease) for alias, by_key in on_each(find_on, using).items() for lease in by_key.values()
+    ]
     return sorted(merged, key=lambda pair: -pair[1].overdue)[:limit]
 
 
 def validate_selection(limit: object, among: object) -> None:
     """Raise `InvalidOption` unless `limit` is a positive integer and `among` None or a queryset of runs."""
-    if isinstance(limit, bool) or not isinstance(limit, int) or not 1 <= limit <= MAX_CAP:
+    if not is_integer(limit, 1, MAX_CAP):
         raise InvalidOption("limit", f"a limit is an integer in 1..{MAX_CAP}, not {limit!r:.80}")
     if among is not None and not (
         isinstance(among, QuerySet) and issubclass(among.model, Run) and not among.query.is_sliced
@@ -85,21 +92,21 @@ def validate_selection(limit: object, among: object) -> None:
 
 
 def find(
-    limit: int, among: QuerySet[Any] | None, policy: DefaultPolicy, *, using: str, lock: bool = False
+    database: Database, limit: int, among: QuerySet[Any] | None, policy: DefaultPolicy, *, lock: bool = False
 ) -> dict[int, StaleLease]:
     """Return the oldest expired leases by the primary key of their run.
 
     With `lock`, their rows are locked, and those that another session has locked are skipped.
     """
-    window = _expired_keys(max(limit, WINDOW), among, using)
+    window = _expired_keys(max(limit, WINDOW), among, database)
     # The rule is checked again, on the locked version of each row: a heartbeat, an outcome or a claim that
     # committed in the meantime has changed claimed_at. Naming the token too could let the planner read the
     # whole index of claimed runs.
-    found = Run.objects.using(using).filter(pk_in(window), claimed_at__lt=expired_before())
-    found = found.order_by("claimed_at", "id")
+    expired = Run.objects.using(database.alias).filter(pk_in(window), claimed_at__lt=expired_before())
+    expired = expired.order_by("claimed_at", "id")
     if lock:
-        found = found.select_for_update(no_key=True, skip_locked=True)
-    rows = found.annotate(age=Now() - F("claimed_at")).values_list(
+        expired = expired.select_for_update(no_key=True, skip_locked=True)
+    rows = expired.annotate(age=Now() - F("claimed_at")).values_list(
         "id",
         "run_id",
         "tenant_id",
@@ -111,7 +118,7 @@ def find(
         "age",
         named=True,
     )
-    with index_scans_only(using):
+    with index_scans_only(database.alias):
         first: list[Any] = list(rows[:limit])
     lease = timedelta(seconds=policy.lease_seconds)
     return {
@@ -132,9 +139,9 @@ def find(
     }
 
 
-def _expired_keys(limit: int, among: QuerySet[Any] | None, using: str) -> list[int]:
+def _expired_keys(limit: int, among: QuerySet[Any] | None, database: Database) -> list[int]:
     """Return runs with an expired lease in the order of their index, so that `limit` ends the scan."""
     runs = Run.objects.all() if among is None else among
-    ordered = runs.using(using).filter(lease_has_expired()).order_by("scope_key", "claimed_at", "id")
-    with index_scans_only(using):
+    ordered = runs.using(database.alias).filter(lease_has_expired()).order_by(*SLICES["claimed"].order)
+    with index_scans_only(database.alias):
         return list(ordered.values_list("id", flat=True)[:limit])

@@ -11,19 +11,17 @@ from functools import partial
 from typing import Any, Final, Literal
 from uuid import UUID
 
-from django.db import connections, transaction
+from django.db import transaction
 from django.db.models import QuerySet
 
 from tenantfair import audit, databases, metrics
 from tenantfair.claim import Poisoned
 from tenantfair.databases import on_each
-from tenantfair.db import wakeups
-from tenantfair.db.transactions import read_committed
+from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs.log_facts import report_poisoned
-from tenantfair.sql import load
 
 logger = logging.getLogger("tenantfair.leases")
 
@@ -98,24 +96,23 @@ def reap(
         except DatabasesUnavailable as error:
             # The other databases were only read.
             raise DatabasesUnavailable(error.unavailable, []) from error.__cause__
-        results = on_each(lambda alias: _reap_one(limits[alias], among, alias), using).values()
+        results = on_each(lambda alias: _reap_one(Database(alias), limits[alias], among), using).values()
     actions = tuple(action for result in results for action in result.actions)
     return ReapResult(actions=actions) if actions else next((r for r in results if r.refused), ReapResult())
 
 
-def _reap_one(limit: int, among: QuerySet[Any] | None, alias: str) -> ReapResult:
+def _reap_one(database: Database, limit: int, among: QuerySet[Any] | None) -> ReapResult:
     """Reap on one database, in one transaction."""
     if not limit:
         return ReapResult()
-    with read_committed(alias):
+    with database.read_committed():
         # With the lock, no reap commits after a pause or the closing of a gate has returned.
-        with connections[alias].cursor() as cursor:
-            cursor.execute(load("share_policy"))
-        policy = get_default(using=alias)
+        database.execute("share_policy")
+        policy = get_default(using=database.alias)
         if reason := refusal(policy):
             return ReapResult(reason=reason)
-        expired = find(limit, among, policy, using=alias, lock=True)
-        return ReapResult(actions=_end(expired, policy, alias) if expired else ())
+        expired = find(database, limit, among, policy, lock=True)
+        return ReapResult(actions=_end(database, expired, policy) if expired else ())
 
 
 def refusal(policy: DefaultPolicy) -> Refusal | None:
@@ -135,12 +132,13 @@ def backoff(lease: StaleLease) -> timedelta | None:
     return timedelta(seconds=_BACKOFF_SECONDS << min(max(lease.attempts - 1, 0), _MOST_DOUBLINGS))
 
 
-def _end(expired: Mapping[int, StaleLease], policy: DefaultPolicy, alias: str) -> tuple[ReapedLease, ...]:
-    """Write the end of the locked leases and its record, and arrange what follows the commit."""
-    with connections[alias].cursor() as cursor:
-        backoffs = list(map(backoff, expired.values()))
-        cursor.execute(load("reap_leases"), {"ids": list(expired), "backoffs": backoffs})
-        written = {row[0]: row[1:] for row in cursor.fetchall()}
+def _end(
+    database: Database, expired: Mapping[int, StaleLease], policy: DefaultPolicy
+) -> tuple[ReapedLease, ...]:
+    """End the locked leases and write the history. Poisoned runs are reported after the commit."""
+    backoffs = list(map(backoff, expired.values()))
+    rows = database.rows("reap_leases", {"ids": list(expired), "backoffs": backoffs})
+    written = {row[0]: row[1:] for row in rows}
     actions, poisoned = [], []
     for (key, lease), pause in zip(expired.items(), backoffs, strict=True):
         due_at, poisoned_at, poison_reason = written[key]
@@ -160,14 +158,14 @@ def _end(expired: Mapping[int, StaleLease], policy: DefaultPolicy, alias: str) -
                     work_class="expired",
                 )
             )
-    _record(actions, alias)
-    transaction.on_commit(partial(_report, poisoned, policy), using=alias)
+    _record(database, actions)
+    transaction.on_commit(partial(_report, poisoned, policy), using=database.alias)
     # The freed slots may let other runs start.
-    wakeups.request(alias)
+    wakeups.request(database.alias)
     return tuple(actions)
 
 
-def _record(actions: Sequence[ReapedLease], alias: str) -> None:
+def _record(database: Database, actions: Sequence[ReapedLease]) -> None:
     by_tenant = defaultdict(list)
     for each in actions:
         by_tenant[each.tenant_id or ""].append(each)
@@ -180,7 +178,7 @@ def _record(actions: Sequence[ReapedLease], alias: str) -> None:
             "runs": [str(each.run_id) for each in reaped[:_RUNS_RECORDED]],
         }
         changes.append((scope_key, {"expired": len(reaped)}, after))
-    audit.record_each("reap", changes, using=alias)
+    audit.record_each("reap", changes, using=database.alias)
 
 
 def _report(poisoned: Sequence[Poisoned], policy: DefaultPolicy) -> None:

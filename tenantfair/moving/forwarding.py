@@ -11,7 +11,7 @@ from tenantfair import databases
 from tenantfair.models import Partition
 from tenantfair.moving import transfer
 from tenantfair.moving.route import Route, listed
-from tenantfair.runs._statements import is_contention
+from tenantfair.runs.states import IS_UNCLAIMED
 
 
 def pending(using: str) -> list[Route]:
@@ -35,15 +35,15 @@ def forward(routes: Sequence[Route]) -> int:
     for route in todo:
         try:
             listed(route.target)
-            # Not expired leases: after an outage, live ones look expired until their workers renew them.
-            sent = sum(counts.runs for counts in transfer.send_runs(route, Q(claim_token__isnull=True)))
+            # Expired leases stay: after an outage, live ones look expired until their workers renew them.
+            sent = sum(counts.runs for counts in transfer.send_runs(route, IS_UNCLAIMED))
             total += sent
             if sent and (onward := route.onward()) and onward not in todo:
                 todo.append(onward)
         except Exception as error:
             if databases.is_unreachable(error):
                 raise
-            if not (isinstance(error, OperationalError) and is_contention(error, route.source)):
+            if not (isinstance(error, OperationalError) and route.source_database.is_contention(error)):
                 errors.append(error)
     if errors:
         raise errors[0]

@@ -1,4 +1,4 @@
-"""Holds a tenant on the target, marks it on the source, and releases it. It starts runs on one at most."""
+"""Holds and releases a moving tenant, so that it starts runs on at most one database."""
 
 from __future__ import annotations
 

@@ -9,17 +9,17 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any, Final
 
-from django.db import OperationalError, connections, transaction
+from django.db import OperationalError, transaction
 
 from tenantfair import audit, databases, policy, schema
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.core import values
+from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.moving import holds, rows, transfer
+from tenantfair.moving import holds, transfer
 from tenantfair.moving.route import Route, listed
-from tenantfair.runs import _statements
-from tenantfair.sql import load
+from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.tenants import TenantKey, validate_tenant
 
 _POLL_SECONDS: Final = 0.25
@@ -80,27 +80,25 @@ def _check_databases(route: Route) -> None:
         raise InvalidOption("target", f"the source and the target are both {route.source!r}")
     for alias in (route.source, route.target):
         schema.verify(alias)
-        if _is_in_transaction(alias):
+        if _is_in_transaction(Database(alias)):
             raise MoveRefused(f"a move commits its own steps, but a transaction is open on {alias!r}")
         if get_settings().engine == "legacy":
             raise InactiveEngine("legacy", ", which cannot hold a tenant")
         if _is_unstarted(alias):
             require_default_cap(get_settings())
-            if Run.objects.using(alias).filter(claim_token__isnull=False).exists():
+            if Run.objects.using(alias).filter(IS_CLAIMED).exists():
                 raise InactiveEngine("legacy", f" on {alias!r}, which cannot hold a tenant")
     number = {"number": secrets.randbits(31)}
     with transaction.atomic(using=route.source):
-        for alias in (route.source, route.target):
-            with connections[alias].cursor() as cursor:
-                cursor.execute(load("move_probe"), number)
-                if not cursor.fetchone()[0]:
-                    raise MoveRefused(f"{route.source!r} and {route.target!r} lead to the same tables")
+        for database in (route.source_database, route.target_database):
+            if not database.value("move_probe", number):
+                raise MoveRefused(f"{route.source!r} and {route.target!r} lead to the same tables")
 
 
-def _is_in_transaction(alias: str) -> bool:
-    """Return whether a transaction is open. As for Django's durable blocks, that of a `TestCase` is none."""
-    blocks = connections[alias].atomic_blocks
-    return _statements.in_transaction(alias) and not (blocks and getattr(blocks[-1], "_from_testcase", False))
+def _is_in_transaction(database: Database) -> bool:
+    """Return whether a transaction is open. Like Django's durable blocks, it ignores a `TestCase`'s."""
+    blocks = database.connection.atomic_blocks
+    return database.in_transaction and not (blocks and getattr(blocks[-1], "_from_testcase", False))
 
 
 def _is_unstarted(alias: str) -> bool:
@@ -150,13 +148,13 @@ class _Move:
         )
 
     def advance(self, *, hold_only: bool) -> bool:
-        """Go as far as is possible without waiting. Returns whether waiting would achieve no more."""
+        """Go as far as is possible without waiting. Return True if waiting would not help."""
         try:
             if not self._has_begun and not self._begin(hold_only=hold_only):
                 return False
             return hold_only or self._send_and_release()
         except OperationalError as error:
-            if not _statements.is_contention(error, self.route.source):
+            if not self.route.source_database.is_contention(error):
                 raise
             self._report()
             return False
@@ -194,8 +192,8 @@ class _Move:
         route = self.route
         task_ids = list(route.periodic_tasks().values_list("pk", flat=True))
         return [
-            *rows.referenced(Run, route.unfinished_ids(), route.source).values(),
-            *rows.referenced(PeriodicTask, task_ids, route.source).values(),
+            *transfer.referenced(route.source_database, Run, route.unfinished_ids()).values(),
+            *transfer.referenced(route.source_database, PeriodicTask, task_ids).values(),
         ]
 
     def _report(self, **counts: Any) -> None:

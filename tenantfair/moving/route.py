@@ -1,4 +1,4 @@
-"""One tenant's way from one database to another: the queries and locks that the steps of a move share."""
+"""The queries and locks that the steps of a move share."""
 
 from __future__ import annotations
 
@@ -7,18 +7,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from django.db import connections
 from django.db.models import Q, QuerySet
 
 from tenantfair import audit, databases, policy
 from tenantfair.conf import SETTING
+from tenantfair.db import Database
 from tenantfair.exceptions import MoveRefused, UnknownDatabase
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.policy.tenants import lock_partition
-from tenantfair.runs._statements import in_transaction, short_lock_waits
-from tenantfair.runs.states import CANCEL, ids_in_states, in_states
-from tenantfair.sql import load
+from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, UNFINISHED, ids_in_states, in_states
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,18 +27,28 @@ class Route:
     source: str
     target: str
 
+    @property
+    def source_database(self) -> Database:
+        """The database that the tenant leaves."""
+        return Database(self.source)
+
+    @property
+    def target_database(self) -> Database:
+        """The database that the tenant moves to."""
+        return Database(self.target)
+
     def partition(self, alias: str) -> QuerySet[Partition]:
         """Return the query for the tenant's partition on `alias`."""
         return Partition.objects.using(alias).filter(scope_key=self.tenant)
 
     def unfinished(self, alias: str) -> QuerySet[Run]:
         """Return the tenant's unfinished runs on `alias`."""
-        return Run.objects.using(alias).filter(in_states(CANCEL.states), scope_key=self.tenant)
+        return Run.objects.using(alias).filter(in_states(UNFINISHED), scope_key=self.tenant)
 
     def unfinished_ids(self, *conditions: Q) -> list[int]:
         """Return the sorted ids of the tenant's unfinished runs on the source that meet `conditions`."""
         runs = Run.objects.using(self.source).filter(*conditions, scope_key=self.tenant)
-        return ids_in_states(runs, CANCEL.states)
+        return ids_in_states(runs, UNFINISHED)
 
     def moved_to(self, alias: str) -> str | None:
         """Return where the tenant has moved to from `alias`, if it has left that database."""
@@ -57,12 +65,12 @@ class Route:
 
     def claimed(self) -> QuerySet[Run]:
         """Return the tenant's runs on the source that have a lease, live or expired."""
-        return Run.objects.using(self.source).filter(scope_key=self.tenant, claim_token__isnull=False)
+        return Run.objects.using(self.source).filter(IS_CLAIMED, scope_key=self.tenant)
 
     def may_leave(self) -> Q:
         """Return the condition that a run has no lease, or one that a claim could take over."""
         is_manual = policy.get_default(using=self.source).lease_recovery == "manual"
-        return Q(claim_token__isnull=True) | (Q() if is_manual else lease_has_expired())
+        return IS_UNCLAIMED | (Q() if is_manual else lease_has_expired())
 
     def lock(self, alias: str) -> Partition:
         """Lock the tenant's partition on `alias`, creating it if need be."""
@@ -95,9 +103,9 @@ def state_of(row: Partition | None) -> dict[str, Any]:
 @contextmanager
 def transaction_on(alias: str) -> Iterator[None]:
     """Open a transaction with short waits for locks: no server can detect a deadlock across two databases."""
-    alone = not in_transaction(alias)
-    with audit.attributed(alias), short_lock_waits(alias, alone=alone):
-        if alone:
-            with connections[alias].cursor() as cursor:
-                cursor.execute(load("move_session"))
+    database = Database(alias)
+    is_outermost = not database.in_transaction
+    with audit.attributed(alias), database.short_lock_waits(through_commit=is_outermost):
+        if is_outermost:
+            database.execute("move_session")
         yield

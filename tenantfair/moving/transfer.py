@@ -10,18 +10,22 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
-from django.db.models import F, Q, QuerySet
+from django.db.models import F, Model, Q, QuerySet, TextField
+from django.db.models.functions import Cast
 
-from tenantfair.db import plans, wakeups
+from tenantfair.db import Database, plans, wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.moving import rows
 from tenantfair.moving.route import Route, state_of, transaction_on
 from tenantfair.runs import unique_keys
+from tenantfair.runs.states import IS_CLAIMED, NO_CLAIM
 
 BATCH_SIZE: Final = 200
 # How many runs are in memory with their payloads at one time.
 _WHOLE_RUNS: Final = 25
+
+# Values travel as PostgreSQL's text, which keeps JSON's null, long numbers and time zones exact.
+_Row = dict[str, str | None]
 
 
 class Counts(NamedTuple):
@@ -57,8 +61,8 @@ def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
         .values_list("pk", "run_id", *unique_keys.Key._fields)
     )
     wanted = {unique_keys.Key(*key): (pk, run_id) for pk, run_id, *key in keyed}
-    holders = unique_keys.holders(route.target, list(wanted))
-    return {wanted[key][0] for key, holder in holders.items() if holder.run_id != wanted[key][1]}
+    on_target = unique_keys.find_runs(route.target_database, list(wanted))
+    return {wanted[key][0] for key, run in on_target.items() if run.run_id != wanted[key][1]}
 
 
 def finish_batch(route: Route) -> Counts:
@@ -73,7 +77,7 @@ def _send(
     route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], may_leave: Q
 ) -> Iterator[Counts]:
     while (protected := _freeze(route, run_ids, periodic_ids, may_leave)) is None:
-        yield finish_batch(route)  # that of another mover
+        yield finish_batch(route)  # another process has opened it
     yield finish_batch(route)._replace(protected=protected)
 
 
@@ -86,20 +90,18 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
             return None
         # A locked run is waited for, not skipped, so that no later run overtakes it.
         locked = _lock(_runs(route, run_ids).filter(may_leave, finished_at__isnull=True))
-        kept_runs = rows.referenced(Run, locked, route.source)
+        kept_runs = referenced(route.source_database, Run, locked)
         leaving = [pk for pk in locked if pk not in kept_runs]
-        # An expired lease ends as if the run had been given back, and its former holder can write no more.
-        _runs(route, leaving).filter(claim_token__isnull=False).update(
-            wake_at=F("claimed_at"), claim_token=None, claimed_at=None, claimed_by=None
-        )
+        # An expired lease ends as if the run had been given back, and its former worker can write no more.
+        _runs(route, leaving).filter(IS_CLAIMED).update(wake_at=F("claimed_at"), **NO_CLAIM)
         _runs(route, leaving).update(moving_to=route.target)
 
         # Periodic tasks travel inside the batch, so that no tick fires on both sides.
         locked = _lock(route.periodic_tasks().filter(pk__in=periodic_ids))
-        kept_tasks = rows.referenced(PeriodicTask, locked, route.source)
+        kept_tasks = referenced(route.source_database, PeriodicTask, locked)
         tasks = route.periodic_tasks().filter(pk__in=[pk for pk in locked if pk not in kept_tasks])
-        if exported := rows.export(tasks):
-            rows.delete(tasks)
+        if exported := _export(tasks):
+            _delete_silently(tasks)
         if leaving or exported:
             route.store(source, batch={"id": uuid4().hex, "runs": leaving, "periodic_tasks": exported})
     return len(kept_runs) + len(kept_tasks)
@@ -109,8 +111,8 @@ def _deliver(route: Route) -> dict[str, Any] | None:
     """Insert the open batch on the target, unless its receipt is there, and return the receipt."""
     with transaction_on(route.target):
         target = route.lock(route.target)
-        # Read under the target's lock. A batch that was read earlier may be followed by another one by now,
-        # whose receipt has replaced its own.
+        # Read under the target's lock. A batch that was read earlier may be closed by now, and the next
+        # batch's receipt may have replaced its receipt.
         batch = _open_batch(route)
         if batch is None:
             return None
@@ -119,10 +121,10 @@ def _deliver(route: Route) -> dict[str, Any] | None:
         if receipt.get("batch") == batch["id"]:
             return receipt
         keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
-        reset: rows.Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
+        reset: _Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
         for chosen in _chunks(batch["runs"], _WHOLE_RUNS):
-            rows.insert(Run, [row | reset for row in rows.export(_runs(route, chosen))], route.target)
-        rows.insert(PeriodicTask, batch["periodic_tasks"], route.target)
+            _insert(route.target_database, Run, [row | reset for row in _export(_runs(route, chosen))])
+        _insert(route.target_database, PeriodicTask, batch["periodic_tasks"])
         receipt = {"batch": batch["id"], "refused": _missing(route, batch["runs"])}
         route.store(target, received=received | {route.source: receipt})
         wakeups.request(route.target)
@@ -132,8 +134,8 @@ def _deliver(route: Route) -> dict[str, Any] | None:
 def _missing(route: Route, ids: Sequence[int]) -> list[int]:
     """Return those of the source's runs that the tenant does not have on the target."""
     sent = dict(_runs(route, ids).values_list("run_id", "pk"))
-    found = Run.objects.using(route.target).filter(run_id__in=sent).values_list("run_id", "scope_key")
-    arrived = {run_id for run_id, scope_key in found if scope_key == route.tenant}
+    copies = Run.objects.using(route.target).filter(run_id__in=sent).values_list("run_id", "scope_key")
+    arrived = {run_id for run_id, scope_key in copies if scope_key == route.tenant}
     return [pk for run_id, pk in sent.items() if run_id not in arrived]
 
 
@@ -146,9 +148,9 @@ def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
         if batch is None or batch["id"] != receipt["batch"]:
             return Counts()
         arrived = _lock(_runs(route, [pk for pk in batch["runs"] if pk not in refused]))
-        if tables := set(rows.referenced(Run, arrived, route.source).values()):
+        if tables := set(referenced(route.source_database, Run, arrived).values()):
             raise reference_error(route, tables)
-        rows.delete(_runs(route, arrived))
+        _delete_silently(_runs(route, arrived))
         _runs(route, refused).update(moving_to=None)
         route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
     return Counts(runs=len(arrived), periodic_tasks=len(batch["periodic_tasks"]), key_taken=len(refused))
@@ -171,9 +173,49 @@ def _runs(route: Route, ids: Sequence[int]) -> QuerySet[Run]:
     return runs.filter(plans.pk_in(ids)) if ids else runs.none()
 
 
-def _lock(found: QuerySet[Any]) -> list[int]:
-    return sorted(found.select_for_update(of=("self",)).values_list("pk", flat=True))
+def _lock(rows: QuerySet[Any]) -> list[int]:
+    return sorted(rows.select_for_update(of=("self",)).values_list("pk", flat=True))
 
 
 def _chunks(ids: Sequence[int], size: int) -> Iterator[Sequence[int]]:
     return (ids[start : start + size] for start in range(0, len(ids), size))
+
+
+def referenced(database: Database, model: type[Model], ids: Sequence[int]) -> dict[int, str]:
+    """Return those of `ids` that a foreign key in the database refers to, each with a referring table."""
+    tables: dict[int, str] = {}
+    if ids:
+        for table, query in database.rows("move_references", {"table": model._meta.db_table}):
+            sql = query.replace("%", "%%").replace("$IDS", "%s::bigint[]", 1)
+            tables |= {pk: table for (pk,) in database.raw(sql, [list(ids)])}
+    return tables
+
+
+def _export(rows: QuerySet[Any]) -> list[_Row]:
+    """Return the stored columns of `rows` without the primary key, in the order of that key."""
+    fields = [
+        field for field in rows.model._meta.concrete_fields if not (field.primary_key or field.generated)
+    ]
+    values = rows.order_by("pk").values_list(*(Cast(field.name, TextField()) for field in fields))
+    return [dict(zip((field.column for field in fields), row, strict=True)) for row in values]
+
+
+def _insert(database: Database, model: type[Model], rows: Sequence[_Row]) -> None:
+    """Insert exported rows in their order. A row that a unique index refuses is left out.
+
+    The statement is built from the rows' columns, so that a new column of the model moves with them.
+    """
+    if not rows:
+        return
+    columns = list(rows[0])
+    names = ", ".join(map(database.connection.ops.quote_name, columns))
+    values = ", ".join([f"({', '.join(['%s'] * len(columns))})"] * len(rows))
+    database.raw(
+        f"INSERT INTO {model._meta.db_table} ({names}) VALUES {values} ON CONFLICT DO NOTHING",  # noqa: S608
+        [row[column] for row in rows for column in columns],
+    )
+
+
+def _delete_silently(rows: QuerySet[Any]) -> None:
+    """Delete rows without Django's cascades and signals, because they still exist on the target."""
+    rows._raw_delete(rows.db)

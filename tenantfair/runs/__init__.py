@@ -1,8 +1,7 @@
 """The public operations on runs.
 
-The holder of a lease calls `heartbeat`, `checkpoint`, `finish` and `settle`, which check its claim token.
-Any code may call the other functions.
-With `using=None`, `tenantfair.databases` finds the database of the tenant or the run.
+`heartbeat`, `checkpoint`, `finish` and `settle` need a lease, and check its claim token. Any code may call
+the other functions. With `using=None`, `tenantfair.databases` finds the database of the tenant or the run.
 """
 
 from tenantfair.core.reasons import Reason

@@ -1,4 +1,8 @@
-"""Cancels or retries all runs that match some filters."""
+"""Cancels or retries many runs, in committed batches.
+
+The ids are read once, at the start, so an action ends however many runs arrive or fail again meanwhile. Each
+batch locks those of its runs that still match, and never waits for a run's lock.
+"""
 
 from __future__ import annotations
 
@@ -17,61 +21,19 @@ from django.db.models.functions import Now
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
 from tenantfair.core import values
-from tenantfair.db import plans, wakeups
+from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import AuditEntry, Run
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import _statements, selection, unique_keys
+from tenantfair.runs import selection, unique_keys
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, ids_in_states, in_states
 from tenantfair.tenants import TenantKey, Tenantless
 
-# Staff who are limited to one tenant read its entries, and any other filter might name another tenant.
-_SHOWN_TO_TENANTS: Final = ("task", "state", "queue", "before")
-
-
-class History:
-    """The entry of one action: its filters are in `before` and its counts in `after`.
-
-    If the action names no tenant, each tenant that it changes also gets an entry with its own count, and with
-    the id of the action's entry as `part_of`.
-    """
-
-    def __init__(
-        self,
-        action: str,
-        alias: str,
-        scope_key: str | None,
-        filters: Mapping[str, Any],
-        counts: Mapping[str, int],
-    ) -> None:
-        self._entry = audit.record(action, using=alias, scope_key=scope_key, before=filters, after=counts)
-        self._entries = AuditEntry.objects.using(alias)
-        self._part_ids: dict[str, UUID] = {}
-
-    def write(self, counts: Mapping[str, int], tenants: Counter[str]) -> None:
-        """Store the totals of the action and of `tenants`. Call it in the transaction that changes them."""
-        entry = self._entry
-        self._entries.filter(pk=entry.pk).update(after=dict(counts))
-        if entry.scope_key is not None:
-            return
-        filters = {name: entry.before[name] for name in _SHOWN_TO_TENANTS if name in entry.before}
-        parts = [
-            AuditEntry(
-                id=self._part_ids.setdefault(scope_key, new_run_id()),
-                actor=entry.actor,
-                action=entry.action,
-                scope_key=scope_key,
-                before=filters,
-                after={"changed": changed, "part_of": str(entry.pk)},
-            )
-            for scope_key, changed in tenants.items()
-        ]
-        self._entries.bulk_create(parts, update_conflicts=True, update_fields=["after"], unique_fields=["id"])
-
-
 BATCH_SIZE: Final = 1_000
 # The pauses, in seconds, before each further try of the runs that were locked.
 PAUSES: Final = (0.02, 0.1, 0.4)
+# Staff who are limited to one tenant read its entries, and any other filter might name another tenant.
+_FILTERS_FOR_TENANTS: Final = ("task", "state", "queue", "before")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -95,173 +57,8 @@ class PartialResult(BulkResult):
 
 
 Progress = Callable[[BulkResult], object]
-# Gets the totals of the action and of the tenants in a batch, inside the transaction of that batch.
+# Called inside each batch's transaction, with the totals of the action and of that batch's tenants.
 Record = Callable[[BulkResult, Counter[str]], None]
-
-
-def change_all(
-    transition: Transition,
-    runs: QuerySet[Run],
-    *,
-    scope_key: str | None = None,
-    filters: Mapping[str, Any] | None = None,
-    limit: int | None = None,
-    after: int = 0,
-    dry_run: bool = False,
-    progress: Progress | None = None,
-    record: Record | None = None,
-) -> BulkResult:
-    """Apply `transition` to those of `runs` whose state allows it, in the database of the queryset.
-
-    `scope_key` (if all runs are of one tenant) and `filters` describe the action in its audit entry, which
-    names the current actor. With `limit`, it takes that many runs at most, those with the lowest ids above
-    `after`, and returns a `PartialResult` if more are left. `record` replaces the audit entry.
-    """
-    # As for any write, routers must not send this to a replica.
-    alias = databases.get(runs.select_for_update().db).alias
-    runs = runs.using(alias)
-    ids = [pk for pk in ids_in_states(runs, transition.states) if pk > after]
-    chosen = ids[:limit]
-    action = _Action(transition, runs, len(chosen), progress)
-    if dry_run:
-        action.rehearse(chosen)
-    elif record is not None:
-        action.perform(chosen, record)
-    else:
-        history = History(f"{transition.name}_many", alias, scope_key, filters or {}, asdict(action.result))
-        action.perform(chosen, lambda result, tenants: history.write(asdict(result), tenants))
-    if len(ids) > len(chosen):
-        return PartialResult(**asdict(action.result), last_id=chosen[-1])
-    return action.result
-
-
-class _Row(NamedTuple):
-    pk: int
-    scope_key: str
-    task_path: str
-    unique_key: str | None
-    status: str
-
-    @property
-    def needed_key(self) -> unique_keys.Key | None:
-        """The unique key that must be free for this run to be retried. A poisoned run still has its own."""
-        if self.unique_key is None or self.status != Run.Status.FAILED:
-            return None
-        return unique_keys.Key(self.unique_key, self.scope_key, self.task_path)
-
-
-class _Action:
-    """One bulk action in progress. Its counts are those of the batches that have committed."""
-
-    def __init__(
-        self, transition: Transition, runs: QuerySet[Run], matched: int, progress: Progress | None
-    ) -> None:
-        self.transition = transition
-        self.alias = runs.db
-        self.runs = plans.without_indexes(runs.filter(in_states(transition.states)).order_by())
-        self.progress = progress
-        self.result = BulkResult(matched=matched)
-        self.tenants: Counter[str] = Counter()
-
-    def rehearse(self, ids: Sequence[int]) -> None:
-        """Count what `perform()` would do, without a lock or a write."""
-        key_taken = 0
-        if self.transition is RETRY:
-            taken: set[unique_keys.Key] = set()
-            for start in range(0, len(ids), BATCH_SIZE):
-                rows = self._matching(ids[start : start + BATCH_SIZE])
-                key_taken += len(rows) - len(self._with_free_keys(rows, taken))
-        self.result = replace(self.result, changed=len(ids) - key_taken, key_taken=key_taken)
-        self._report()
-
-    def perform(self, ids: Sequence[int], record: Record) -> None:
-        """Change the runs, and try those that were locked a few more times."""
-        self._report()
-        for pause in (*PAUSES, None):
-            locked: list[int] = []
-            for start in range(0, len(ids), BATCH_SIZE):
-                locked += self._try(ids[start : start + BATCH_SIZE], record)
-                self._report()
-            ids = sorted(locked)
-            if not ids or pause is None:
-                break
-            time.sleep(pause)
-        if ids:
-            self.result = replace(self.result, locked=len(ids))
-            record(self.result, Counter())
-            self._report()
-
-    def _report(self) -> None:
-        if self.progress is not None:
-            self.progress(self.result)
-
-    def _try(self, ids: Sequence[int], record: Record) -> list[int]:
-        """Change one batch, and return the ids that must be tried again."""
-        try:
-            return self._commit(ids, record)
-        except IntegrityError as error:
-            if not unique_keys.is_violation(error):
-                raise
-        except OperationalError as error:
-            if not _statements.is_contention(error, self.alias):
-                raise
-        # Another transaction holds a tenant's count or has just taken a unique key. Split the batch, so that
-        # this holds back neither other tenants nor runs without a key.
-        rows = self._matching(ids)
-        kinds = sorted({(row.scope_key, row.needed_key is None) for row in rows})
-        if len(kinds) <= 1:
-            return [row.pk for row in rows]
-        middle = kinds[len(kinds) // 2]
-        first = {row.pk for row in rows if (row.scope_key, row.needed_key is None) < middle}
-        second = [row.pk for row in rows if row.pk not in first]
-        return self._try(sorted(first), record) + self._try(second, record)
-
-    def _commit(self, ids: Sequence[int], record: Record) -> list[int]:
-        with _statements.short_transaction(self.alias):
-            rows = self._matching(ids, lock=True)
-            skipped = self._matching(sorted(set(ids).difference(row.pk for row in rows)))
-            free = self._with_free_keys(rows, set())
-            if free:
-                with plans.index_scans_only(self.alias):
-                    batch = Run.objects.using(self.alias).filter(plans.pk_in([row.pk for row in free]))
-                    batch.update(**self.transition.columns, updated_at=Now())
-                wakeups.request(self.alias)
-            result = replace(
-                self.result,
-                changed=self.result.changed + len(free),
-                key_taken=self.result.key_taken + len(rows) - len(free),
-            )
-            added = Counter(row.scope_key for row in free)
-            record(result, Counter({key: self.tenants[key] + added[key] for key in added}))
-        self.result = result
-        self.tenants.update(added)
-        return [row.pk for row in skipped]
-
-    def _matching(self, ids: Sequence[int], *, lock: bool = False) -> list[_Row]:
-        """Return those of the runs that still match, oldest first; with `lock`, those it could lock."""
-        if not ids:
-            return []
-        runs = self.runs.filter(plans.pk_in(ids))
-        if lock:
-            # A run that a move has frozen counts as locked.
-            runs = runs.filter(moving_to__isnull=True)
-            runs = runs.select_for_update(skip_locked=True, no_key=True, of=("self",))
-        with plans.index_scans_only(self.alias):
-            return sorted(map(_Row._make, set(runs.values_list(*_Row._fields))))
-
-    def _with_free_keys(self, rows: list[_Row], taken: set[unique_keys.Key]) -> list[_Row]:
-        """Return the rows that need no key or can have theirs, and add those keys to `taken`."""
-        if self.transition is not RETRY:
-            return rows
-        taken.update(unique_keys.holders(self.alias, list({key for row in rows if (key := row.needed_key)})))
-        free = []
-        for row in rows:
-            if key := row.needed_key:
-                if key in taken:
-                    continue
-                taken.add(key)
-            free.append(row)
-        return free
 
 
 def cancel_many(
@@ -331,7 +128,7 @@ def _change_matching(
             if progress is not None:
                 progress(_total(so_far.values()))
 
-        runs, described = chosen.on(databases.get(alias).alias)
+        runs, described = chosen.on(databases.get(alias))
         so_far[alias] = change_all(
             transition, runs, scope_key=chosen.scope_key, filters=described, dry_run=dry_run, progress=note
         )
@@ -344,3 +141,214 @@ def _change_matching(
 def _total(results: Collection[BulkResult]) -> BulkResult:
     names = (field.name for field in fields(BulkResult))
     return BulkResult(**{name: sum(getattr(result, name) for result in results) for name in names})
+
+
+def change_all(
+    transition: Transition,
+    runs: QuerySet[Run],
+    *,
+    scope_key: str | None = None,
+    filters: Mapping[str, Any] | None = None,
+    limit: int | None = None,
+    after: int = 0,
+    dry_run: bool = False,
+    progress: Progress | None = None,
+    record: Record | None = None,
+) -> BulkResult:
+    """Apply `transition` to those of `runs` whose state allows it, in the database of the queryset.
+
+    `scope_key` (if all runs are of one tenant) and `filters` describe the action in its audit entry, which
+    names the current actor. With `limit`, it takes that many runs at most, those with the lowest ids above
+    `after`, and returns a `PartialResult` if more are left. `record` replaces the audit entry.
+    """
+    # select_for_update() makes the routers choose the database for writes, not a replica.
+    database = databases.get(runs.select_for_update().db)
+    runs = runs.using(database.alias)
+    ids = [pk for pk in ids_in_states(runs, transition.states) if pk > after]
+    chosen = ids[:limit]
+    action = _Action(transition, runs, len(chosen), progress)
+    if dry_run:
+        action.rehearse(chosen)
+    elif record is not None:
+        action.perform(chosen, record)
+    else:
+        history = History(
+            f"{transition.name}_many", database, scope_key, filters or {}, asdict(action.result)
+        )
+        action.perform(chosen, lambda result, tenants: history.write(asdict(result), tenants))
+    if len(ids) > len(chosen):
+        return PartialResult(**asdict(action.result), last_id=chosen[-1])
+    return action.result
+
+
+class _Row(NamedTuple):
+    pk: int
+    scope_key: str
+    task_path: str
+    unique_key: str | None
+    status: str
+
+    @property
+    def needed_key(self) -> unique_keys.Key | None:
+        """The unique key that must be free for this run to be retried. A poisoned run still has its own."""
+        if self.unique_key is None or self.status != Run.Status.FAILED:
+            return None
+        return unique_keys.Key(self.unique_key, self.scope_key, self.task_path)
+
+
+class _Action:
+    """One bulk action in progress. Its counts are those of the batches that have committed."""
+
+    def __init__(
+        self, transition: Transition, runs: QuerySet[Run], matched: int, progress: Progress | None
+    ) -> None:
+        self.transition = transition
+        self.database = Database(runs.db)
+        self.runs = plans.without_indexes(runs.filter(in_states(transition.states)).order_by())
+        self.progress = progress
+        self.result = BulkResult(matched=matched)
+        self.tenants: Counter[str] = Counter()
+
+    def rehearse(self, ids: Sequence[int]) -> None:
+        """Count what `perform()` would do, without a lock or a write."""
+        key_taken = 0
+        if self.transition is RETRY:
+            taken: set[unique_keys.Key] = set()
+            for start in range(0, len(ids), BATCH_SIZE):
+                rows = self._matching(ids[start : start + BATCH_SIZE])
+                key_taken += len(rows) - len(self._with_free_keys(rows, taken))
+        self.result = replace(self.result, changed=len(ids) - key_taken, key_taken=key_taken)
+        self._report()
+
+    def perform(self, ids: Sequence[int], record: Record) -> None:
+        """Change the runs, and try those that were locked a few more times."""
+        self._report()
+        for pause in (*PAUSES, None):
+            locked: list[int] = []
+            for start in range(0, len(ids), BATCH_SIZE):
+                locked += self._try(ids[start : start + BATCH_SIZE], record)
+                self._report()
+            ids = sorted(locked)
+            if not ids or pause is None:
+                break
+            time.sleep(pause)
+        if ids:
+            self.result = replace(self.result, locked=len(ids))
+            record(self.result, Counter())
+            self._report()
+
+    def _report(self) -> None:
+        if self.progress is not None:
+            self.progress(self.result)
+
+    def _try(self, ids: Sequence[int], record: Record) -> list[int]:
+        """Change one batch, and return the ids that must be tried again."""
+        try:
+            return self._commit(ids, record)
+        except IntegrityError as error:
+            if not unique_keys.is_violation(error):
+                raise
+        except OperationalError as error:
+            if not self.database.is_contention(error):
+                raise
+        # Another transaction holds a tenant's count or has just taken a unique key. Split the batch, so that
+        # other tenants and runs without a key can proceed.
+        rows = self._matching(ids)
+        kinds = sorted({(row.scope_key, row.needed_key is None) for row in rows})
+        if len(kinds) <= 1:
+            return [row.pk for row in rows]
+        middle = kinds[len(kinds) // 2]
+        first = {row.pk for row in rows if (row.scope_key, row.needed_key is None) < middle}
+        second = [row.pk for row in rows if row.pk not in first]
+        return self._try(sorted(first), record) + self._try(second, record)
+
+    def _commit(self, ids: Sequence[int], record: Record) -> list[int]:
+        with self.database.short_transaction():
+            rows = self._matching(ids, lock=True)
+            skipped = self._matching(sorted(set(ids).difference(row.pk for row in rows)))
+            free = self._with_free_keys(rows, set())
+            if free:
+                with plans.index_scans_only(self.database.alias):
+                    batch = Run.objects.using(self.database.alias).filter(
+                        plans.pk_in([row.pk for row in free])
+                    )
+                    batch.update(**self.transition.columns, updated_at=Now())
+                wakeups.request(self.database.alias)
+            result = replace(
+                self.result,
+                changed=self.result.changed + len(free),
+                key_taken=self.result.key_taken + len(rows) - len(free),
+            )
+            added = Counter(row.scope_key for row in free)
+            record(result, Counter({key: self.tenants[key] + added[key] for key in added}))
+        self.result = result
+        self.tenants.update(added)
+        return [row.pk for row in skipped]
+
+    def _matching(self, ids: Sequence[int], *, lock: bool = False) -> list[_Row]:
+        """Return the runs that still match, oldest first. With `lock`, return only those that it locked."""
+        if not ids:
+            return []
+        runs = self.runs.filter(plans.pk_in(ids))
+        if lock:
+            # A run that a move has frozen counts as locked.
+            runs = runs.filter(moving_to__isnull=True)
+            runs = runs.select_for_update(skip_locked=True, no_key=True, of=("self",))
+        with plans.index_scans_only(self.database.alias):
+            return sorted(map(_Row._make, set(runs.values_list(*_Row._fields))))
+
+    def _with_free_keys(self, rows: list[_Row], taken: set[unique_keys.Key]) -> list[_Row]:
+        """Return the rows that need no key or can have theirs, and add those keys to `taken`."""
+        if self.transition is not RETRY:
+            return rows
+        needed = {key for row in rows if (key := row.needed_key)}
+        taken.update(unique_keys.find_runs(self.database, list(needed)))
+        free = []
+        for row in rows:
+            if key := row.needed_key:
+                if key in taken:
+                    continue
+                taken.add(key)
+            free.append(row)
+        return free
+
+
+class History:
+    """The audit entry of one action. Its filters are in `before` and its counts in `after`.
+
+    If the action names no tenant, each tenant that it changes also gets an entry with its own count, and with
+    the id of the action's entry as `part_of`.
+    """
+
+    def __init__(
+        self,
+        action: str,
+        database: Database,
+        scope_key: str | None,
+        filters: Mapping[str, Any],
+        counts: Mapping[str, int],
+    ) -> None:
+        alias = database.alias
+        self._entry = audit.record(action, using=alias, scope_key=scope_key, before=filters, after=counts)
+        self._entries = AuditEntry.objects.using(alias)
+        self._part_ids: dict[str, UUID] = {}
+
+    def write(self, counts: Mapping[str, int], tenants: Counter[str]) -> None:
+        """Store the totals of the action and of `tenants`. Call it in the transaction that changes them."""
+        entry = self._entry
+        self._entries.filter(pk=entry.pk).update(after=dict(counts))
+        if entry.scope_key is not None:
+            return
+        filters = {name: entry.before[name] for name in _FILTERS_FOR_TENANTS if name in entry.before}
+        parts = [
+            AuditEntry(
+                id=self._part_ids.setdefault(scope_key, new_run_id()),
+                actor=entry.actor,
+                action=entry.action,
+                scope_key=scope_key,
+                before=filters,
+                after={"changed": changed, "part_of": str(entry.pk)},
+            )
+            for scope_key, changed in tenants.items()
+        ]
+        self._entries.bulk_create(parts, update_conflicts=True, update_fields=["after"], unique_fields=["id"])

@@ -1,4 +1,4 @@
-"""Says whether workers are the reason that a due run waits, from what the workers last reported."""
+"""Decides from the workers' last reports whether a due run waits for a worker."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Capacity:
     workers: tuple[WorkerLoad, ...]
 
     def serving(self, queue: str | None) -> list[WorkerLoad]:
-        """Return the workers that serve `queue`; for None, which stands for any queue, all of them."""
+        """Return the workers that serve `queue`, or all workers for None."""
         return [each for each in self.workers if queue is None or each.queues is None or queue in each.queues]
 
     def cause(self, queue: str | None) -> WorkerCause:

@@ -1,23 +1,35 @@
-"""Creating runs, inside the caller's transaction when there is one."""
+"""Creates runs, inside the caller's transaction if there is one.
+
+One run is written by an INSERT and many by COPY. `unique_keys` inserts the runs that have a key.
+"""
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import ExitStack
-from datetime import datetime, timedelta
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
 from uuid import UUID
 
-from django.db import connections, transaction
+from django.db import IntegrityError, transaction
 
 from tenantfair.core.task_options import UniqueKey
-from tenantfair.db import wakeups
+from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import RunExists
-from tenantfair.runs import _copying, unique_keys
-from tenantfair.runs.new import Columns, NewRun, Preparation
-from tenantfair.sql import statement
+from tenantfair.runs import unique_keys
+from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
+from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, Tenantless
+
+# Longer statements are cheaper per row, but each must end before the project's statement_timeout.
+_COPY_ROWS: Final = 5_000
+# The server reads one chunk while Python formats the next.
+_CHUNK_ROWS: Final = 250
+
+_RUN_ID_CONSTRAINT: Final = "tenantfair_run_run_id_key"
+_UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 def enqueue(
@@ -59,27 +71,30 @@ def enqueue(
     return create(new, using=using).run_id
 
 
-def create(new: NewRun, *, using: str | None = None) -> unique_keys.Enqueued:
+def create(new: NewRun, *, using: str | None = None) -> Enqueued:
     """Do what `enqueue` does, and return the run's id, when it was enqueued, and whether it is new."""
     preparation = Preparation()
     columns = preparation.columns(new)
-    alias = preparation.database(new, columns, using)
+    database = preparation.database(new, columns, using)
     if columns.unique_key is not None:
-        return unique_keys.insert(alias, [columns])[0]
-    enqueued_at = _insert(alias, columns)
-    wakeups.request(alias, due=[columns.run_after or columns.delay])
-    return unique_keys.Enqueued(columns.run_id, enqueued_at, is_new=True)
+        with _duplicates_as_run_exists():
+            return unique_keys.insert(database, [columns])[0]
+    enqueued_at = database.value("enqueue_run", columns._asdict())
+    if enqueued_at is None:
+        raise RunExists(columns.run_id)
+    wakeups.request(database.alias, due=[columns.run_after or columns.delay])
+    return Enqueued(columns.run_id, enqueued_at, is_new=True)
 
 
 def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UUID]:
     """Create all of `runs` or none of them, and return their ids in the same order.
 
     All are checked before the first is written. `RunExists` names one id that is taken or given twice.
-    Without `using`, the tasks' backends must name one database; else `InvalidRun`. A run whose unique key is
-    taken, also by an earlier one of `runs`, gets the id of the run that has it.
+    Without `using`, it raises `InvalidRun` unless the tasks' backends name one database. A run whose unique
+    key is taken, even by an earlier one of `runs`, gets the id of the run that has the key.
 
     Runs of tenants on several databases are all written before any is committed. The commits follow one
-    another, so a database that fails in that moment leaves the runs of the others.
+    another, so if one database fails at that moment, the others may keep their runs.
     """
     preparation = Preparation()
     prepared = [(new, preparation.columns(new)) for new in runs]
@@ -90,33 +105,69 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
         preparation.require_one_domain()
     by_alias: dict[str, list[Columns]] = {}
     for new, columns in prepared:
-        by_alias.setdefault(preparation.database(new, columns, using), []).append(columns)
+        by_alias.setdefault(preparation.database(new, columns, using).alias, []).append(columns)
     taken: dict[UUID, UUID] = {}
     with ExitStack() as transactions:
-        # In one order, because no server would notice a deadlock between two of them.
+        # Always in the same order, because no server can detect a deadlock across two databases.
         for alias in sorted(by_alias):
             if len(by_alias) > 1:
                 transactions.enter_context(transaction.atomic(using=alias))
-            taken |= _insert_many(alias, by_alias[alias])
+            with _duplicates_as_run_exists():
+                taken |= _insert_many(Database(alias), by_alias[alias])
     return [taken.get(run_id, run_id) for run_id in ids] if taken else ids
 
 
-def _insert_many(alias: str, rows: list[Columns]) -> dict[UUID, UUID]:
-    """Insert `rows`; for each whose unique key is taken, return the id of the run that has the key."""
-    if any(columns.unique_key for columns in rows):
-        found = zip(rows, unique_keys.insert(alias, rows), strict=True)
-        return {row.run_id: run.run_id for row, run in found if run.run_id != row.run_id}
-    with _copying.duplicates_as_run_exists(), transaction.atomic(using=alias):
-        _copying.copy(alias, rows)
-        wakeups.request(alias, due={columns.run_after or columns.delay for columns in rows})
+def _insert_many(database: Database, rows: list[Columns]) -> dict[UUID, UUID]:
+    """Insert `rows`. For each row whose unique key is taken, return the id of the run that has the key."""
+    if any(row.unique_key for row in rows):
+        pairs = zip(rows, unique_keys.insert(database, rows), strict=True)
+        return {row.run_id: run.run_id for row, run in pairs if run.run_id != row.run_id}
+    with transaction.atomic(using=database.alias):
+        _copy(database, rows)
+        wakeups.request(database.alias, due={row.run_after or row.delay for row in rows})
     return {}
 
 
-def _insert(alias: str, columns: Columns) -> datetime:
-    with connections[alias].cursor() as cursor:
-        cursor.execute(statement("enqueue_run"), columns._asdict())
-        inserted = cursor.fetchone()
-    if inserted is None:
-        raise RunExists(columns.run_id)
-    enqueued_at: datetime = inserted[0]
-    return enqueued_at
+@contextmanager
+def _duplicates_as_run_exists() -> Iterator[None]:
+    """Turn the database's error for a duplicate run id into `RunExists`."""
+    try:
+        yield
+    except IntegrityError as error:
+        diagnostic = getattr(error.__cause__, "diag", None)
+        if diagnostic is None or diagnostic.constraint_name != _RUN_ID_CONSTRAINT:
+            raise
+        if (taken := _UUID.search(diagnostic.message_detail or "")) is None:
+            raise
+        raise RunExists(UUID(taken[0])) from error
+
+
+def _copy(database: Database, rows: Sequence[Columns]) -> None:
+    """Insert `rows` in their order. The database's clock is read once for all of them."""
+    connection = database.connection
+    now = database.now().replace(tzinfo=None)
+    with connection.cursor() as cursor:
+        for first in range(0, len(rows), _COPY_ROWS):
+            with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:
+                for start in range(first, min(first + _COPY_ROWS, len(rows)), _CHUNK_ROWS):
+                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now))
+
+
+def _copy_lines(rows: Sequence[Columns], now: datetime) -> str:
+    """Return `rows` in COPY's text format, in the column order of copy_runs.sql.
+
+    Only backslashes need escaping: `Preparation` refuses tabs and line ends in names, and JSON escapes them.
+    No value is empty, so an empty field stands for NULL.
+    """
+    stamp = f"{now.isoformat()}Z"
+    lines = [
+        f"{stamp if row.run_after is None and row.delay is None else _due(row, now)}\t{stamp}\t{stamp}"
+        f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
+        f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.trace_context or ''}\n"
+        for row in rows
+    ]
+    return "".join(lines).replace("\\", "\\\\")
+
+
+def _due(row: Columns, now: datetime) -> str:
+    return (row.run_after or (now + (row.delay or timedelta(0))).replace(tzinfo=UTC)).isoformat()

@@ -1,4 +1,4 @@
-"""Stores the outcomes of claimed runs in batches. Each row is fenced by its own claim token."""
+"""Stores the outcomes of claimed runs in batches. Each outcome is accepted only if its lease is held."""
 
 from __future__ import annotations
 
@@ -15,10 +15,9 @@ from django.db import DatabaseError, DataError, Error
 
 from tenantfair.claim.base import Lease
 from tenantfair.core import errors, payloads, values
-from tenantfair.db import prepared, sqlstates, wakeups
+from tenantfair.db import Database, prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import Policy, Run
-from tenantfair.runs import _statements
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import (
     UNSET,
@@ -35,23 +34,91 @@ from tenantfair.runs.outcomes import (
     retry_backoff,
 )
 from tenantfair.runs.running import by_database
-from tenantfair.sql import load
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.runs")
 
+# How long `finish` retries rows that another session has locked, and how often.
+_BUSY_SECONDS: Final = 2.0
+_BUSY_PAUSE: Final = 0.05
 
-def withheld(outcomes: Iterable[Outcome], alias: str) -> frozenset[UUID]:
-    """Return the runs whose release must not be stored. Their leases expire, and a person then reaps them."""
+# The error class of an abandoned run. django.tasks needs one that it can import.
+_ABANDONED_AS: Final = "builtins.ImportError"
+_PATH_BYTES: Final = 512
+
+
+@dataclass(frozen=True, slots=True)
+class Settlement:
+    """What became of a batch. An outcome that is in neither set has lost its lease or cannot be stored."""
+
+    accepted: frozenset[UUID]
+    # The lease is valid, but another session holds a lock: nothing was written, try again.
+    busy: frozenset[UUID]
+    # The busy outcomes that met a lock while being written, usually on their tenant's count.
+    blocked: frozenset[UUID] = frozenset()
+
+
+def finish(outcomes: Sequence[Outcome], *, using: str | None = None) -> set[UUID]:
+    """Store `outcomes`, and return the ids of the runs whose outcome was accepted.
+
+    An outcome is refused if its lease is lost, or if another session keeps its run locked for more than two
+    seconds; `settle` distinguishes the two. A value that cannot be stored fails only its own run.
+    """
+    deadline = time.monotonic() + _BUSY_SECONDS
+    settled = settle(outcomes, using=using)
+    accepted = set(settled.accepted)
+    while settled.busy and time.monotonic() < deadline:
+        time.sleep(_BUSY_PAUSE)
+        left = [each for each in outcomes if each.lease.run_id in settled.busy]
+        free = [each for each in left if each.lease.run_id not in settled.blocked]
+        # One by one, because it is not known which of them needs the lock.
+        blocked = [[each] for each in left if each.lease.run_id in settled.blocked]
+        settled = _together(
+            settle(batch, using=using) for batch in (free, *blocked) if time.monotonic() < deadline
+        )
+        accepted |= settled.accepted
+    return accepted
+
+
+def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settlement:
+    """Store `outcomes` in one statement that checks each claim token and skips locked runs.
+
+    If another transaction holds a tenant's count, the wait ends after 250 ms and that tenant's outcomes are
+    busy. Inside the caller's transaction the counts are updated at its commit, without that limit.
+
+    It is safe to repeat, because a stored outcome has ended its lease. Of two outcomes for one run, the first
+    is stored. If the database itself fails, it raises `django.db.Error`, unless it has already stored part of
+    the batch there. The other outcomes are then reported as busy.
+    """
+    groups = by_database(outcomes, lambda outcome: outcome.lease, using)
+    return _together(_settle_outcomes(own, database) for database, own in groups.items())
+
+
+def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlement:
+    first: dict[UUID, Outcome] = {}
+    for outcome in outcomes:
+        first.setdefault(outcome.lease.run_id, outcome)
+    kept = _withheld(first.values(), database)
+    writes = [write(outcome) for run_id, outcome in first.items() if run_id not in kept]
+    leases = {run_id: outcome.lease for run_id, outcome in first.items()}
+    settled = _settle(database, writes, leases) if writes else _together([])
+    return replace(settled, accepted=settled.accepted | kept) if kept else settled
+
+
+def _withheld(outcomes: Iterable[Outcome], database: Database) -> frozenset[UUID]:
+    """Return the runs that have begun and must not be given back, because leases are recovered manually.
+
+    Their leases expire, and an operator then reaps them.
+    """
     begun = {
         each.lease.claim_token: each.lease
         for each in outcomes
         if isinstance(each, Released) and (each.started or each.interrupted)
     }
-    if not begun or not Policy.objects.using(alias).filter(lease_recovery="manual").exists():
+    if not begun or not Policy.objects.using(database.alias).filter(lease_recovery="manual").exists():
         return frozenset()
-    held = Run.objects.using(alias).filter(
+    held = Run.objects.using(database.alias).filter(
         run_id__in=[lease.run_id for lease in begun.values()], claim_token__in=begun
     )
     leases = [begun[token] for token in held.values_list("claim_token", flat=True) if token is not None]
@@ -66,15 +133,153 @@ def withheld(outcomes: Iterable[Outcome], alias: str) -> frozenset[UUID]:
     return frozenset(lease.run_id for lease in leases)
 
 
-# What django.tasks shows for a host that could not load the task: an error class that can be imported.
-_ABANDONED_AS: Final = "builtins.ImportError"
-_PATH_BYTES: Final = 512
+def _settle(database: Database, batch: Sequence[Write], leases: Mapping[UUID, Lease]) -> Settlement:
+    """Store `batch`, and split it if some of its rows block or fail the rest."""
+    try:
+        return _store(database, *_statement(batch, bounded=not database.in_transaction))
+    except (DatabaseError, UnicodeError) as error:
+        if _is_lock(error):
+            parts: dict[object, list[Write]] = {}
+            for row in batch:
+                parts.setdefault(leases[row.run_id].tenant_id, []).append(row)
+            if len(parts) == 1:
+                return _blocked(batch)
+        elif not _is_about_a_run(error):
+            raise
+        elif len(batch) == 1:
+            return _last_resort(database, batch[0], leases[batch[0].run_id], error)
+        else:
+            parts = {row.run_id: [row] for row in batch}
+    return _settle_parts(database, list(parts.values()), leases)
+
+
+def _settle_parts(
+    database: Database, parts: Sequence[Sequence[Write]], leases: Mapping[UUID, Lease]
+) -> Settlement:
+    """Store each part separately, and report what was stored even if another part fails."""
+    settled: list[Settlement] = []
+    failure: Error | None = None
+    for part in parts:
+        try:
+            settled.append(_settle(database, part, leases))
+        except Error as error:
+            failure = error
+            settled.append(Settlement(frozenset(), busy=frozenset(row.run_id for row in part)))
+    together = _together(settled)
+    if failure is not None and not together.accepted:
+        raise failure
+    return together
+
+
+def _last_resort(
+    database: Database, row: Write, lease: Lease, refusal: DatabaseError | UnicodeError
+) -> Settlement:
+    """Fail the run without the refused values. If that is refused too, log it and continue."""
+    if row.carries_payload:
+        params = {
+            "run_id": row.run_id,
+            "claim_token": row.claim_token,
+            "bounded": not database.in_transaction,
+        }
+        try:
+            settled = _store(database, "fail_run", params)
+        except DatabaseError as error:
+            if _is_lock(error):
+                return _blocked([row])
+            if not _is_about_a_run(error):
+                raise
+            refusal = error
+        else:
+            is_reported = row.kind == "failed" or (
+                row.kind == "retry" and lease.failures >= lease.retry_limit
+            )
+            if settled.accepted and not is_reported:
+                report_failure(
+                    logger,
+                    "Run %s of %s failed: the database refused its outcome",
+                    lease.run_id,
+                    lease.task_path,
+                    error=_without_values(refusal),
+                    extra=about("run_failed", lease),
+                    tenant_id=lease.tenant_id,
+                )
+            return settled
+    log_safely(
+        logger,
+        logging.ERROR,
+        "the outcome of a run cannot be stored; its lease will expire",
+        extra=about("outcome_refused", lease),
+        exc_info=refusal,
+    )
+    return _together([])
+
+
+def _without_values(refusal: DatabaseError | UnicodeError) -> InvalidPayload:
+    """Return an error that names the refusal by class and SQLSTATE: its message may quote the payload."""
+    state = sqlstates.sqlstate(refusal) if isinstance(refusal, DatabaseError) else None
+    error = InvalidPayload(f"the outcome was refused with {type(refusal).__name__}, SQLSTATE {state}")
+    return error.with_traceback(refusal.__traceback__)
+
+
+def _store(database: Database, name: str, params: Mapping[str, Any]) -> Settlement:
+    def attempt() -> Sequence[tuple[Any, ...]]:
+        with database.savepoint():
+            return database.prepared_rows(name, params)
+
+    rows = database.retried(attempt)
+    accepted = frozenset(run_id for run_id, is_accepted, _ in rows if is_accepted)
+    if any(is_due for _, _, is_due in rows):
+        wakeups.request(database.alias)
+    return Settlement(accepted, frozenset(run_id for run_id, _, _ in rows) - accepted)
+
+
+def _statement(batch: Sequence[Write], *, bounded: bool) -> tuple[str, Mapping[str, Any]]:
+    """Return the name and the parameters of the statement that stores `batch`."""
+    if any(row.kind != "completed" for row in batch):
+        columns = {name: [getattr(row, name) for row in batch] for name in Write._fields}
+        return "finish_runs", {**columns, "bounded": bounded}
+    return "complete_runs", {
+        "run_id": prepared.uuid_array([row.run_id for row in batch]),
+        "claim_token": prepared.uuid_array([row.claim_token for row in batch]),
+        "result": prepared.text_array([row.result or "null" for row in batch]),
+        "bounded": bounded,
+    }
+
+
+def _blocked(batch: Sequence[Write]) -> Settlement:
+    run_ids = frozenset(row.run_id for row in batch)
+    return Settlement(frozenset(), busy=run_ids, blocked=run_ids)
+
+
+def _together(settlements: Iterable[Settlement]) -> Settlement:
+    parts = list(settlements)
+    return Settlement(
+        frozenset().union(*(part.accepted for part in parts)),
+        frozenset().union(*(part.busy for part in parts)),
+        frozenset().union(*(part.blocked for part in parts)),
+    )
+
+
+def _is_lock(error: DatabaseError | UnicodeError) -> bool:
+    return isinstance(error, DatabaseError) and sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE
+
+
+def _is_about_a_run(error: DatabaseError | UnicodeError) -> bool:
+    """Return whether the outcome of a run was refused, for its values or by a trigger of the project."""
+    if isinstance(error, UnicodeError):
+        return True
+    state = sqlstates.sqlstate(error)
+    # Without a state, psycopg itself refused a value before the server saw it.
+    return isinstance(error, DataError) if state is None else not state.startswith(sqlstates.NOT_ABOUT_A_ROW)
+
+
+# From an outcome to its row.
 
 
 class Write(NamedTuple):
-    """One row, in the names of the statement's parameters.
+    """One outcome as the parameters of finish_runs.sql.
 
-    `checkpoint_seq` is the fence where saved state moves, None where it does not.
+    `checkpoint_seq` must match the stored number if the outcome saves state, and is None otherwise.
     """
 
     run_id: UUID
@@ -91,19 +296,19 @@ class Write(NamedTuple):
     @property
     def carries_payload(self) -> bool:
         """Whether the row holds values from the task, which the database may refuse."""
-        return not self.result is self.error is self.saved_state is None
+        return any(value is not None for value in (self.result, self.error, self.saved_state))
 
 
 def write(outcome: Outcome) -> Write:
-    """Return the row for `outcome`. What JSON or PostgreSQL cannot hold ends the run failed, saying why."""
+    """Return the row for `outcome`, or one that fails the run if JSON or PostgreSQL cannot hold a value."""
     lease = outcome.lease
     try:
-        return _exact(outcome)
-    except Exception as error:  # InvalidPayload; or whatever a value of the host's raises while it is read
+        return _converted(outcome)
+    except Exception as error:  # InvalidPayload, or anything that the task's value raises when it is read
         return _row(lease, "failed", error=_error(errors.error_record(error)))
 
 
-def _exact(outcome: Outcome) -> Write:
+def _converted(outcome: Outcome) -> Write:
     lease = outcome.lease
     match outcome:
         case Completed(result=result):
@@ -159,200 +364,3 @@ def _error(record: Mapping[str, str]) -> str:
         "traceback": errors.safe_error_text(str(record["traceback"])),
     }
     return json.dumps(safe)
-
-
-# How long `finish` retries rows that another session has locked, and how often.
-_BUSY_SECONDS: Final = 2.0
-_BUSY_PAUSE: Final = 0.05
-
-
-@dataclass(frozen=True, slots=True)
-class Settlement:
-    """What became of a batch. What is neither accepted nor busy has lost its fence or cannot be stored."""
-
-    accepted: frozenset[UUID]
-    # The lease is valid, but another session holds a lock: nothing was written, try again.
-    busy: frozenset[UUID]
-    # The busy outcomes that met a lock while being written, usually on their tenant's count.
-    blocked: frozenset[UUID] = frozenset()
-
-
-def finish(outcomes: Sequence[Outcome], *, using: str | None = None) -> set[UUID]:
-    """Record `outcomes` and return the ids of the runs that accepted theirs; the others had lost their fence.
-
-    One bad value never spoils its neighbours: it ends its own run failed. A run that another session keeps
-    locked for more than two seconds counts as not accepted; `settle` tells the two apart.
-    """
-    deadline = time.monotonic() + _BUSY_SECONDS
-    settled = settle(outcomes, using=using)
-    accepted = set(settled.accepted)
-    while settled.busy and time.monotonic() < deadline:
-        time.sleep(_BUSY_PAUSE)
-        left = [found for found in outcomes if found.lease.run_id in settled.busy]
-        free = [found for found in left if found.lease.run_id not in settled.blocked]
-        # One by one, since it is not known which of them the lock is about.
-        blocked = [[found] for found in left if found.lease.run_id in settled.blocked]
-        settled = _together(
-            settle(batch, using=using) for batch in (free, *blocked) if time.monotonic() < deadline
-        )
-        accepted |= settled.accepted
-    return accepted
-
-
-def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settlement:
-    """Record `outcomes` in one statement, each fenced on its own, without waiting for locked rows.
-
-    If another transaction holds a tenant's count, the wait ends after 250 ms and that tenant's outcomes are
-    busy. Inside the caller's transaction the counts move at the caller's commit, without that limit.
-
-    It is safe to repeat, because a stored outcome has ended its lease. Of two outcomes for one run the first
-    counts. An error of the database as a whole raises `django.db.Error` if nothing is stored there yet;
-    otherwise the outcomes that it hit are reported as busy.
-    """
-    groups = by_database(outcomes, lambda outcome: outcome.lease, using)
-    return _together(_settle_outcomes(own, alias) for alias, own in groups.items())
-
-
-def _settle_outcomes(outcomes: Sequence[Outcome], alias: str) -> Settlement:
-    first: dict[UUID, Outcome] = {}
-    for outcome in outcomes:
-        first.setdefault(outcome.lease.run_id, outcome)
-    kept = withheld(first.values(), alias)
-    writes = [write(outcome) for run_id, outcome in first.items() if run_id not in kept]
-    leases = {run_id: outcome.lease for run_id, outcome in first.items()}
-    settled = _settle(alias, writes, leases) if writes else _together([])
-    return replace(settled, accepted=settled.accepted | kept) if kept else settled
-
-
-def _settle(alias: str, batch: Sequence[Write], leases: Mapping[UUID, Lease]) -> Settlement:
-    """Store `batch`, and split it if some of its rows block or fail the rest."""
-    try:
-        return _store(alias, *_statement(batch, bounded=not _statements.in_transaction(alias)))
-    except (DatabaseError, UnicodeError) as error:
-        if _is_lock(error):
-            parts: dict[object, list[Write]] = {}
-            for single in batch:
-                parts.setdefault(leases[single.run_id].tenant_id, []).append(single)
-            if len(parts) == 1:
-                return _blocked(batch)
-        elif not _is_about_a_run(error):
-            raise
-        elif len(batch) == 1:
-            return _last_resort(alias, batch[0], leases[batch[0].run_id], error)
-        else:
-            parts = {single.run_id: [single] for single in batch}
-    return _settle_parts(alias, list(parts.values()), leases)
-
-
-def _settle_parts(alias: str, parts: Sequence[Sequence[Write]], leases: Mapping[UUID, Lease]) -> Settlement:
-    """Store each part separately, and report what was stored even if another part fails."""
-    settled: list[Settlement] = []
-    failure: Error | None = None
-    for part in parts:
-        try:
-            settled.append(_settle(alias, part, leases))
-        except Error as error:
-            failure = error
-            settled.append(Settlement(frozenset(), busy=frozenset(single.run_id for single in part)))
-    together = _together(settled)
-    if failure is not None and not together.accepted:
-        raise failure
-    return together
-
-
-def _last_resort(
-    alias: str, single: Write, lease: Lease, refusal: DatabaseError | UnicodeError
-) -> Settlement:
-    """Store constants instead of the refused values; if that is refused too, log it and continue."""
-    if single.carries_payload:
-        params = {
-            "run_id": single.run_id,
-            "claim_token": single.claim_token,
-            "bounded": not _statements.in_transaction(alias),
-        }
-        try:
-            settled = _store(alias, "fail_run", params)
-        except DatabaseError as error:
-            if _is_lock(error):
-                return _blocked([single])
-            if not _is_about_a_run(error):
-                raise
-            refusal = error
-        else:
-            is_reported = single.kind == "failed" or (
-                single.kind == "retry" and lease.failures >= lease.retry_limit
-            )
-            if settled.accepted and not is_reported:
-                report_failure(
-                    logger,
-                    "Run %s of %s failed: the database refused its outcome",
-                    lease.run_id,
-                    lease.task_path,
-                    error=_without_values(refusal),
-                    extra=about("run_failed", lease),
-                    tenant_id=lease.tenant_id,
-                )
-            return settled
-    log_safely(
-        logger,
-        logging.ERROR,
-        "the outcome of a run cannot be stored; its lease will expire",
-        extra=about("outcome_refused", lease),
-        exc_info=refusal,
-    )
-    return _together([])
-
-
-def _without_values(refusal: DatabaseError | UnicodeError) -> InvalidPayload:
-    """Return an error that names the refusal by class and SQLSTATE: its message may quote the payload."""
-    state = sqlstates.sqlstate(refusal) if isinstance(refusal, DatabaseError) else None
-    error = InvalidPayload(f"the outcome was refused with {type(refusal).__name__}, SQLSTATE {state}")
-    return error.with_traceback(refusal.__traceback__)
-
-
-def _store(alias: str, name: str, params: Mapping[str, Any]) -> Settlement:
-    found = _statements.retried(alias, lambda: _statements.prepared_rows(alias, load(name), params))
-    accepted = frozenset(run_id for run_id, is_accepted, _ in found if is_accepted)
-    if any(is_due for _, _, is_due in found):
-        wakeups.request(alias)
-    return Settlement(accepted, frozenset(run_id for run_id, _, _ in found) - accepted)
-
-
-def _statement(batch: Sequence[Write], *, bounded: bool) -> tuple[str, Mapping[str, Any]]:
-    """Return the name and the parameters of the statement that stores `batch`."""
-    if any(single.kind != "completed" for single in batch):
-        columns = {name: [getattr(single, name) for single in batch] for name in Write._fields}
-        return "finish_runs", {**columns, "bounded": bounded}
-    return "complete_runs", {
-        "run_id": prepared.uuid_array([single.run_id for single in batch]),
-        "claim_token": prepared.uuid_array([single.claim_token for single in batch]),
-        "result": prepared.text_array([single.result or "null" for single in batch]),
-        "bounded": bounded,
-    }
-
-
-def _blocked(batch: Sequence[Write]) -> Settlement:
-    found = frozenset(single.run_id for single in batch)
-    return Settlement(frozenset(), busy=found, blocked=found)
-
-
-def _together(parts: Iterable[Settlement]) -> Settlement:
-    found = list(parts)
-    return Settlement(
-        frozenset().union(*(part.accepted for part in found)),
-        frozenset().union(*(part.busy for part in found)),
-        frozenset().union(*(part.blocked for part in found)),
-    )
-
-
-def _is_lock(error: DatabaseError | UnicodeError) -> bool:
-    return isinstance(error, DatabaseError) and sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE
-
-
-def _is_about_a_run(error: DatabaseError | UnicodeError) -> bool:
-    """Return whether the outcome of a run was refused: for its values, or by a trigger of the host's."""
-    if isinstance(error, UnicodeError):
-        return True
-    state = sqlstates.sqlstate(error)
-    # Without a state, psycopg itself refused a value before the server saw it.
-    return isinstance(error, DataError) if state is None else not state.startswith(sqlstates.NOT_ABOUT_A_ROW)

@@ -1,4 +1,4 @@
-"""Log records about one run: the facts that they carry in `extra`, and the record of a poisoned run."""
+"""Builds the `extra` of log records about one run, and reports poisoned runs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tenantfair.telemetry.failures import report_failure
 
 
 def about(event: str, run: Lease | Poisoned, worker_id: str | None = None) -> dict[str, Any]:
-    """Return what a record about one run carries; its tenant only where `LOG_TENANTS` allows it."""
+    """Return the `extra` of a record about one run. It names the tenant only if `LOG_TENANTS` is set."""
     facts: dict[str, Any] = {
         "event": event,
         "run_id": str(run.run_id),

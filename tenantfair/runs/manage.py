@@ -19,16 +19,16 @@ from django.db.models.functions import Cast, Now
 from tenantfair import databases
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
-from tenantfair.db import sqlstates, wakeups
+from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Run
-from tenantfair.runs import _statements, unique_keys
+from tenantfair.runs import unique_keys
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.reading import RunView, views
 from tenantfair.runs.states import CANCEL, QUEUED, RETRY, STATE_EXPRESSION, State
 
-# What a decision answers: the columns to write, or None to leave the run as it is. Times stay in the
-# database: without USE_TZ one that comes here and goes back can be an hour off while clocks are put back.
+# The columns to write, or None to leave the run unchanged. Times must be database expressions: without
+# USE_TZ, a time that passes through Python can be an hour off while the clocks are put back.
 Changes = Mapping[str, Any] | None
 Decision = Callable[[Run, State], Changes]
 
@@ -39,7 +39,7 @@ _TRANSIT_PAUSES: Final = (0.05, 0.2)
 def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
     """Cancel an unfinished run. If a worker holds it, the worker loses its lease.
 
-    A cancelled run stays as it is; a completed or failed one is `RunNotActive`.
+    A cancelled run is unchanged. Raises `RunNotActive` for a completed or failed one.
     """
 
     def decide(run: Run, state: State) -> Changes:
@@ -70,7 +70,7 @@ def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:
 
 
 def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> RunView:
-    """Hand `payload` to an unfinished run: a waiting one is queued, for any other it stays pending.
+    """Add `payload` to the pending signals of an unfinished run, and queue the run if it is waiting.
 
     No claim is revoked; a run that holds a pending signal does not wait. Raises `RunNotActive` for a finished
     run and `InvalidPayload` when 1,000 signals, or as many bytes as one payload may have, are pending.
@@ -87,9 +87,9 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
 
 
 def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
-    """Queue a poisoned or failed run again, due now, with all its attempts and retries before it.
+    """Queue a poisoned or failed run again, due now, and reset its counts of attempts and failures.
 
-    A healthy unfinished run stays as it is; a completed or cancelled one is `RunNotActive`. Raises
+    Any other unfinished run is unchanged. Raises `RunNotActive` for a completed or cancelled run, and
     `UniqueKeyTaken` while another unfinished run has the failed run's unique key.
     """
 
@@ -102,7 +102,7 @@ def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
 
 
 def _pending(signals: Sequence[Any]) -> Cast:
-    """Return the column's new value; `InvalidPayload` when these are too many or too large together."""
+    """Return the column's new value. Raises `InvalidPayload` if the signals are too many or too large."""
     if len(signals) > MAX_SIGNALS:
         raise InvalidPayload(f"{MAX_SIGNALS} signals are pending already")
     limits = get_settings()
@@ -117,7 +117,7 @@ def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     wanted = values.run_id(run_id)
 
     def change(alias: str) -> RunView:
-        return _change_on(databases.get(alias).alias, wanted, decide)
+        return _change_on(databases.get(alias), wanted, decide)
 
     for pause in _TRANSIT_PAUSES:
         with suppress(databases.InTransit):
@@ -126,48 +126,45 @@ def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     return databases.search(change, using)
 
 
-def _change_on(alias: str, wanted: UUID, decide: Decision) -> RunView:
+def _change_on(database: Database, run_id: UUID, decide: Decision) -> RunView:
     try:
-        return _statements.retried(alias, lambda: _change_once(wanted, alias, decide))
+        return database.retried(lambda: _change_once(database, run_id, decide))
     except OperationalError as error:
         if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
-            raise RunBusy(wanted) from error
+            raise RunBusy(run_id) from error
         raise
     except IntegrityError as error:
-        if unique_keys.is_violation(error):
-            # Without the cause, whose message shows the key.
-            raise UniqueKeyTaken(wanted, _key_holder(wanted, alias)) from None
-        raise
+        if not unique_keys.is_violation(error):
+            raise
+        run = Run.objects.using(database.alias).filter(run_id=run_id)
+        keys = [unique_keys.Key(*key) for key in run.values_list(*unique_keys.Key._fields)]
+        other = next((each.run_id for each in unique_keys.find_runs(database, keys).values()), None)
+        # Without the cause, whose message shows the key.
+        raise UniqueKeyTaken(run_id, other) from None
 
 
-def _key_holder(run_id: UUID, alias: str) -> UUID | None:
-    keys = Run.objects.using(alias).filter(run_id=run_id).values_list(*unique_keys.Key._fields)
-    holders = unique_keys.holders(alias, [unique_keys.Key(*key) for key in keys])
-    return next((holder.run_id for holder in holders.values()), None)
-
-
-def _change_once(run_id: UUID, alias: str, decide: Decision) -> RunView:
-    alone = not _statements.in_transaction(alias)
-    with transaction.atomic(using=alias), _statements.short_lock_waits(alias, alone=alone):
-        run, state = _locked(run_id, alias)
-        changes = decide(run, state)
-        only = Run.objects.using(alias).filter(pk=run.pk)
+def _change_once(database: Database, run_id: UUID, decide: Decision) -> RunView:
+    is_outermost = not database.in_transaction
+    with transaction.atomic(using=database.alias), database.short_lock_waits(through_commit=is_outermost):
+        run = _locked(database, run_id)
+        row = Run.objects.using(database.alias).filter(pk=run.pk)
+        # A second statement, so that the clock is read after the wait for the lock.
+        changes = decide(run, row.values_list(STATE_EXPRESSION, flat=True).get())
         if changes is not None:
-            only.update(**changes, updated_at=Now())
+            row.update(**changes, updated_at=Now())
             if changes.get("wake_at") is not None:
-                wakeups.request(alias)
-        changed = views(only)
+                wakeups.request(database.alias)
+        changed = views(row)
     if not changed:
         raise RunNotFound(run_id)
     return changed[0]
 
 
-def _locked(run_id: UUID, alias: str) -> tuple[Run, State]:
-    """Return the run, locked, and its state once it is."""
-    run = Run.objects.using(alias).select_for_update(no_key=True).filter(run_id=run_id).first()
+def _locked(database: Database, run_id: UUID) -> Run:
+    """Lock and return the run. Raises `InTransit` if a move has frozen it."""
+    run = Run.objects.using(database.alias).select_for_update(no_key=True).filter(run_id=run_id).first()
     if run is None:
         raise RunNotFound(run_id)
     if run.moving_to is not None:
         raise databases.InTransit(run_id)
-    states = Run.objects.using(alias).filter(pk=run.pk).annotate(derived=STATE_EXPRESSION)
-    return run, states.values_list("derived", flat=True).get()
+    return run

@@ -1,4 +1,4 @@
-"""What a new run is made of, checked whole before anything reaches SQL."""
+"""Validates a new run and computes its columns, before any SQL is sent."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ from tenantfair.core.task_options import (
     require_arguments_fit,
 )
 from tenantfair.core.values import task_priority, validate_priority
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
+from tenantfair.quantities import is_integer
 from tenantfair.run_ids import new_run_id
 from tenantfair.telemetry import otel
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
@@ -32,7 +34,7 @@ from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenan
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
 # The largest integer whose digits fit into a key.
-_KEY_BITS: Final = 840
+_LARGEST_KEY: Final = 2**840 - 1
 # The names of the running script, in its own process and in a child of multiprocessing.
 _SCRIPTS: Final = ("__main__", "__mp_main__")
 _WHERE_TASKS_GO: Final = (
@@ -42,21 +44,21 @@ _WHERE_TASKS_GO: Final = (
 
 
 class RunDefaults(NamedTuple):
-    """What a task's backend says of its runs, as its `run_defaults`; None leaves it to the settings."""
+    """The `run_defaults` of a task backend. None means that the settings decide."""
 
     database: str | None = None
     retry_limit: int | None = None
 
 
 def run_defaults(task: AnyTask) -> RunDefaults:
-    """Return what the backend of `task` says of its runs. Another project's backend says nothing."""
-    said = getattr(task.get_backend(), "run_defaults", None)
-    return said if isinstance(said, RunDefaults) else RunDefaults()
+    """Return the defaults of the task's backend. Another project's backend has none."""
+    defaults = getattr(task.get_backend(), "run_defaults", None)
+    return defaults if isinstance(defaults, RunDefaults) else RunDefaults()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NewRun:
-    """One run to enqueue. What is None comes from the task and its backend, then from the settings.
+    """One run to enqueue. A field that is None comes from the task, its backend or the settings.
 
     `run_after` is an aware datetime, or a timedelta counted from the database's clock. `retry_limit` is the
     number of attempts that may fail before the run fails. `priority`, -100..100, orders the due runs of one
@@ -76,7 +78,7 @@ class NewRun:
 
 
 class Columns(NamedTuple):
-    """The columns of one new row that the caller decides."""
+    """The values of one new row. Each field is a parameter of the statements that insert runs."""
 
     run_id: UUID
     tenant_id: str | None
@@ -93,8 +95,16 @@ class Columns(NamedTuple):
     trace_context: str | None
 
 
-class _Known(NamedTuple):
-    """What one task decides for all of its runs."""
+class Enqueued(NamedTuple):
+    """The result of an enqueue. `is_new` is False if a run with the same unique key existed already."""
+
+    run_id: UUID
+    enqueued_at: datetime
+    is_new: bool
+
+
+class _TaskDefaults(NamedTuple):
+    """The validated values that all runs of one task share."""
 
     task: AnyTask
     path: str
@@ -107,19 +117,19 @@ class _Known(NamedTuple):
 
 
 class Preparation:
-    """Turns `NewRun`s into `Columns` under one reading of the settings."""
+    """Turns `NewRun`s into `Columns`. It reads the settings once, and checks each task and tenant once."""
 
     def __init__(self) -> None:
         self._settings: Settings = get_settings()
-        # Keyed by identity: equal tasks may belong to different tenants. The task is kept, so the key is too.
-        self._tasks: dict[int, _Known] = {}
+        # By id(), because equal tasks may belong to different tenants. The value keeps the task alive.
+        self._tasks: dict[int, _TaskDefaults] = {}
         self._tenants: set[str] = set()
-        self._aliases: dict[tuple[str | None, str | None], str] = {}
+        self._databases: dict[tuple[str | None, str | None], Database] = {}
 
     def columns(self, new: NewRun) -> Columns:
-        """Return the row for `new`; `InvalidRun`, `InvalidTenant` or `InvalidPayload` says what is wrong."""
-        known = self._tasks.get(id(new.task)) or self._known(new.task)
-        task, path, queue, backend, limit, priority, _, options = known
+        """Return the row for `new`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
+        defaults = self._tasks.get(id(new.task)) or self._defaults(new.task)
+        task, path, queue, backend, limit, priority, _, options = defaults
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name, task.get_backend().queues)
@@ -133,7 +143,7 @@ class Preparation:
             _require_fit(task.func, task.takes_context + len(new.args), new.kwargs, "the task")
             if key is None and options.unique_key is not None:
                 _require_fit(options.unique_key, len(new.args), new.kwargs, "the task's unique_key function")
-                # Decoded again, so that every way to enqueue gives the function what the task will get.
+                # The function gets the decoded JSON, as the task will, whichever API enqueues the run.
                 key = options.unique_key(*json.loads(args), **json.loads(kwargs))
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
@@ -150,24 +160,24 @@ class Preparation:
             otel.current_context(),
         )
 
-    def database(self, new: NewRun, columns: Columns, using: str | None) -> str:
-        """Return the alias for a prepared run: `using`, else its backend's, else its tenant's."""
+    def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
+        """Return the database of a prepared run: `using`, or else its backend's, or else its tenant's."""
         chosen = self._tasks[id(new.task)].database if using is None else using
         key = chosen, columns.tenant_id
-        if key not in self._aliases:
-            self._aliases[key] = databases.of_tenant(columns.tenant_id, chosen).alias
-        return self._aliases[key]
+        if key not in self._databases:
+            self._databases[key] = databases.of_tenant(columns.tenant_id, chosen)
+        return self._databases[key]
 
     def require_one_domain(self) -> None:
-        """Raise `InvalidRun` if the backends of the tasks met name different databases."""
-        found = {known.database or self._settings.database for known in self._tasks.values()}
-        if len(found) > 1:
+        """Raise `InvalidRun` if the backends of the prepared tasks name different databases."""
+        aliases = {defaults.database or self._settings.database for defaults in self._tasks.values()}
+        if len(aliases) > 1:
             raise InvalidRun(
-                f"the tasks belong to several databases ({', '.join(sorted(found))}): enqueue those of each"
+                f"the tasks belong to several databases ({', '.join(sorted(aliases))}): enqueue those of each"
                 " database by a call of its own, or name one by using="
             )
 
-    def _known(self, task: object) -> _Known:
+    def _defaults(self, task: object) -> _TaskDefaults:
         if not isinstance(task, Task):
             raise InvalidRun(f"only a Task object can be enqueued, not {type(task).__name__}")
         _require_findable(task)
@@ -177,7 +187,7 @@ class Preparation:
         options = options_of(task)
         if options.retry_limit is not None:
             limit = options.retry_limit
-        known = _Known(
+        defaults = _TaskDefaults(
             task,
             task.module_path,
             queue,
@@ -185,11 +195,11 @@ class Preparation:
             self._settings.retry_limit if limit is None else limit,
             task_priority(task),
             database,
-            # A task without options may be enqueued for a signature that only the workers have yet.
+            # Without options the arguments are not checked, because workers may have a newer signature.
             None if options == NO_OPTIONS else options,
         )
-        self._tasks[id(task)] = known
-        return known
+        self._tasks[id(task)] = defaults
+        return defaults
 
     def _tenant(self, given: object, task: AnyTask) -> str | None:
         wanted = getattr(task, "tenant", None) if given is None else given
@@ -228,10 +238,10 @@ class Preparation:
 
 
 def _require_findable(task: AnyTask) -> None:
-    """`InvalidRun` unless a worker will find a Task object under the path that the run stores."""
+    """Raise `InvalidRun` unless a worker will find a Task object under the path that the run stores."""
     module = sys.modules.get(task.func.__module__)
-    found = getattr(module, task.func.__qualname__, None)
-    if not isinstance(found, Task) or not task.module_path.isprintable():
+    importable = getattr(module, task.func.__qualname__, None)
+    if not isinstance(importable, Task) or not task.module_path.isprintable():
         raise InvalidRun(f"there is no Task object at {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
     if task.func.__module__ in _SCRIPTS:
         raise InvalidRun(f"no worker can import {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
@@ -250,7 +260,7 @@ def _unique_key(value: object) -> str:
     """Return the key as it is stored: an integer or a UUID as its text."""
     if isinstance(value, UUID):
         return str(value)
-    if isinstance(value, int) and not isinstance(value, bool) and value.bit_length() <= _KEY_BITS:
+    if is_integer(value, -_LARGEST_KEY, _LARGEST_KEY):
         return str(int(value))
     if not isinstance(value, str):
         raise InvalidRun(f"unique_key is a string, an integer or a UUID, not this {type(value).__name__}")

@@ -17,7 +17,7 @@ from tenantfair.claim.base import Lease
 from tenantfair.core import values
 from tenantfair.exceptions import InvalidRun
 
-# Signals pending at one run; `runs.signal` refuses more.
+# The most signals that can be pending for one run.
 MAX_SIGNALS: Final = 1_000
 
 _RETRY_BASE: Final = timedelta(seconds=5)
@@ -31,7 +31,7 @@ class Unset(Enum):
     UNSET = "unset"
 
 
-# Not None, which is a state like any other.
+# None cannot serve, because it is a valid state.
 UNSET: Final = Unset.UNSET
 
 
@@ -45,7 +45,7 @@ class Completed:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """The run ends failed, whatever retries it has left. `error` is a `error_record`."""
+    """The run fails, even if it has retries left. `error` is an `error_record()`."""
 
     lease: Lease
     error: Mapping[str, str] = field(repr=False)
@@ -53,7 +53,7 @@ class Failed:
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """The attempt failed with `error`: due again after `delay`, or failed for good past the retry limit.
+    """The attempt failed with `error`. The run is due again after `delay`, or fails if no retry is left.
 
     Without a delay it backs off: 5 s doubling with each earlier failure up to an hour, with full jitter.
     """
@@ -81,7 +81,7 @@ class Yielded:
 
 @dataclass(frozen=True, slots=True)
 class Snoozed:
-    """The task goes on later: at `until`, or after `delay` by the database's clock."""
+    """The task continues later: at `until`, or after `delay` by the database's clock."""
 
     lease: Lease
     until: datetime | None = None
@@ -126,7 +126,7 @@ class Released:
 
 @dataclass(frozen=True, slots=True)
 class Abandoned:
-    """This host cannot run the task: tried again after 30 s doubling to an hour, never poisoned for it."""
+    """This host cannot run the task. The run is retried after 30 s, doubling to an hour, and not poisoned."""
 
     lease: Lease
     reason: str
@@ -143,22 +143,22 @@ def outcome_name(outcome: Outcome) -> str:
 
 
 def retry_backoff(failures: int) -> timedelta:
-    """Return a delay for a run that had failed `failures` times before: full jitter."""
+    """Return a delay with full jitter for a run that has failed `failures` times before."""
     return random.uniform(0, 1) * longest_retry_backoff(failures)  # noqa: S311 - jitter
 
 
 def longest_retry_backoff(failures: int) -> timedelta:
-    """Return what `retry_backoff` stays below."""
+    """Return the upper bound of `retry_backoff()`."""
     return _doubled(_RETRY_BASE, failures)
 
 
 def abandon_backoff(abandons: int) -> timedelta:
-    """Return a delay for a run abandoned `abandons` times before: at least half, so no host spins on it."""
+    """Return the delay after `abandons` earlier abandons. The jitter is half, so that no host spins."""
     return random.uniform(0.5, 1) * _doubled(_ABANDON_BASE, abandons)  # noqa: S311 - jitter
 
 
 def _doubled(base: timedelta, times: int) -> timedelta:
-    # The exponent is bounded before it is used: 2**10000 seconds is no timedelta.
+    # A large exponent would overflow the timedelta.
     return min(_LONGEST_BACKOFF, base * (1 << min(times, 30)))
 
 

@@ -1,6 +1,6 @@
 """Removes a tenant: stops its starts, cancels its runs, waits for running work, and deletes what is left.
 
-The progress is the state of the database, so a call that stopped anywhere is resumed by calling again.
+All progress is stored in the database, so calling again resumes a call that stopped at any point.
 """
 
 from __future__ import annotations
@@ -13,18 +13,19 @@ from datetime import timedelta
 from itertools import count
 from typing import Any, Final
 
-from django.db import IntegrityError, OperationalError, connections
+from django.db import IntegrityError, OperationalError
 from django.db.models import F, Q
 
 from tenantfair import audit, databases, policy
 from tenantfair.core import values
+from tenantfair.db import Database, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.tenants import leave_group
-from tenantfair.runs import _statements, bulk, selection
+from tenantfair.runs import bulk, selection
 from tenantfair.runs.pruning import Deletion
-from tenantfair.runs.states import CANCEL, in_states
+from tenantfair.runs.states import CANCEL, IS_CLAIMED, IS_FINISHED, UNFINISHED, in_states
 from tenantfair.tenants import TenantKey, Tenantless
 
 _POLL_SECONDS: Final = 0.25
@@ -83,26 +84,26 @@ def removal_step(
 
 
 class _Everywhere:
-    """One call's work on one tenant: on its database, and on the others that keep something of it."""
+    """One call's work on one tenant: on its database, and on the others that have rows of it."""
 
     def __init__(
         self, tenant_id: object, using: str | None, progress: Callable[[RemovalResult], object] | None
     ) -> None:
         scope_key = selection.scope_key_of(tenant_id)
         first = databases.of_tenant(scope_key, using).alias
-        aliases = selection.databases_of(scope_key, first, follow=using is None)
+        aliases = _linked_aliases(scope_key, first, follow=using is None)
         if using is None:
             # A periodic task on another database would create the tenant again at its next tick.
             periodic = PeriodicTask.objects.filter(tenant=scope_key)
             others = (alias for alias in databases.aliases() if alias not in aliases)
             aliases = [*aliases, *(alias for alias in others if periodic.using(alias).exists())]
         self.progress = progress
-        # A partition goes after those that it links to, so that a resumed call still finds them.
-        self.parts = [_Removal(scope_key, alias, self._report) for alias in reversed(aliases)]
+        # A partition is deleted after those that it links to, so that a resumed call still finds them.
+        self.parts = [_Removal(scope_key, Database(alias), self._report) for alias in reversed(aliases)]
 
     def is_in_transaction(self) -> bool:
         """Return whether the caller has a transaction open on one of the databases."""
-        return any(_statements.in_transaction(part.alias) for part in self.parts)
+        return any(part.database.in_transaction for part in self.parts)
 
     def rehearse(self) -> RemovalResult:
         """Count what would be cancelled, waited for and deleted."""
@@ -124,6 +125,27 @@ class _Everywhere:
             self.progress(_total([part.result for part in self.parts]))
 
 
+def _linked_aliases(scope_key: str, alias: str, *, follow: bool) -> list[str]:
+    """Return `alias` and the databases from which the tenant has moved to it, each after its target.
+
+    With `follow`, also return those that it has moved to, or is about to move from.
+    """
+    aliases = [alias]
+    if len(listed := databases.aliases()) == 1:
+        return aliases
+    for here in aliases:
+        if (row := Partition.objects.using(here).filter(scope_key=scope_key).first()) is None:
+            continue
+        ahead = (row.moved_to, row.moving_from) if follow else ()
+        for other in listed:
+            if other in aliases:
+                continue
+            left = Partition.objects.using(other).filter(scope_key=scope_key, moved_to=here)
+            if other in ahead or (other in (row.move_state or {}).get("received", {}) and left.exists()):
+                aliases.append(other)
+    return aliases
+
+
 def _total(results: list[RemovalResult]) -> RemovalResult:
     sums = {name: sum(getattr(each, name) for each in results) for name in asdict(results[0])}
     return RemovalResult(**sums | {"removed": all(each.removed for each in results)})
@@ -132,17 +154,17 @@ def _total(results: list[RemovalResult]) -> RemovalResult:
 class _Removal:
     """One call's work on one tenant and one database, and its audit entry."""
 
-    def __init__(self, scope_key: str, alias: str, progress: Callable[[], None]) -> None:
+    def __init__(self, scope_key: str, database: Database, progress: Callable[[], None]) -> None:
         self.scope_key = scope_key
-        self.alias = alias
+        self.database = database
         self.progress = progress
         self.result = RemovalResult()
-        self.partition = Partition.objects.using(self.alias).filter(scope_key=self.scope_key)
-        self.periodic = PeriodicTask.objects.using(self.alias).filter(tenant=self.scope_key)
-        runs = Run.objects.using(self.alias).filter(scope_key=self.scope_key)
-        self.finished = runs.filter(finished_at__isnull=False)
-        self.unfinished = runs.filter(in_states(CANCEL.states))
-        is_running = Q(claim_token__isnull=False, claimed_at__gte=expired_before())
+        self.partition = Partition.objects.using(database.alias).filter(scope_key=self.scope_key)
+        self.periodic = PeriodicTask.objects.using(database.alias).filter(tenant=self.scope_key)
+        runs = Run.objects.using(database.alias).filter(scope_key=self.scope_key)
+        self.finished = runs.filter(IS_FINISHED)
+        self.unfinished = runs.filter(in_states(UNFINISHED))
+        is_running = IS_CLAIMED & Q(claimed_at__gte=expired_before())
         self.running = runs.filter(is_running)
         self.idle = self.unfinished.exclude(is_running)
         self._refuse_parent()
@@ -174,7 +196,7 @@ class _Removal:
                 if not (only_runs or self.has_runs()):
                     self._delete_tenant()
         except OperationalError as error:
-            if not _statements.is_contention(error, self.alias):
+            if not self.database.is_contention(error):
                 raise
         return self.result
 
@@ -192,15 +214,23 @@ class _Removal:
             raise InvalidOption("parent", message)
 
     def _stop_starts(self) -> None:
-        with _statements.short_transaction(self.alias):
+        with self.database.short_transaction():
             self.periodic.filter(enabled=True).update(enabled=False)
-            selection.drop_batch(self.scope_key, self.alias)
+            self._drop_move_batch()
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
                 # The legacy engine has no pause, and before the first worker nothing starts.
                 with suppress(InactiveEngine, NotInitialized):
-                    policy.pause(self.scope_key or None, using=self.alias)
+                    policy.pause(self.scope_key or None, using=self.database.alias)
+
+    def _drop_move_batch(self) -> None:
+        """Give up the batch that a move is handing over, so that its runs can be cancelled."""
+        partition = self.partition.filter(move_state__has_key="batch")
+        if state := partition.select_for_update(no_key=True).values_list("move_state", flat=True).first():
+            frozen = Run.objects.using(self.database.alias).filter(plans.pk_in(state.pop("batch")["runs"]))
+            frozen.update(moving_to=None)
+            partition.update(move_state=state)
 
     def _cancel(self, limit: int | None) -> None:
         earlier = self.result.cancelled
@@ -215,8 +245,8 @@ class _Removal:
     def _delete_runs(self, limit: int | None) -> None:
         earlier = self.result.deleted
         deletion = Deletion(
-            self.alias,
-            Q(scope_key=self.scope_key, finished_at__isnull=False),
+            self.database,
+            Q(scope_key=self.scope_key) & IS_FINISHED,
             record=lambda deleted: self._record(replace(self.result, deleted=earlier + deleted)),
         )
         last, size = 0, bulk.BATCH_SIZE
@@ -232,13 +262,12 @@ class _Removal:
     def _delete_tenant(self) -> None:
         """Delete the periodic tasks and the partition in one transaction, unless a run has arrived."""
         try:
-            with _statements.short_transaction(self.alias):
-                with connections[self.alias].cursor() as cursor:
-                    # The caller's transaction may hold changes that the tenant's count lacks so far.
-                    cursor.execute("SELECT tenantfair_fold()")
+            with self.database.short_transaction():
+                # The caller's transaction may have changes that are not in the tenant's count yet.
+                self.database.execute("fold_counts")
                 periodic_tasks = self.periodic.delete()[1].get(PeriodicTask._meta.label, 0)
                 if self.partition.exists():
-                    leave_group(self.scope_key, using=self.alias)
+                    leave_group(self.scope_key, using=self.database.alias)
                     self._refuse_parent()
                     # This write nudges the tenant, so the next claim deletes its nudges and alarms.
                     self.partition.update(paused=F("paused"))
@@ -261,9 +290,13 @@ class _Removal:
         counts = {
             name: getattr(result, name) for name in ("cancelled", "deleted", "periodic_tasks", "removed")
         }
-        entries = AuditEntry.objects.using(self.alias)
+        entries = AuditEntry.objects.using(self.database.alias)
         if self._entry is None or not entries.filter(pk=self._entry.pk).update(after=counts):
             limits = {name: value for name, value in self._limits.items() if value is not None}
             self._entry = audit.record(
-                "remove_tenant", using=self.alias, scope_key=self.scope_key, before=limits, after=counts
+                "remove_tenant",
+                using=self.database.alias,
+                scope_key=self.scope_key,
+                before=limits,
+                after=counts,
             )

@@ -1,8 +1,8 @@
-"""The operations of a lease's holder while its task runs. After the lease is lost they write nothing."""
+"""Renews leases and saves checkpoints while tasks run. Nothing is written under a lease that is lost."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 from uuid import UUID
@@ -10,82 +10,85 @@ from uuid import UUID
 from tenantfair import databases
 from tenantfair.claim.base import Lease
 from tenantfair.core import payloads
+from tenantfair.db import Database
 from tenantfair.exceptions import StaleClaim
-from tenantfair.runs import _statements
-from tenantfair.sql import load
 
 T = TypeVar("T")
 
 
 def heartbeat(leases: Sequence[Lease], *, using: str | None = None) -> set[UUID]:
-    """Extend `leases` and return the ids of those whose fence still holds; the others are lost.
+    """Extend `leases`, and return the run ids of those that are still held. The others are lost.
 
-    Never waits: a row that another session has locked keeps its lease for now and counts as held.
+    It never waits. If another session has locked a run, its lease is not extended but counts as held.
     """
     return set(extend(leases, using=using))
 
 
 def extend(leases: Sequence[Lease], *, using: str | None = None) -> dict[UUID, bool]:
-    """As `heartbeat()`, and say of each run whose fence holds whether its lease was extended.
+    """Do what `heartbeat()` does, and return for each lease that is held whether it was extended.
 
-    It was not where another session has locked the row; try again soon, for the lease may end meanwhile.
+    Retry soon for a lease that was not extended, because it may expire.
     """
     return dict(_rows_of("heartbeat_leases", leases, using))
 
 
 def held_tokens(leases: Sequence[Lease], *, using: str | None = None) -> set[UUID]:
-    """Return the claim tokens of the leases whose fence still holds, without extending them."""
+    """Return the claim tokens of the leases that are still held, without extending them."""
     return {token for (token,) in _rows_of("held_leases", leases, using)}
 
 
-def _rows_of(statement: str, leases: Sequence[Lease], using: str | None) -> list[Any]:
-    """Run `statement` on the database of each lease, and return all rows."""
-    found = []
-    for alias, own in by_database(leases, lambda lease: lease, using).items():
-        params = {"run_id": [each.run_id for each in own], "claim_token": [each.claim_token for each in own]}
-        found += _statements.retried(alias, partial(_statements.rows, alias, load(statement), params))
-    return found
-
-
 def saved_checkpoint(lease: Lease, *, using: str | None = None) -> int:
-    """Return the number of the last checkpoint stored under the claim of `lease`, -1 when that is lost."""
-    alias = database_of(lease, using)
+    """Return the number of the run's last checkpoint, or -1 if the lease is lost."""
     params = {"run_id": lease.run_id, "claim_token": lease.claim_token}
-    found = _statements.rows(alias, load("saved_checkpoint"), params)
-    return int(found[0][0]) if found else -1
+    rows = _rows(_database_of(lease, using), "saved_checkpoint", params)
+    return int(rows[0][0]) if rows else -1
 
 
 def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
     """Save `state`, reset the count of starts, and return the new checkpoint number. The slot is kept.
 
-    The lease's own `checkpoint_seq` must be the stored one: afterwards go on with
+    The lease's `checkpoint_seq` must be the stored one, so continue with
     `lease._replace(checkpoint_seq=...)`. Raises `StaleClaim` or `InvalidPayload`.
     """
-    alias = database_of(lease, using)
+    database = _database_of(lease, using)
     params = {
         "run_id": lease.run_id,
         "claim_token": lease.claim_token,
         "checkpoint_seq": lease.checkpoint_seq,
         "state": payloads.encode(state, what="state"),
     }
-    found = _statements.retried(alias, lambda: _statements.rows(alias, load("checkpoint_run"), params))
-    if not found:
+    rows = database.retried(partial(_rows, database, "checkpoint_run", params))
+    if not rows:
         raise StaleClaim(lease.run_id)
-    return int(found[0][0])
-
-
-def database_of(lease: Lease, using: str | None) -> str:
-    """Return `using`, or else the alias on which the lease was claimed, or else that of its tenant."""
-    return databases.of_tenant(lease.tenant_id, using or lease.database).alias
+    return int(rows[0][0])
 
 
 def by_database(
     items: Sequence[T], lease_of: Callable[[T], Lease], using: str | None
-) -> dict[str, Sequence[T]]:
-    """Group `items` by the `database_of()` their leases."""
+) -> Mapping[Database, Sequence[T]]:
+    """Group `items` by the database of their leases."""
     if using:
-        return {databases.get(using).alias: items} if items else {}
-    groups: dict[str, list[T]] = {}
+        return {databases.get(using): items} if items else {}
+    groups: dict[Database, list[T]] = {}
     for item in items:
-        groups.setdefault(database_of(lease_of(item), None), []).append(item)
-    return dict(groups)
+        groups.setdefault(_database_of(lease_of(item), None), []).append(item)
+    return groups
+
+
+def _database_of(lease: Lease, using: str | None) -> Database:
+    """Return `using`, or else the database on which the lease was claimed, or else that of its tenant."""
+    return databases.of_tenant(lease.tenant_id, using or lease.database)
+
+
+def _rows_of(name: str, leases: Sequence[Lease], using: str | None) -> list[Any]:
+    """Run a statement on the database of each lease, and return all rows."""
+    rows = []
+    for database, own in by_database(leases, lambda lease: lease, using).items():
+        params = {"run_id": [each.run_id for each in own], "claim_token": [each.claim_token for each in own]}
+        rows += database.retried(partial(_rows, database, name, params))
+    return rows
+
+
+def _rows(database: Database, name: str, params: Mapping[str, Any]) -> list[Any]:
+    with database.savepoint():
+        return database.rows(name, params)

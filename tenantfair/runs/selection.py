@@ -1,4 +1,4 @@
-"""Checks the filters of a bulk action and turns them into a queryset."""
+"""Validates the filters of a bulk action, and finds the runs and the databases that they select."""
 
 from __future__ import annotations
 
@@ -13,29 +13,28 @@ from django.db.models import Q, QuerySet
 from tenantfair import databases
 from tenantfair.compat import Task
 from tenantfair.core import values
-from tenantfair.db import plans
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Partition, Run
-from tenantfair.runs import pruning
 from tenantfair.runs.states import State, Transition, in_states
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
 
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Checked filters. `filters` has those besides the tenant and the time, as JSON."""
+    """Validated filters. `filters` describes all but the tenant and the time, for the history."""
 
     condition: Q
     scope_key: str | None
     filters: dict[str, Any]
     before: datetime | timedelta | None
 
-    def on(self, alias: str) -> tuple[QuerySet[Run], dict[str, Any]]:
-        """Return the matching runs of one database, and the filters with an age turned into its time."""
-        runs = Run.objects.using(alias).filter(self.condition)
+    def on(self, database: Database) -> tuple[QuerySet[Run], dict[str, Any]]:
+        """Return the matching runs of one database, and the filters with an age converted to a time."""
+        runs = Run.objects.using(database.alias).filter(self.condition)
         if (before := self.before) is None:
             return runs, self.filters
-        moment = pruning.cutoff(before, using=alias) if isinstance(before, timedelta) else before
+        moment = database.now() - before if isinstance(before, timedelta) else before
         return runs.filter(enqueued_at__lt=moment), {**self.filters, "before": moment.isoformat()}
 
 
@@ -48,7 +47,7 @@ def select(
     queue: object,
     before: object,
 ) -> Selection:
-    """Return what the filters select. Raises `InvalidRun` or `InvalidTenant` for a bad or no filter."""
+    """Return the selection. Raises `InvalidRun` or `InvalidTenant` if a filter is bad or none is given."""
     condition = Q()
     filters: dict[str, Any] = {}
     scope_key = None
@@ -102,38 +101,17 @@ def _states(transition: Transition, given: object) -> list[State]:
     return [state for state in transition.states if state in names]
 
 
-def databases_of(scope_key: str, alias: str, *, follow: bool) -> list[str]:
-    """Return `alias` and the databases that the tenant has left for it; each is listed after its link.
-
-    With `follow`, also those that it has moved to, or is about to move from.
-    """
-    found = [alias]
-    if len(listed := databases.aliases()) == 1:
-        return found
-    for here in found:
-        if (row := Partition.objects.using(here).filter(scope_key=scope_key).first()) is None:
-            continue
-        ahead = (row.moved_to, row.moving_from) if follow else ()
-        for other in listed:
-            if other in found:
-                continue
-            left = Partition.objects.using(other).filter(scope_key=scope_key, moved_to=here)
-            if other in ahead or (other in (row.move_state or {}).get("received", {}) and left.exists()):
-                found.append(other)
-    return found
-
-
 def databases_with_runs(scope_key: str) -> list[str]:
-    """Return the tenant's database and those that moves link to it, the ones that it has left first.
+    """Return the tenant's database and those that moves link to it, with those that it has left first.
 
-    In that order, an action on each also meets a run that is forwarded meanwhile. A database that does not
-    answer is listed, but its links are not followed.
+    In that order, an action on each database also reaches a run that is forwarded meanwhile. A database that
+    does not answer is listed, but its links are not followed.
     """
-    found = [databases.for_tenant(scope_key)]
+    aliases = [databases.for_tenant(scope_key)]
     if len(listed := databases.aliases()) == 1:
-        return found
+        return aliases
     left = set()
-    for here in found:
+    for here in aliases:
         try:
             row = Partition.objects.using(here).filter(scope_key=scope_key).first()
         except Error as error:
@@ -142,15 +120,7 @@ def databases_with_runs(scope_key: str) -> list[str]:
             continue
         if row is not None:
             linked = {row.moved_to, row.moving_from, *(row.move_state or {}).get("received", {})}
-            found += [other for other in listed if other in linked and other not in found]
+            aliases += [other for other in listed if other in linked and other not in aliases]
             if row.moved_to is not None:
                 left.add(here)
-    return sorted(found, key=lambda alias: alias not in left)
-
-
-def drop_batch(scope_key: str, alias: str) -> None:
-    """Give up the batch that a move is handing over, so that its runs can be cancelled."""
-    partition = Partition.objects.using(alias).filter(scope_key=scope_key, move_state__has_key="batch")
-    if state := partition.select_for_update(no_key=True).values_list("move_state", flat=True).first():
-        Run.objects.using(alias).filter(plans.pk_in(state.pop("batch")["runs"])).update(moving_to=None)
-        partition.update(move_state=state)
+    return sorted(aliases, key=lambda alias: alias not in left)

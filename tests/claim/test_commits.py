@@ -17,13 +17,12 @@ from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
-from tenantfair.sql import statement
 from tests.support.db.rows import LOCKED_HERE, in_background, result, sessions
 from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-CONFIRMS = statement("confirm_claim")
+CONFIRMS = "AS lease (run_id, claim_token)\nCROSS JOIN LATERAL"
 DOOR = "8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint"
 WAITS_AT_THE_DOOR = f"SELECT true FROM pg_locks WHERE locktype = 'advisory' AND NOT granted AND {LOCKED_HERE}"
 

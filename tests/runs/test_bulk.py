@@ -287,15 +287,15 @@ def test_a_tenant_whose_count_is_locked_holds_back_no_other(other):
 def test_a_key_that_is_taken_during_the_batch_skips_only_its_run(other, monkeypatch):
     run_in("failed", unique_key="k")
     run_in("failed")
-    holders = bulk.unique_keys.holders
+    find_runs = bulk.unique_keys.find_runs
 
     def taken_after_the_check(alias, keys):
-        found = holders(alias, keys)
+        found = find_runs(alias, keys)
         if keys and not found:
             result(in_django_thread(lambda: run_in("queued", unique_key="k")))
         return found
 
-    monkeypatch.setattr(bulk.unique_keys, "holders", taken_after_the_check)
+    monkeypatch.setattr(bulk.unique_keys, "find_runs", taken_after_the_check)
 
     assert runs.retry_many(tenant_id="acme") == BulkResult(matched=2, changed=1, key_taken=1)
     assert_exact(other)

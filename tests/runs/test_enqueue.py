@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import uuid
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta, timezone
@@ -17,7 +18,9 @@ from tenantfair.backend import for_tenant
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunExists
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import NewRun
+from tenantfair.runs.new import Columns
 from tenantfair.runs.states import database_now
+from tenantfair.sql import statement
 from tests.support.tasks import add, decorated, not_a_task
 
 pytestmark = pytest.mark.django_db
@@ -132,6 +135,34 @@ def test_many_runs_keep_their_order_and_their_differences() -> None:
         ("t1", 833),
         ("t2", 833),
     ]
+
+
+def test_the_three_inserts_store_the_same_row() -> None:
+    """One run, many runs and runs with keys each have their own statement, which must know every column."""
+    due = datetime(2030, 1, 2, tzinfo=UTC)
+    given: dict[str, Any] = {
+        "args": [1],
+        "kwargs": {"b": 2},
+        "retry_limit": 7,
+        "priority": 9,
+        "run_after": due,
+    }
+    runs.enqueue(add, tenant_id="acme", **given)
+    runs.enqueue_many([NewRun(task=add, tenant_id="acme", **given)])
+    runs.enqueue(add, tenant_id="acme", unique_key="key", **given)
+
+    own = {"id", "run_id", "unique_key", "enqueued_at", "updated_at"}
+    one, many, keyed = Run.objects.values(*(each.name for each in Run._meta.fields if each.name not in own))
+
+    assert one == many == keyed
+    assert (one["wake_at"], one["retry_limit"], one["priority"]) == (due, 7, 9)
+
+
+@pytest.mark.parametrize("name", ["enqueue_run", "copy_runs", "enqueue_keyed_runs"])
+def test_each_insert_names_every_prepared_column(name: str) -> None:
+    inserted = set(re.findall(r"\w+", statement(name).partition(")")[0]))
+
+    assert set(Columns._fields) - inserted <= {"run_after", "delay", "unique_key"}
 
 
 def test_many_runs_are_few_statements() -> None:

@@ -483,7 +483,7 @@ def test_errors_that_are_not_about_data_are_raised(monkeypatch: pytest.MonkeyPat
     from django.db import ProgrammingError
 
     lease = claimed_lease()
-    monkeypatch.setattr(finishing, "load", lambda name: "SELECT missing")
+    monkeypatch.setattr("tenantfair.db.database.statement", lambda name: "SELECT missing")
     with pytest.raises(ProgrammingError), transaction.atomic():
         runs.finish([runs.Completed(lease, 1)])
     assert runs.get(lease.run_id).state == "claimed"

@@ -15,9 +15,11 @@ from django.db import OperationalError, connection, connections, transaction
 from tenantfair import runs
 from tenantfair.claim.base import ClaimBatch, Lease
 from tenantfair.core import payloads
+from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import RunBusy, RunExists, RunNotActive, StaleClaim
 from tenantfair.models import Partition, Run, Schedule
-from tenantfair.runs import NewRun, _statements, finishing
+from tenantfair.runs import NewRun, finishing
+from tenantfair.sql import load
 from tests.spec import serial
 from tests.support.db.rows import Session, assert_exact, result, sessions
 from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
@@ -303,7 +305,7 @@ def test_the_last_resort_waits_for_no_locked_row(other: Session) -> None:
     lease = claimed_lease()
     hold(other, lease.run_id)
     params = {"run_id": lease.run_id, "claim_token": lease.claim_token, "bounded": True}
-    found = result(in_django_thread(lambda: _statements.rows("default", finishing.load("fail_run"), params)))
+    found = result(in_django_thread(lambda: Database("default").rows("fail_run", params)))
     assert found == [(lease.run_id, False, False)]
     assert runs.get(lease.run_id).state == "claimed"
 
@@ -362,10 +364,10 @@ def test_what_is_stored_is_told_though_a_later_part_of_the_batch_fails(
     hold_count(other, "held")
     store = finishing._store
 
-    def fail_alone(alias: str, name: str, params: Any) -> finishing.Settlement:
+    def fail_alone(database: Database, name: str, params: Any) -> finishing.Settlement:
         if leases[1].run_id.hex in params["run_id"] and leases[0].run_id.hex not in params["run_id"]:
             raise OperationalError("the statement took too long")
-        return store(alias, name, params)
+        return store(database, name, params)
 
     monkeypatch.setattr(finishing, "_store", fail_alone)
     outcomes = [runs.Completed(lease, 1) for lease in leases]
@@ -563,8 +565,9 @@ def test_a_wait_sees_the_signal_that_was_committed_while_it_locked(
 ) -> None:
     """The row is read again once locked. SKIP LOCKED is taken out, to hold the statement in that very gap."""
     lease = claimed_lease()
-    real = finishing.load
-    monkeypatch.setattr(finishing, "load", lambda name: real(name).replace("SKIP LOCKED", ""))
+    monkeypatch.setattr(
+        "tenantfair.db.database.statement", lambda name: load(name).replace("SKIP LOCKED", "")
+    )
     other.execute("UPDATE tenantfair_run SET pending_signals = '[1, 2]' WHERE run_id = %s", [lease.run_id])
     waiting = in_django_thread(lambda: runs.settle([runs.Waiting(lease, consumed=1, state="s")]))
     until_someone_waits_for(other, observer)
@@ -627,7 +630,7 @@ class Refusing:
         return execute(sql, params, many, context)
 
 
-@pytest.mark.parametrize("sqlstate", [_statements.SERIALIZATION_FAILURE, _statements.DEADLOCK_DETECTED])
+@pytest.mark.parametrize("sqlstate", [sqlstates.SERIALIZATION_FAILURE, sqlstates.DEADLOCK_DETECTED])
 def test_serialization_failures_and_deadlocks_are_tried_again(sqlstate: str) -> None:
     lease = claimed_lease()
     for work, expected in (
@@ -641,11 +644,11 @@ def test_serialization_failures_and_deadlocks_are_tried_again(sqlstate: str) -> 
 
 def test_trying_again_is_bounded_and_left_to_the_caller_in_a_transaction() -> None:
     lease = claimed_lease()
-    endless = Refusing(_statements.DEADLOCK_DETECTED, 1_000)
+    endless = Refusing(sqlstates.DEADLOCK_DETECTED, 1_000)
     with connection.execute_wrapper(endless), pytest.raises(OperationalError):
         runs.finish([runs.Completed(lease, 1)])
     assert 1_000 - endless.left == 8
-    once = Refusing(_statements.DEADLOCK_DETECTED, 1)
+    once = Refusing(sqlstates.DEADLOCK_DETECTED, 1)
     with transaction.atomic(), connection.execute_wrapper(once), pytest.raises(OperationalError):
         runs.finish([runs.Completed(lease, 1)])
     assert runs.get(lease.run_id).state == "claimed"

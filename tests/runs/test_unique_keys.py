@@ -216,13 +216,13 @@ def test_the_admin_reports_a_taken_key_and_retries_the_other_runs(admin_client):
 
 
 def test_a_run_that_finishes_between_the_insert_and_the_lookup_frees_its_key(monkeypatch):
-    first, holders = enqueue("k"), unique_keys.holders
+    first, find_runs = enqueue("k"), unique_keys.find_runs
 
     def finish_first(alias, keys):
         runs.cancel(first)
-        return holders(alias, keys)
+        return find_runs(alias, keys)
 
-    monkeypatch.setattr(unique_keys, "holders", finish_first)
+    monkeypatch.setattr(unique_keys, "find_runs", finish_first)
 
     assert runs.get(enqueue("k")).state == "queued"
 

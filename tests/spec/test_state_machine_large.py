@@ -12,7 +12,6 @@ import pytest
 from django.db import DatabaseError
 from hypothesis import Phase
 
-from tenantfair.runs import finishing
 from tenantfair.sql import load
 from tests.support.claims import connect
 from tests.support.state_machine.machine import run_machines
@@ -37,7 +36,7 @@ def assert_is_found() -> None:
 def test_completion_without_its_fence_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     fence = "AND run.claim_token IS NOT DISTINCT FROM outcome.claim_token"
     assert fence in load("complete_runs")
-    monkeypatch.setattr(finishing, "load", lambda name: load(name).replace(fence, ""))
+    monkeypatch.setattr("tenantfair.db.database.statement", lambda name: load(name).replace(fence, ""))
     assert_is_found()
 
 

@@ -19,7 +19,6 @@ from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
 from tenantfair.execution import execute
 from tenantfair.models import Run
-from tenantfair.runs import finishing
 from tenantfair.worker import executor
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.executor import Executor
@@ -79,7 +78,7 @@ def receiver_left(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def outcome_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(finishing, "load", lambda name: "SELECT 1 / 0")
+    monkeypatch.setattr("tenantfair.db.database.statement", lambda name: "SELECT 1 / 0")
     runs.finish([runs.Completed(claimed_lease(tenant_id=TENANT), 1)])
 
 

@@ -1,4 +1,4 @@
--- The facts about the run that stands for each tenant. A tenant without unfinished runs gets no row.
+-- The facts about each tenant's longest-waiting run. A tenant without unfinished runs gets no row.
 WITH clock AS MATERIALIZED (SELECT coalesce(%(now)s::timestamptz, clock_timestamp()) AS now)
 SELECT facts.*
 FROM clock

@@ -1,5 +1,5 @@
 -- Ends the leases of runs that this transaction has locked. A run with a back-off is due after it; the others are
--- poisoned. Both give up their slot and keep their count of starts. Without its token, the former holder can write
+-- poisoned. Both give up their slot and keep their count of starts. Without its token, the former worker can write
 -- nothing more.
 UPDATE tenantfair_run AS run
 SET

@@ -16,21 +16,21 @@ BEGIN
             ON reached.relation = reference.confrelid
         WHERE reference.contype = 'f'
     )
-    SELECT string_agg(DISTINCT format('%I.%I', namespace.nspname, found.conname), ', ')
+    SELECT string_agg(DISTINCT format('%I.%I', namespace.nspname, foreign_key.conname), ', ')
     INTO v_names
-    FROM pg_constraint AS found
+    FROM pg_constraint AS foreign_key
     JOIN reached
-        ON reached.relation = found.confrelid
+        ON reached.relation = foreign_key.confrelid
     JOIN pg_namespace AS namespace
-        ON namespace.oid = found.connamespace
-    WHERE found.contype = 'f'
-        AND found.condeferred
+        ON namespace.oid = foreign_key.connamespace
+    WHERE foreign_key.contype = 'f'
+        AND foreign_key.condeferred
         AND has_schema_privilege(namespace.oid, 'USAGE')
         AND NOT EXISTS (
             SELECT
             FROM pg_constraint AS namesake
-            WHERE namesake.conname = found.conname
-                AND namesake.connamespace = found.connamespace
+            WHERE namesake.conname = foreign_key.conname
+                AND namesake.connamespace = foreign_key.connamespace
                 AND NOT namesake.condeferrable
         );
 

@@ -1,8 +1,8 @@
--- finish_runs for a batch in which every run has completed, as almost all have: the same fence, locks and
--- answer, with nothing to decide from row to row.
+-- A faster finish_runs for the usual batch, in which every run has completed. It has the same token check, locks and
+-- result columns.
 --
--- IS NOT DISTINCT FROM, so that no index on claimed rows can serve the lookups: a plan made while few rows were
--- claimed would read all of them for good.
+-- IS NOT DISTINCT FROM keeps the lookups off the index of claimed runs. A plan that was cached while few runs were
+-- claimed would otherwise read that whole index every time.
 
 WITH outcome AS MATERIALIZED (
     SELECT *
@@ -21,20 +21,13 @@ clock AS MATERIALIZED (
         clock_timestamp() AS now,
         -- Limits the commit's wait for the counts to 250 ms, or to the session's shorter lock_timeout.
         CASE
-            WHEN %(bounded)s::boolean THEN set_config(
-                'lock_timeout',
-                CASE
-                    WHEN current_setting('lock_timeout')::interval BETWEEN interval '1 ms' AND interval '250 ms'
-                        THEN current_setting('lock_timeout')
-                    ELSE '250ms'
-                END,
-                true
-            )
+            WHEN %(bounded)s::boolean AND current_setting('lock_timeout')::interval NOT BETWEEN '1 ms' AND '250 ms'
+            THEN set_config('lock_timeout', '250ms', true)
         END AS lock_timeout
 ),
 held AS MATERIALIZED (
     SELECT
-        found.id,
+        locked.id,
         outcome.result
     FROM outcome
     CROSS JOIN LATERAL (
@@ -44,7 +37,7 @@ held AS MATERIALIZED (
             AND run.claim_token IS NOT DISTINCT FROM outcome.claim_token
         LIMIT 1
         FOR NO KEY UPDATE SKIP LOCKED
-    ) AS found
+    ) AS locked
 ),
 accepted AS (
     UPDATE tenantfair_run AS run

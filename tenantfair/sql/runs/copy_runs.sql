@@ -1,6 +1,9 @@
--- Inserts many runs in COPY's text format, with an empty field for NULL.
+-- Inserts many runs in COPY's text format, with an empty field for NULL. `runs.enqueuing` writes the lines.
 
 COPY tenantfair_run (
+    wake_at,
+    enqueued_at,
+    updated_at,
     run_id,
     tenant_id,
     task_path,
@@ -10,10 +13,7 @@ COPY tenantfair_run (
     backend,
     retry_limit,
     priority,
-    trace_context,
-    wake_at,
-    enqueued_at,
-    updated_at
+    trace_context
 )
 FROM STDIN
 WITH (NULL '')

@@ -2,6 +2,9 @@
 -- instead of raising, so that the caller's transaction stays usable.
 
 INSERT INTO tenantfair_run (
+    wake_at,
+    enqueued_at,
+    updated_at,
     run_id,
     tenant_id,
     task_path,
@@ -11,12 +14,16 @@ INSERT INTO tenantfair_run (
     backend,
     retry_limit,
     priority,
-    trace_context,
-    wake_at,
-    enqueued_at,
-    updated_at
+    trace_context
 )
 VALUES (
+    coalesce(
+        %(run_after)s::timestamptz,
+        -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
+        (statement_timestamp() AT TIME ZONE 'UTC' + coalesce(%(delay)s::interval, interval '0')) AT TIME ZONE 'UTC'
+    ),
+    statement_timestamp(),
+    statement_timestamp(),
     %(run_id)s::uuid,
     %(tenant_id)s::text,
     %(task_path)s::text,
@@ -26,14 +33,7 @@ VALUES (
     %(backend)s::text,
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
-    %(trace_context)s::text,
-    coalesce(
-        %(run_after)s::timestamptz,
-        -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
-        (statement_timestamp() AT TIME ZONE 'UTC' + coalesce(%(delay)s::interval, interval '0')) AT TIME ZONE 'UTC'
-    ),
-    statement_timestamp(),
-    statement_timestamp()
+    %(trace_context)s::text
 )
 ON CONFLICT (run_id) DO NOTHING
 RETURNING enqueued_at

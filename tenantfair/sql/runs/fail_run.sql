@@ -6,15 +6,8 @@ WITH clock AS MATERIALIZED (
         clock_timestamp() AS now,
         -- Limits the commit's wait for the counts to 250 ms, or to the session's shorter lock_timeout.
         CASE
-            WHEN %(bounded)s::boolean THEN set_config(
-                'lock_timeout',
-                CASE
-                    WHEN current_setting('lock_timeout')::interval BETWEEN interval '1 ms' AND interval '250 ms'
-                        THEN current_setting('lock_timeout')
-                    ELSE '250ms'
-                END,
-                true
-            )
+            WHEN %(bounded)s::boolean AND current_setting('lock_timeout')::interval NOT BETWEEN '1 ms' AND '250 ms'
+            THEN set_config('lock_timeout', '250ms', true)
         END AS lock_timeout
 ),
 held AS MATERIALIZED (

@@ -2,9 +2,8 @@
 -- busy because another session has locked the row; any other has lost its lease. It also returns whether the run is
 -- due again at once, so that workers should be woken.
 --
--- Rows are locked SKIP LOCKED, so one open transaction on one run strands none of its neighbours and two
--- batches never wait for each other. Markers (tenant_admitted_at) are kept by yielding and releasing, and
--- cleared by everything else in the same row change.
+-- Rows are locked with SKIP LOCKED, so an open transaction on one run does not delay the others, and two batches never
+-- wait for each other. A run that yields or is released keeps its slot (tenant_admitted_at); any other frees it.
 
 WITH outcome AS MATERIALIZED (
     SELECT *
@@ -37,19 +36,12 @@ clock AS MATERIALIZED (
         clock_timestamp() AS now,
         -- Limits the commit's wait for the counts to 250 ms, or to the session's shorter lock_timeout.
         CASE
-            WHEN %(bounded)s::boolean THEN set_config(
-                'lock_timeout',
-                CASE
-                    WHEN current_setting('lock_timeout')::interval BETWEEN interval '1 ms' AND interval '250 ms'
-                        THEN current_setting('lock_timeout')
-                    ELSE '250ms'
-                END,
-                true
-            )
+            WHEN %(bounded)s::boolean AND current_setting('lock_timeout')::interval NOT BETWEEN '1 ms' AND '250 ms'
+            THEN set_config('lock_timeout', '250ms', true)
         END AS lock_timeout
 ),
--- step is the kind after the two decisions that need the row: a retry past the limit fails, a wait that
--- already has its signal is woken.
+-- `step` is the outcome's kind after two decisions that need the row: a retry past the limit fails, and a run that
+-- waits for a signal that is already pending is woken.
 held AS MATERIALIZED (
     SELECT
         run.id,
@@ -146,7 +138,7 @@ accepted AS (
     WHERE run.id = held.id
     RETURNING
         run.run_id,
-        -- A worker that gives a run back leaves it to the next poll, wherever that is.
+        -- A run that is given back wakes nobody: the next poll of any worker finds it.
         run.wake_at <= clock.now AND held.step NOT IN ('released', 'returned') AS is_due
 )
 SELECT

@@ -1,4 +1,5 @@
--- Returns the claim tokens whose fence still holds. It only reads, so a worker can ask far more often than it renews.
+-- Returns the claim tokens of the leases that are still held.
+-- It only reads, so a worker can ask far more often than it renews.
 
 SELECT run.claim_token
 FROM unnest(%(run_id)s::uuid[], %(claim_token)s::uuid[]) AS lease (run_id, claim_token)

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from django.db.models import QuerySet
 
-from tenantfair.runs import finishing, running
+from tenantfair.db import database
 from tenantfair.sql import load, manifest
 from tests.long.interleavings import gates
 from tests.long.interleavings.stage import Stage
@@ -79,13 +79,13 @@ def added(marker: str, statement: str) -> Break:
     return _installed(markers.functions_by_marker()[marker], gates.gated(definition))
 
 
-def statement(module: object, name: str, old: str, new: str = "") -> Break:
-    """Change a plain statement that a module of the package loads."""
+def statement(name: str, old: str, new: str = "") -> Break:
+    """Change a plain statement that `Database` runs."""
 
     def broken(stage: Stage) -> AbstractContextManager[object]:
         assert old in load(name), f"{name} has no {old!r}"
         text = load(name).replace(old, new)
-        return patch.object(module, "load", lambda wanted: text if wanted == name else load(wanted))
+        return patch.object(database, "statement", lambda wanted: text if wanted == name else load(wanted))
 
     return broken
 
@@ -199,27 +199,25 @@ BREAKAGES = (
         "a completion is fenced by the claim token",
         "takeover, completed",
         "outcome: r1 | accepted",
-        statement(finishing, "complete_runs", "outcome.claim_token", "run.claim_token"),
+        statement("complete_runs", "outcome.claim_token", "run.claim_token"),
     ),
     Breakage(
         "any outcome is fenced by the claim token",
         "takeover, failed",
         "outcome: r1 | accepted",
-        statement(finishing, "finish_runs", "AND run.claim_token = outcome.claim_token"),
+        statement("finish_runs", "AND run.claim_token = outcome.claim_token"),
     ),
     Breakage(
         "a heartbeat is fenced by the claim token",
         "heartbeat",
         "A had taken r1 over",
-        statement(running, "heartbeat_leases", "AND run.claim_token = held.claim_token"),
+        statement("heartbeat_leases", "AND run.claim_token = held.claim_token"),
     ),
     Breakage(
         "a wait looks for its signal under the lock",
         "signal",
         "the run waits",
-        statement(
-            finishing, "finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"
-        ),
+        statement("finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"),
     ),
     Breakage(
         "a cancel locks the run that it reads",

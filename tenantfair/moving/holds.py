@@ -15,16 +15,10 @@ from tenantfair.exceptions import MoveRefused
 from tenantfair.models import Partition
 from tenantfair.moving.route import Route, listed, state_of, transaction_on
 from tenantfair.policy.domain import announce
+from tenantfair.policy.options import NO_LIMITS
 
 # The values of a tenant that has no limits of its own.
-_NO_LIMITS: Final[dict[str, Any]] = {
-    "max_active": None,
-    "weight": 1,
-    "rate": None,
-    "rate_micros": None,
-    "burst": None,
-    "own_pause": False,
-}
+_NO_LIMITS: Final[dict[str, Any]] = NO_LIMITS | {"own_pause": False}
 
 
 def check(route: Route, source: Partition | None, target: Partition | None) -> None:

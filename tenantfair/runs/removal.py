@@ -22,6 +22,7 @@ from tenantfair.db import Database, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
+from tenantfair.policy.options import CAP, CONFIGURABLE
 from tenantfair.policy.tenants import leave_group
 from tenantfair.runs import bulk, selection
 from tenantfair.runs.pruning import Deletion
@@ -29,7 +30,7 @@ from tenantfair.runs.states import CANCEL, IS_CLAIMED, IS_FINISHED, UNFINISHED, 
 from tenantfair.tenants import TenantKey, Tenantless
 
 _POLL_SECONDS: Final = 0.25
-_LIMITS: Final = ("max_active", "weight", "rate", "burst", "group_key")
+_LIMITS: Final = [option.column for option in (CAP, *CONFIGURABLE)]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

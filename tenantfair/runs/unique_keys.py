@@ -83,7 +83,8 @@ def _insert_or_find(
 ) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
     for _ in range(_MOST_ROUNDS):
-        inserted = dict(database.rows("enqueue_keyed_runs", {**_arrays(rows), "now": now}))
+        params = {**_arrays(rows), "now": now}
+        inserted: dict[UUID, datetime] = dict(database.rows("enqueue_keyed_runs", params))
         for row in rows:
             if row.run_id in inserted:
                 runs[_identity(row)] = Enqueued(row.run_id, inserted[row.run_id], is_new=True)

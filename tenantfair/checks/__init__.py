@@ -237,12 +237,7 @@ def _database_messages(alias: str) -> list[CheckMessage]:
     if _is_foreign(alias) or not router.allow_migrate_model(alias, Run):
         return []
     messages: list[CheckMessage] = []
-    with connections[alias].cursor() as cursor:
-        cursor.execute(
-            "SELECT current_setting('server_version_num')::integer, current_setting('server_encoding'),"
-            " current_setting('transaction_isolation')"
-        )
-        version, encoding, isolation = cursor.fetchone()
+    version, encoding, isolation = Database(alias).one("server_facts")
     if version < schema.MIN_SERVER_VERSION:
         messages.append(_error("tenantfair.E007", f"the server is PostgreSQL {version // 10_000}"))
     if encoding != "UTF8":

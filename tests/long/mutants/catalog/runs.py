@@ -75,7 +75,7 @@ MUTANTS = (
         PythonFunction(
             "tenantfair.policy.domain._write_policy", "policy.filter(policy_version=expected)", "policy"
         ),
-        "policy/test_caps.py::test_put_default_with_another_version_changes_nothing",
+        "policy/test_domain.py::test_put_default_with_another_version_changes_nothing",
     ),
     Mutant(
         "cas-override",
@@ -85,13 +85,13 @@ MUTANTS = (
             "partition.filter(partition_version=expected)",
             "partition",
         ),
-        "policy/test_caps.py::test_a_stale_reset_changes_nothing",
+        "policy/test_tenants.py::test_a_stale_reset_changes_nothing",
     ),
     Mutant(
         "cas-new-override",
         "A write that expects no override does not replace one.",
         SqlStatement("put_override", "existing.partition_version = %(expected)s::bigint", "true"),
-        "policy/test_caps.py::test_a_stale_override_changes_nothing",
+        "policy/test_tenants.py::test_a_stale_override_changes_nothing",
     ),
     Mutant(
         "cas-options",
@@ -99,6 +99,6 @@ MUTANTS = (
         PythonFunction(
             "tenantfair.policy.tenants._lock_and_update", "expected != tenant.partition_version", "False"
         ),
-        "policy/test_options.py::test_every_write_is_compare_and_set_and_is_no_change_of_a_cap",
+        "policy/test_tenants.py::test_every_write_is_compare_and_set_and_is_no_change_of_a_cap",
     ),
 )

@@ -17,8 +17,7 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.core import display
 from tenantfair.core.display import printable
-from tenantfair.core.reasons import WORDING
-from tenantfair.monitoring.loads import Cause
+from tenantfair.core.reasons import WORDING, Cause
 
 # Lists show the end of a run id, because it begins with a timestamp that neighbouring runs share.
 SHORT_ID_DIGITS: Final = 8

@@ -307,10 +307,10 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
             text = _("The parent %s starts a new group.") % quoted(new_parent)
             self.warn_with_near_matches(request, text, new_parent)
 
-    def warn_of_debt(self, request: HttpRequest, inspection: Inspection) -> None:
+    def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
         """If the tenant is over its cap, warn that its admitted runs keep their slots."""
-        if inspection.debt and inspection.cap is not None:
-            holding = inspection.cap + inspection.debt
+        if found.debt and found.cap is not None:
+            holding = found.cap + found.debt
             text = ngettext(
                 "Tenant %(tenant)s: %(runs)d run holds a slot and keeps it. No other run starts until the"
                 " tenant is below its cap of %(cap)d.",
@@ -318,7 +318,7 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
                 " tenant is below its cap of %(cap)d.",
                 holding,
             )
-            values = {"tenant": scope_label(inspection.scope_key), "runs": holding, "cap": inspection.cap}
+            values = {"tenant": scope_label(found.scope_key), "runs": holding, "cap": found.cap}
             self.message_user(request, text % values, messages.WARNING)
 
     def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:

@@ -35,11 +35,19 @@ def last_commit_hook(connection: BaseDatabaseWrapper) -> tuple[Any, bool]:
         return None, False
 
 
-def discard_pool(connection: Any) -> None:
+def discard_pool(connection: Any, wait_seconds: float = 0) -> None:
     """Close the connection pool of `connection`'s alias, if it has one. Django opens another when needed."""
     pools = getattr(connection, "_connection_pools", None)
     if not isinstance(pools, dict):
         connection.close_pool()
     # Removed first: `close_pool()` lets other threads find the closed pool until its workers have ended.
     elif (pool := pools.pop(connection.alias, None)) is not None:
-        pool.close(timeout=0)
+        pool.close(timeout=wait_seconds)
+
+
+def expire_pooled(session: Any) -> None:
+    """Make a pool replace `session` when it is returned. For a closed session, the pool logs a warning."""
+    if hasattr(session, "_expire_at"):
+        session._expire_at = 0.0
+    else:
+        session.close()

@@ -4,6 +4,9 @@ Django's connection objects are discarded after each task, with whatever the tas
 them. A PostgreSQL session that lives on, under CONN_MAX_AGE or in Django's pool, is reset by DISCARD ALL. The
 next task's connection object takes it over through Django's own `connect()`, which sets the time zone and the
 role and sends `connection_created`.
+
+A session behind a pooler such as PgBouncer is closed instead. DISCARD ALL would remove what the pooler has
+set up, and in transaction mode it would reach a server session that other clients share.
 """
 
 from __future__ import annotations
@@ -15,17 +18,19 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from psycopg.pq import ExecStatus, TransactionStatus
+from psycopg.pq.abc import PGresult
 from psycopg.rows import tuple_row
 
-from tenantfair.db import Database
+from tenantfair.db import Database, internals
 from tenantfair.db.deadlines import shut_down
+from tenantfair.execution import pools
 from tenantfair.sql import statement
 from tenantfair.telemetry.logs import EventLog, log_safely
 
@@ -37,6 +42,8 @@ _CANCEL_SECONDS: Final = 5.0
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 # What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
 _targets: Final[WeakKeyDictionary[BaseDatabaseWrapper, str]] = WeakKeyDictionary()
+# The sessions that are known to reach the server without a pooler.
+_direct: Final[WeakSet[psycopg.Connection[Any]]] = WeakSet()
 # By thread, the connections that the running task has opened. It may remove their aliases from the settings.
 _opened: Final[dict[int, list[BaseDatabaseWrapper]]] = {}
 
@@ -59,7 +66,7 @@ class TaskConnections:
         connection_created.connect(_on_connect)
 
     def before_task(self) -> None:
-        """Offer the idle sessions to this thread's connections, which take them at their first query."""
+        """Prepare this thread's connections to take an idle or a pooled session at their first query."""
         _opened[threading.get_ident()] = []
         for alias, idle in list(self._idle.items()):
             if _is_obsolete(idle.close_at) or alias not in connections.settings:
@@ -67,6 +74,9 @@ class TaskConnections:
             else:
                 connection = connections[alias]
                 vars(connection)["get_new_connection"] = partial(self._resume, connection)
+        for alias in pools.aliases_with_timeout():
+            connection = connections[alias]
+            vars(connection)["get_new_connection"] = partial(pools.get_patiently, connection)
 
     def after_task(self) -> None:
         """Discard this thread's connections. Reset and keep the sessions that Django would keep."""
@@ -236,23 +246,26 @@ def _return_to_pool(connection: Any) -> None:
         try:
             if _reset(connection):
                 connection._configure_connection(session)
+            else:
+                internals.expire_pooled(session)
         except psycopg.Error:
-            session.close()
+            internals.expire_pooled(session)
     type(connection)._close(connection)
 
 
 def _reset(connection: Any) -> bool:
-    """Bring the session into the state of a new one; else close it and return False."""
+    """Bring the session into the state of a new one. Return False if it must be closed instead."""
     session = connection.connection
     try:
         session.rollback()
+        if not _is_direct(session):
+            return False
         level = connection.settings_dict["OPTIONS"].get("isolation_level")
         for name, value in {**_NEW_SESSION, "isolation_level": level}.items():
             if getattr(session, name) != value:
                 setattr(session, name, value)
         if connection._named_cursor_idx and _has_cursors(session):
             # An abandoned iterator() closes its cursor when it is collected, in the middle of another task.
-            session.close()
             return False
         if session.prepare_threshold is not None:
             with session.transaction(force_rollback=True):
@@ -261,8 +274,17 @@ def _reset(connection: Any) -> bool:
         for _ in session.notifies(timeout=0):
             pass
     except psycopg.Error:
-        session.close()
         return False
+    return True
+
+
+def _is_direct(session: psycopg.Connection[Any]) -> bool:
+    """Return whether the server itself is at the other end. A pooler reports a process id of its own."""
+    if session not in _direct:
+        reply = _send(session, statement("backend_pid").encode())
+        if reply.get_value(0, 0) != b"%d" % session.pgconn.backend_pid:
+            return False
+        _direct.add(session)
     return True
 
 
@@ -278,10 +300,12 @@ def _is_alive(session: psycopg.Connection[Any]) -> bool:
     return True
 
 
-def _send(session: psycopg.Connection[Any], command: bytes) -> None:
-    """Run a command that returns no rows, for a fraction of the CPU time of a cursor."""
-    if session.pgconn.exec_(command).status == ExecStatus.FATAL_ERROR:
+def _send(session: psycopg.Connection[Any], command: bytes) -> PGresult:
+    """Run a command for a fraction of the CPU time of a cursor."""
+    reply = session.pgconn.exec_(command)
+    if reply.status == ExecStatus.FATAL_ERROR:
         raise psycopg.OperationalError("the session cannot be used again")
+    return reply
 
 
 def _is_persistent(connection: BaseDatabaseWrapper) -> bool:

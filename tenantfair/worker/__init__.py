@@ -33,6 +33,7 @@ from tenantfair import databases, schema
 from tenantfair.claim.claiming import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution import pools
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig
@@ -106,7 +107,7 @@ class Worker:
         names = validate_queues(queues)
         given = [using] if isinstance(using, str) else list(using or ())
         aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or chosen.aliases
-        self.config = WorkerConfig(
+        config = WorkerConfig(
             settings=chosen,
             using=aliases[0],
             aliases=aliases,
@@ -125,6 +126,7 @@ class Worker:
             owns_process=owns_process,
             supervisor_pid=supervisor_pid,
         )
+        self.config = preflight.limit_to_pools(config)
         # Set once `run()` has ended.
         self.finished = threading.Event()
         # For the command: when a drain has to end by `time.monotonic()`, and what to call as it begins.
@@ -165,7 +167,7 @@ class Worker:
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self.config)
-            with self._requests:
+            with self._requests, pools.fitted_to(self.config.concurrency):
                 return self._work()
         finally:
             self._requests.close()

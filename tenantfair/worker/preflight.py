@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from typing import Any, Final
+from dataclasses import replace
+from typing import Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -11,6 +12,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution import pools
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.config import WorkerConfig
 
@@ -20,33 +22,40 @@ log = EventLog(logging.getLogger("tenantfair.worker"))
 _OWN_CONNECTIONS: Final = 7
 
 
-def check_pools(config: WorkerConfig) -> None:
-    """Raise `ConfigurationError` when tasks would wait for a connection of Django's pool; connects nothing.
+def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
+    """Return `config` with no more threads than the smallest pool of a stated size has connections.
 
-    Only a warning for an alias that is neither the default nor the runs': tasks may never use it.
+    Further tasks would wait for a connection and time out. Their runs wait in the queue instead.
     """
-    for alias, database in connections.settings.items():
-        if not database["OPTIONS"].get("pool") or (problem := _pool_problem(alias, config)) is None:
-            continue
-        if alias in (*config.aliases, DEFAULT_DB_ALIAS):
-            raise ConfigurationError(problem)
-        _warn(config, problem)
-
-
-def _pool_problem(alias: str, config: WorkerConfig) -> str | None:
-    connection: Any = connections[alias]
-    try:
-        pool = getattr(connection, "pool", None)
-    except (ImproperlyConfigured, TypeError, ValueError) as error:
-        return f"the connection pool of database {alias!r} cannot be created: {error}"
-    if pool is None or pool.max_size >= config.concurrency:
-        return None
-    return (
-        f"the connection pool of database {alias!r} holds at most {pool.max_size} connections, but"
-        f" {config.concurrency} tasks run at once and would time out waiting for one. Set"
-        f" DATABASES[{alias!r}]['OPTIONS']['pool'] = {{'max_size': {config.concurrency}}},"
-        f" or start the worker with --concurrency {pool.max_size}"
+    sizes = pools.stated_sizes()
+    if (threads := min(sizes.values(), default=config.concurrency)) >= config.concurrency:
+        return config
+    alias = min(sizes, key=sizes.__getitem__)
+    _warn(
+        config,
+        f"the connection pool of database {alias!r} holds at most {threads} connections, so this worker runs"
+        f" {threads} tasks at once and not {config.concurrency}. Set 'max_size' in"
+        f" DATABASES[{alias!r}]['OPTIONS']['pool'] to {config.concurrency},"
+        f" or start the worker with --concurrency {threads}",
     )
+    # A reserve that was too large before stays so, and `check_reserve()` refuses it.
+    reserve = min(config.reserve, threads - 1) if config.reserve < config.concurrency else config.reserve
+    return replace(config, concurrency=threads, reserve=reserve)
+
+
+def check_pools(config: WorkerConfig) -> None:
+    """Raise `ConfigurationError` if Django cannot create a connection pool. It does not connect.
+
+    It only warns for an alias that is neither the default nor the runs', because tasks may never use it.
+    """
+    for alias in pools.pooled_aliases():
+        try:
+            getattr(connections[alias], "pool", None)
+        except (ImproperlyConfigured, TypeError, ValueError) as error:
+            problem = f"the connection pool of database {alias!r} cannot be created: {error}"
+            if alias in (*config.aliases, DEFAULT_DB_ALIAS):
+                raise ConfigurationError(problem) from error
+            _warn(config, problem)
 
 
 def check_queues(config: WorkerConfig) -> None:

@@ -25,15 +25,6 @@ def pooled(monkeypatch):
     del connections["other"]
 
 
-@pytest.mark.parametrize("pool", [True, {"min_size": 4}, {"min_size": 1, "max_size": 4}], ids=str)
-def test_a_pool_smaller_than_the_concurrency_is_refused(pooled, pool):
-    pooled("default", pool)
-
-    with pytest.raises(ConfigurationError, match=r"at most 4 connections, but 10 tasks .* --concurrency 4"):
-        Worker(concurrency=10, until_idle=True).run()
-    preflight.check_pools(Worker(concurrency=4).config)
-
-
 def test_a_pool_that_django_refuses_is_refused_at_the_start(pooled):
     pooled("default", True, CONN_MAX_AGE=60)
 
@@ -41,8 +32,8 @@ def test_a_pool_that_django_refuses_is_refused_at_the_start(pooled):
         Worker(concurrency=1, until_idle=True).run()
 
 
-def test_a_small_pool_of_another_alias_is_a_warning(pooled, caplog):
-    pooled("other", True)
+def test_such_a_pool_of_another_alias_is_a_warning(pooled, caplog):
+    pooled("other", True, CONN_MAX_AGE=60)
 
     preflight.check_pools(Worker(concurrency=10).config)
 

@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import os
-import pwd
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-
-import psycopg
 
 from tests.long.faults.scenario import NotRun, assert_sound, scenario
 from tests.long.faults.server import FaultStage, World
 from tests.long.processes.stage import ROOT, WorkerProcess, until
+from tests.support.db.pgbouncer import PROGRAM, PgBouncer
 
 _STEP_SECONDS = 600
 # Only the time of day is wrong, as on a machine that is; the processes share nothing about it.
@@ -31,61 +25,12 @@ def _found(program: str) -> str:
     return path
 
 
-class _Bouncer:
-    """PgBouncer in transaction mode in front of the world's server."""
-
-    def __init__(self, world: World, size: int) -> None:
-        self._program = _found("pgbouncer")
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        self._folder = world.folder / f"bouncer-{self.port}"
-        self._folder.mkdir(mode=0o755)
-        server = world.server
-        (self._folder / "users.txt").write_text('"postgres" ""\n')
-        (self._folder / "pgbouncer.ini").write_text(
-            f"[databases]\n* = host={server.socket_dir} port={server.port} user=postgres\n"
-            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
-            f"auth_type = trust\nauth_file = {self._folder / 'users.txt'}\nadmin_users = postgres\n"
-            f"pool_mode = transaction\ndefault_pool_size = {size}\nmax_client_conn = 200\n"
-        )
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def start(self) -> None:
-        account = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
-        self._process = subprocess.Popen(
-            [self._program, str(self._folder / "pgbouncer.ini")],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            **({"user": account.pw_uid, "group": account.pw_gid, "extra_groups": []} if account else {}),  # type: ignore[arg-type]
-        )
-        until(self._answers, "pgbouncer answers", 20)
-
-    def _answers(self) -> bool:
-        try:
-            psycopg.connect(f"host=127.0.0.1 port={self.port} user=postgres dbname=postgres").close()
-        except psycopg.OperationalError:
-            return False
-        return True
-
-    def stop(self) -> None:
-        assert self._process is not None
-        self._process.kill()
-        self._process.wait()
-
-    def url(self, stage: FaultStage) -> str:
-        return f"postgresql://postgres@127.0.0.1:{self.port}/{stage.database}"
-
-
-@contextmanager
-def _bouncer(world: World, size: int) -> Iterator[_Bouncer]:
-    bouncer = _Bouncer(world, size)
-    bouncer.start()
-    try:
-        yield bouncer
-    finally:
-        bouncer.stop()
+def _bouncer(world: World, size: int) -> PgBouncer:
+    """Return PgBouncer in transaction mode in front of the world's server."""
+    if PROGRAM is None:
+        raise NotRun("pgbouncer is missing")
+    server = f"host={world.server.socket_dir} port={world.server.port} user=postgres"
+    return PgBouncer(server, pool_mode="transaction", default_pool_size=size, max_client_conn=200)
 
 
 @scenario("pooler", own_server=True)
@@ -104,7 +49,7 @@ def pgbouncer_killed_under_workers(world: World, times: int) -> int:
     """Two workers behind PgBouncer, which is killed and comes back again and again: all runs complete."""
     stage = world.stage(DEFAULT_MAX_ACTIVE_RUNS=3, LEASE_SECONDS=5)
     with _bouncer(world, 4) as bouncer, stage.watched():
-        workers = [stage.start_worker(DATABASE_URL=bouncer.url(stage)) for _ in range(2)]
+        workers = [stage.start_worker(DATABASE_URL=bouncer.url(stage.database)) for _ in range(2)]
         for _ in range(times):
             runs = stage.add(count=60)
             done = len(stage.ledger.events("end"))

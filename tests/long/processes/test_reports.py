@@ -1,9 +1,6 @@
 """The reports of real worker processes: under a supervisor, after a forced stop, and through PgBouncer."""
 
 import signal
-import tempfile
-from pathlib import Path
-from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -11,14 +8,6 @@ import pytest
 from tests.long.faults.outside import _bouncer
 from tests.long.faults.scenario import NotRun
 from tests.long.processes.stage import until
-
-
-@pytest.fixture
-def open_folder():
-    """A folder that PgBouncer can read, which runs as another user if the tests run as root."""
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder).chmod(0o755)
-        yield Path(folder)
 
 
 def rows(stage):
@@ -57,18 +46,18 @@ def test_a_worker_that_is_forced_to_stop_leaves_its_row(stage):
     assert [row["run_ids"] for row in rows(stage)] == [[run_id]]
 
 
-def test_a_worker_reports_through_pgbouncer_and_leaves_no_setting_behind(stage, open_folder, monkeypatch):
+def test_a_worker_reports_through_pgbouncer_and_leaves_no_setting_behind(stage, monkeypatch):
     stage.enqueue("quick", count=3)
     try:
-        with _bouncer(SimpleNamespace(server=stage.server, folder=open_folder), 1) as bouncer:
-            environment = stage.environment() | {"DATABASE_URL": bouncer.url(stage)}
+        with _bouncer(stage, 1) as bouncer:
+            environment = stage.environment() | {"DATABASE_URL": bouncer.url(stage.database)}
             monkeypatch.setattr(stage, "environment", lambda: environment)
             worker = stage.start_worker("--no-listen")
             counted = "SELECT sum(completed) AS n FROM tenantfair_activitybucket WHERE seconds = 60"
             until(lambda: stage.query(counted) == [{"n": 3}] and rows(stage), "the reports arrive")
             worker.signal(signal.SIGTERM)
             assert worker.exit_code() == 0
-            with psycopg.connect(bouncer.url(stage)) as pooled:
+            with psycopg.connect(bouncer.url(stage.database)) as pooled:
                 changed = "SELECT name FROM pg_settings WHERE source = 'session' AND name = ANY (%s)"
                 assert pooled.execute(changed, [["lock_timeout", "synchronous_commit"]]).fetchall() == []
     except NotRun as reason:

@@ -1,0 +1,148 @@
+"""Fits Django's connection pools to a worker, so that no task times out waiting for a connection.
+
+A running task holds at most one connection of each alias. So a pool whose size the project has not stated
+may grow to one connection for each thread. A stated size is kept, and the worker runs no more tasks at once
+than that (`worker.preflight`).
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any, Final
+
+import psycopg
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+
+from tenantfair.db import internals
+
+# The size of a psycopg pool for which none is given.
+_DEFAULT_SIZE: Final = 4
+# How long each thread of a discarded pool gets to end. psycopg logs a warning for one that is late.
+_CLOSING_SECONDS: Final = 0.2
+
+
+def pooled_aliases() -> list[str]:
+    """Return the PostgreSQL aliases that have a pool."""
+    return [alias for alias, _ in _pool_options() if connections[alias].vendor == "postgresql"]
+
+
+def aliases_with_timeout() -> list[str]:
+    """Return the PostgreSQL aliases whose pool has a timeout other than psycopg's generous default."""
+    return [
+        alias
+        for alias, pool in _pool_options()
+        if isinstance(pool, Mapping) and "timeout" in pool and connections[alias].vendor == "postgresql"
+    ]
+
+
+def _pool_options() -> Iterator[tuple[str, Any]]:
+    # A copy, because a task in another thread may add an alias.
+    for alias, database in list(connections.settings.items()):
+        if pool := database.get("OPTIONS", {}).get("pool"):
+            yield alias, pool
+
+
+def stated_sizes() -> dict[str, int]:
+    """Return how many connections each pool may hold, for the aliases whose settings say so."""
+    sizes = {alias: _stated_size(_fitter.stated(alias)) for alias in pooled_aliases()}
+    # psycopg refuses other values when the pool is created.
+    return {alias: size for alias, size in sizes.items() if isinstance(size, int) and size > 0}
+
+
+@contextmanager
+def fitted_to(threads: int) -> Iterator[None]:
+    """Let the pools serve `threads` more tasks during the block, and restore their settings afterwards."""
+    try:
+        _fitter.add(threads)
+        yield
+    finally:
+        _fitter.add(-threads)
+
+
+def get_patiently(connection: Any, params: dict[str, Any]) -> Any:
+    """Take a session from the pool of `connection`, and keep waiting while the pool is opening sessions.
+
+    A pool grows by one session at a time, so the last of many tasks can wait longer than the pool's timeout
+    although the server answers. The timeout still ends a wait during which the pool got no further.
+    """
+    connect = partial(type(connection).get_new_connection, connection, params)
+    if (pool := connection.pool) is None:  # the task has changed the settings
+        return connect()
+    while True:
+        before = _sessions_begun(pool)
+        try:
+            return connect()
+        except psycopg.OperationalError:
+            if pool.closed or _sessions_begun(pool) <= before:
+                raise
+
+
+def _sessions_begun(pool: Any) -> int:
+    """Return how many sessions the pool has opened or is opening."""
+    stats: dict[str, int] = pool.get_stats()
+    return stats.get("connections_num", 0) - stats.get("connections_errors", 0)
+
+
+class _Fitter:
+    """Changes the pools' settings while any worker runs in this process.
+
+    It changes the settings and not only the pools, because Django creates a new pool after an outage.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._threads = 0
+        # By alias: its OPTIONS, and what the project has given as their "pool".
+        self._originals: dict[str, tuple[dict[str, Any], Any]] = {}
+
+    def stated(self, alias: str) -> Any:
+        """Return the project's own "pool" option."""
+        with self._lock:
+            original = self._originals.get(alias)
+            return original[1] if original else connections.settings[alias]["OPTIONS"]["pool"]
+
+    def add(self, threads: int) -> None:
+        """Fit the pools to `threads` more tasks, or to fewer if it is negative."""
+        with self._lock:
+            is_first = self._threads == 0
+            self._threads += threads
+            if is_first:
+                # All are read before one is changed, because aliases may share their OPTIONS.
+                by_alias = {alias: connections.settings[alias]["OPTIONS"] for alias in pooled_aliases()}
+                self._originals = {alias: (options, options["pool"]) for alias, options in by_alias.items()}
+            for alias, (options, stated) in self._originals.items():
+                options["pool"] = _fitted(stated, self._threads) if self._threads else stated
+                connection: Any = connections[alias]
+                if is_first or not self._threads:
+                    # A connection that the host has taken, as in a system check, stays usable. It belongs to
+                    # the old pool, so no task misses it.
+                    internals.discard_pool(connection, _CLOSING_SECONDS)
+                elif _stated_size(stated) is None:
+                    with suppress(ImproperlyConfigured, TypeError, ValueError):  # it cannot be created
+                        connection.pool.resize(_DEFAULT_SIZE, options["pool"]["max_size"])
+            if not self._threads:
+                self._originals = {}
+
+
+_fitter: Final = _Fitter()
+
+
+def _stated_size(stated: Any) -> object:
+    """Return the maximum size that a "pool" option states. Without `max_size`, psycopg uses `min_size`."""
+    if not isinstance(stated, Mapping):
+        return None
+    return stated.get("min_size") if stated.get("max_size") is None else stated["max_size"]
+
+
+def _fitted(stated: Any, threads: int) -> dict[str, Any]:
+    """Return the "pool" option for `threads` tasks."""
+    # All threads may wait at once while the pool grows.
+    fitted = {**(stated if isinstance(stated, Mapping) else {}), "max_waiting": 0}
+    if _stated_size(stated) is None:
+        # One more for the `tenants` callable of a periodic task.
+        fitted["max_size"] = max(threads + 1, _DEFAULT_SIZE)
+    return fitted

@@ -1,0 +1,199 @@
+"""No task of a worker times out waiting for Django's connection pool, however the pool is configured."""
+
+from __future__ import annotations
+
+import copy
+import threading
+import time
+from contextlib import closing
+
+import psycopg
+import pytest
+from django.db import OperationalError, connections
+
+from tenantfair.compat import task
+from tenantfair.db import internals
+from tenantfair.models import Run
+from tenantfair.worker import Worker
+from tests.execution.steps import one_slot
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
+from tests.support.factories import policy_in_force, run_in
+from tests.support.worker_parts import run_until_idle, running, until
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+THREADS = 6
+BARRIERS: list[threading.Barrier] = []
+
+
+@task
+def meet_connected(alias: str) -> int:
+    """Hold a connection until as many tasks do as the test expects, and return the pool's maximum."""
+    connections[alias].ensure_connection()
+    BARRIERS[-1].wait(LONGEST_WAIT_SECONDS)
+    return connections[alias].pool.max_size
+
+
+class SlowConnection(psycopg.Connection):
+    """Stands for a distant server. Five of these take longer to open than the tests' pool timeout."""
+
+    @classmethod
+    def connect(cls, *args, **kwargs):
+        time.sleep(0.4)
+        return super().connect(*args, **kwargs)
+
+
+@pytest.fixture
+def pooled(monkeypatch):
+    """Return a function that gives the tasks' connections to an alias a pool, and returns its options."""
+    policy_in_force()
+    default, aliases = connections.settings["default"], []
+    monkeypatch.setattr(type(connections["default"]), "_connection_pools", {})
+    # Django's test case refuses connections to aliases that it does not know.
+    monkeypatch.setattr(type(connections["default"]), "ensure_connection", _ensure_connection)
+
+    def configure(pool, alias="default", **settings):
+        options = default["OPTIONS"] | {"pool": pool}
+        monkeypatch.setitem(connections.settings, alias, default | {"OPTIONS": options} | settings)
+        aliases.append(alias)
+        return options
+
+    yield configure
+    for alias in aliases:
+        internals.discard_pool(connections[alias])
+        if alias != "default":
+            del connections[alias]
+
+
+def _ensure_connection(connection):
+    if connection.connection is None:
+        with connection.wrap_database_errors:
+            connection.connect()
+
+
+def queue_meetings(count, *, at_once, alias="default"):
+    BARRIERS.append(threading.Barrier(at_once))
+    for _ in range(count):
+        run_in("queued", task_path=meet_connected.module_path, args=[alias], retry_limit=0)
+
+
+def outcomes():
+    return {(run.status, run.failures, len(run.worker_ids)) for run in Run.objects.all()}
+
+
+def wait_for_the_runs():
+    until(lambda: not Run.objects.filter(finished_at=None).exists(), "all runs end")
+
+
+@pytest.mark.parametrize("alias", ["default", "other"])
+@pytest.mark.parametrize("pool", [True, {"max_idle": 60}, {"max_size": None}], ids=str)
+def test_a_pool_without_a_stated_size_grows_to_the_concurrency(pooled, pool, alias, caplog):
+    options = pooled(pool, alias)
+    stated = copy.deepcopy(options)
+    queue_meetings(THREADS, at_once=THREADS, alias=alias)
+
+    assert run_until_idle(concurrency=THREADS) == 0
+
+    assert outcomes() == {("completed", 0, 1)}
+    assert "settings_doubtful" not in [getattr(record, "event", None) for record in caplog.records]
+    assert options == stated
+    assert connections.create_connection(alias).pool.max_size == 4
+
+
+@pytest.mark.parametrize("alias", ["default", "other"])
+@pytest.mark.parametrize(
+    "pool", [{"min_size": 2}, {"min_size": 2, "max_size": None}, {"min_size": 1, "max_size": 2}], ids=str
+)
+def test_a_stated_size_that_is_too_small_limits_the_tasks_at_once(pooled, pool, alias, caplog):
+    pooled(pool, alias)
+    queue_meetings(THREADS, at_once=2, alias=alias)
+    worker = Worker(concurrency=THREADS, until_idle=True, listen=False, interval=0.05)
+
+    assert worker.run() == 0
+
+    assert worker.config.concurrency == 2
+    assert outcomes() == {("completed", 0, 1)}
+    assert set(Run.objects.values_list("result", flat=True)) == {2}
+    (warning,) = [record for record in caplog.records if getattr(record, "event", "") == "settings_doubtful"]
+    assert f"{alias!r} holds at most 2 connections, so this worker runs 2 tasks" in warning.getMessage()
+
+
+def test_the_smallest_pool_counts_and_the_reserve_leaves_a_thread_to_lend(pooled, caplog):
+    pooled({"max_size": 5})
+    pooled({"min_size": 3}, "other")
+
+    config = Worker(concurrency=10, reserve=4).config
+
+    assert (config.concurrency, config.reserve) == (3, 2)
+    assert [record.event for record in caplog.records] == ["settings_doubtful"]
+
+
+def test_a_stated_size_that_suffices_changes_nothing(pooled, caplog):
+    pooled({"max_size": THREADS})
+
+    assert Worker(concurrency=THREADS).config.concurrency == THREADS
+    assert caplog.records == []
+
+
+@pytest.mark.parametrize("limit", [{"max_waiting": 1}, {"timeout": 1.5}], ids=str)
+def test_tasks_wait_while_the_pool_opens_their_connections(pooled, limit):
+    pooled({"min_size": 0, "max_size": THREADS, "connection_class": SlowConnection, **limit})
+    queue_meetings(THREADS, at_once=THREADS)
+
+    assert run_until_idle(concurrency=THREADS) == 0
+
+    assert outcomes() == {("completed", 0, 1)}
+
+
+def test_the_pools_timeout_still_ends_the_wait_for_a_server_that_is_away(pooled, tmp_path):
+    options = pooled({"timeout": 0.2}, "other", HOST=str(tmp_path))
+    options.pop("host", None)
+
+    def connect():
+        with pytest.raises(OperationalError, match=r"after 0\.20 sec"):
+            connections["other"].ensure_connection()
+
+    with one_slot() as slot:
+        slot.run(connect)
+
+
+@pytest.mark.parametrize("pool", [True, {"max_size": THREADS}], ids=str)
+def test_a_connection_that_was_taken_before_the_start_is_missed_by_no_task(pooled, pool):
+    pooled(pool)
+    queue_meetings(THREADS, at_once=THREADS)
+
+    with closing(connections.create_connection("default")) as early, early.cursor() as cursor:
+        assert run_until_idle(concurrency=THREADS) == 0
+        cursor.execute("SELECT 1")
+
+    assert outcomes() == {("completed", 0, 1)}
+
+
+def test_the_pool_that_replaces_a_discarded_one_grows_too(pooled):
+    pooled(True)
+
+    with running(Worker(concurrency=THREADS, listen=False, interval=0.05)):
+        queue_meetings(1, at_once=1)
+        wait_for_the_runs()
+        internals.discard_pool(connections["default"])
+        queue_meetings(THREADS, at_once=THREADS)
+        wait_for_the_runs()
+
+    assert outcomes() == {("completed", 0, 1)}
+
+
+def test_two_workers_of_one_process_share_a_pool_for_both_and_the_last_restores_it(pooled):
+    options = pooled(True)
+    first, second = (Worker(concurrency=4, listen=False, interval=0.05) for _ in range(2))
+
+    with running(first):
+        until(lambda: first.is_healthy, "the first worker has started")
+        with running(second):
+            queue_meetings(8, at_once=8)
+            wait_for_the_runs()
+            first.stop()
+            assert first.finished.wait(LONGEST_WAIT_SECONDS)
+            assert options["pool"] is not True
+
+    assert outcomes() == {("completed", 0, 1)}
+    assert options["pool"] is True

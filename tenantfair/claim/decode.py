@@ -26,6 +26,7 @@ _JSON_INDEXES: Final = [
     Lease._fields.index(name) for name in ("args", "kwargs", "state", "signals", "errors", "worker_ids")
 ]
 _ARGS: Final = Lease._fields.index("args")
+_DATABASE: Final = Lease._fields.index("database")
 
 
 def known_shape(read: Callable[P, T]) -> Callable[P, T]:
@@ -111,7 +112,8 @@ def _lease(columns: Sequence[Any]) -> Lease:
     Raw SQL can store JSON that Python cannot read, such as a number of 5,000 digits. The claim is already
     committed, so such a run gets arguments that fit no task. It then fails without affecting the batch.
     """
-    values = [*columns, None]  # `database` is not a column
+    values = list(columns)
+    values.insert(_DATABASE, None)
     for index in _JSON_INDEXES:
         text = values[index]
         # Most of them are empty.

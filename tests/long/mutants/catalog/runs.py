@@ -19,7 +19,7 @@ MUTANTS = (
         "fence-last-resort",
         "The write that replaces a refused outcome needs the claim token too.",
         SqlStatement("fail_run", "= %(claim_token)s::uuid", "IS NOT NULL", times=2),
-        "runs/test_finish.py::test_the_last_resort_is_fenced_too",
+        "runs/test_finishing.py::test_the_last_resort_is_fenced_too",
     ),
     Mutant(
         "fence-checkpoint",
@@ -43,13 +43,13 @@ MUTANTS = (
         "retry-limit",
         "A run fails once it has used up its retries.",
         SqlStatement("finish_runs", "run.failures >= run.retry_limit", "run.failures > run.retry_limit"),
-        "runs/test_finish.py::test_a_retry_past_the_limit_fails",
+        "runs/test_finishing.py::test_a_retry_past_the_limit_fails",
     ),
     Mutant(
         "early-signal",
         "A run does not wait for a signal that it already has.",
         SqlStatement("finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"),
-        "runs/test_finish.py::test_a_wait_with_a_signal_left_is_queued_at_once",
+        "runs/test_finishing.py::test_a_wait_with_a_signal_left_is_queued_at_once",
     ),
     Mutant(
         "confirm-waits",

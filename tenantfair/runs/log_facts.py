@@ -12,13 +12,13 @@ from tenantfair.telemetry.failures import report_failure
 
 
 def about(event: str, run: Lease | Poisoned, worker_id: str | None = None) -> dict[str, Any]:
-    """Return the `extra` of a record about one run. It names the tenant only if `LOG_TENANTS` is set."""
-    facts: dict[str, Any] = {
-        "event": event,
-        "run_id": str(run.run_id),
-        "task": run.task_path,
-        "worker_id": worker_id,
-    }
+    """Return the `extra` of a record about one run."""
+    return {"event": event, "worker_id": worker_id, **run_facts(run)}
+
+
+def run_facts(run: Lease | Poisoned) -> dict[str, Any]:
+    """Return a record's attributes for one run. They name the tenant only if `LOG_TENANTS` is set."""
+    facts: dict[str, Any] = {"run_id": str(run.run_id), "task": run.task_path}
     if isinstance(run, Lease):
         facts["attempt"] = run.attempt
     return facts | {"tenant": run.tenant_id} if get_settings().log_tenants else facts

@@ -1,16 +1,15 @@
-"""Whether the database takes writes, as the worker's threads and its tasks find out.
+"""Tracks whether a database takes writes, and repairs the leases after an outage (decision 0035).
 
 After a failure the dispatcher claims nothing until a new connection can write. A task that failed because of
-the outage is excused: its run goes back without costing an attempt or a retry (decision 0035).
+the outage is excused: its run goes back without costing an attempt or a retry.
 """
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 from uuid import UUID
@@ -23,12 +22,13 @@ from tenantfair import metrics
 from tenantfair.claim.base import Lease
 from tenantfair.db import internals, sqlstates
 from tenantfair.db.deadlines import Deadline
-from tenantfair.runs.log_facts import about
-from tenantfair.sql import load
-from tenantfair.telemetry.logs import log_safely
-from tenantfair.worker.sessions import WorkerConnections
-
-logger = logging.getLogger("tenantfair.worker")
+from tenantfair.db.prepared import uuid_array
+from tenantfair.execution.connections import disconnect_waiting
+from tenantfair.runs.log_facts import run_facts
+from tenantfair.sql import statement
+from tenantfair.worker.config import WorkerConfig, worker_log
+from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.waiting import Wakeup
 
 DISPATCHER: Final = "dispatcher"
 HEARTBEAT: Final = "heartbeat"
@@ -43,29 +43,17 @@ def read_only_error() -> psycopg.Error:
 
 
 class Availability:
-    """Collects failures of the database from all threads of one worker that use it.
+    """Collects the failures of one database from all services and tasks of a worker."""
 
-    `on_renewed` is called when the heartbeat has got through after a failure, and `on_silent` when an
-    attempt to connect has got no answer. `on_recovered` is called before claims go on after a failure, with
-    the seconds since the last answer before it, and whether more than a connection was lost.
-    """
-
-    def __init__(
-        self,
-        connections_of: WorkerConnections,
-        worker_id: str = "",
-        on_renewed: Callable[[], None] = lambda: None,
-        on_silent: Callable[[], None] = lambda: None,
-        on_recovered: Callable[[float, bool], None] = lambda seconds, was_down: None,
-    ) -> None:
-        self._on_silent = on_silent
-        self._on_renewed = on_renewed
-        self._on_recovered = on_recovered
-        self._connections = connections_of
-        self._worker_id = worker_id
+    def __init__(self, config: WorkerConfig, own: WorkerConnections, dispatcher_wakeup: Wakeup) -> None:
+        self.log = worker_log(config.worker_id)
+        self._config = config
+        self._connections = own
+        self._database = own.database
+        self._dispatcher_wakeup = dispatcher_wakeup
         self._lock = threading.Lock()
         self._failing: set[str] = set()
-        self._announced = False
+        self._is_announced = False
         self._disk_was_full = False
         self._last_outage = 0.0
         self._answered_at = time.monotonic()
@@ -74,8 +62,6 @@ class Availability:
         self._excuses: Counter[UUID] = Counter()
         # Whether the dispatcher has to call `verify()` before it claims again.
         self.in_doubt = False
-        # How often `verify()` has succeeded.
-        self.recoveries = 0
 
     @property
     def is_available(self) -> bool:
@@ -98,15 +84,16 @@ class Availability:
             self._silent_since = self._silent_since or self._answered_at
             self.in_doubt = True
             self._disk_was_full |= sqlstates.sqlstate(error) == sqlstates.DISK_FULL
-            is_new = is_outage and not self._announced
+            is_new = is_outage and not self._is_announced
             if is_outage:
-                self._announced, self._last_outage = True, time.monotonic()
+                self._is_announced, self._last_outage = True, time.monotonic()
         if is_new:
             metrics.increment("tenantfair_worker_events_total", event="outage")
             message = "The database cannot take writes; nothing is claimed until it can: %s"
-            self._log(logging.ERROR, "database_unwritable", message, str(error).strip())
-        if isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
-            self._on_silent()
+            self.log.error("database_unwritable", message, str(error).strip())
+        if self._config.has_several and isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
+            # Make the tasks fail that wait for this silent database, so that others can use their threads.
+            disconnect_waiting(self._database.alias)
 
     def succeeded(self, thread: str) -> None:
         """Note that the worker's thread `thread` has done its work."""
@@ -117,44 +104,67 @@ class Availability:
             if thread == DISPATCHER and self.in_doubt:
                 return
             self._failing.discard(thread)
-            is_over = self._announced and not self._failing
-            self._announced &= not is_over
+            is_over = self._is_announced and not self._failing
+            self._is_announced &= not is_over
         if thread == HEARTBEAT:
-            self._on_renewed()
+            self._dispatcher_wakeup.request()
         if is_over:
-            self._log(logging.INFO, "database_writable", "The database takes writes again")
+            self.log.info("database_writable", "The database takes writes again")
 
-    def verify(self) -> None:
+    def verify(self, held_tokens: Sequence[UUID], lease_seconds: float) -> None:
         """Replace this thread's connection, and raise `django.db.Error` unless the new one can write.
 
-        The tasks' connections are older than the failure, so they are given up too.
+        Then repair the leases, and discard Django's pools: their connections are older than the failure.
         """
         self.in_doubt = False
-        connection = connections[self._connections.alias]
+        connection = self._database.connection
         try:
             connection.close()
-            self._probe(connection, needs_space=self._disk_was_full)
+            self._probe(needs_space=self._disk_was_full)
             if (since := self._silent_since) is not None:
-                self._on_recovered(time.monotonic() - since, self._last_outage > since)
+                was_down = self._last_outage > since
+                self._recover(time.monotonic() - since, held_tokens, lease_seconds, was_down=was_down)
         except BaseException:
             self.in_doubt = True
             raise
         self._answered_at, self._silent_since = time.monotonic(), None
         self._disk_was_full = False
-        self.recoveries += 1
         for alias in connections:
             if _address(connections[alias]) == _address(connection):
                 internals.discard_pool(connections[alias])
 
+    def _recover(
+        self, seconds: float, held_tokens: Sequence[UUID], lease_seconds: float, *, was_down: bool
+    ) -> None:
+        """Renew the leases that the outage has aged, and refund a claim whose answer was lost in it.
+
+        No lease can be renewed during an outage, so the first worker to reconnect after a long one would take
+        over runs that others are still running. A short one renews nothing, so it cannot delay the takeover
+        of a dead worker's runs.
+
+        `seconds` have passed since the last answer. Without `was_down`, only a connection was lost.
+        """
+        is_long = seconds >= lease_seconds / 2
+        if not (is_long or was_down):
+            return
+        database = self._database
+        with self._connections.deadline("recovery"), transaction.atomic(database.alias):
+            database.execute("recovery_lock")
+            if is_long:
+                database.execute("recovery_extend", {"seconds": seconds})
+            # The unanswered claim began at most one deadline before the outage was noticed.
+            window = seconds + self._connections.deadline_seconds
+            database.execute("recovery_refund", {"seconds": window, "held": uuid_array(held_tokens)})
+
     def require_writable(self) -> None:
-        """Raise `django.db.Error` if this thread's session has become read-only; free while it has not."""
-        connection: Any = connections[self._connections.alias]
+        """Raise `django.db.Error` if this thread's session has become read-only. It seldom needs a query."""
+        connection: Any = self._database.connection
         if connection.connection is None:
             return
         # The server reports both whenever they change. A pooler may repeat old values, so they are a hint.
         reported = connection.connection.info.parameter_status
         if "on" in (reported("default_transaction_read_only"), reported("in_hot_standby")):
-            self._probe(connection, needs_space=False)
+            self._probe(needs_space=False)
 
     def excuses(self, lease: Lease, began: float, error: BaseException) -> bool:
         """Return whether the attempt that began at `began` raised `error` because of an outage.
@@ -162,7 +172,7 @@ class Availability:
         Call it in the task's thread. A task can provoke the same errors from a healthy database, so there has
         to be other evidence. Without any, a lost connection or a full disk is excused once.
         """
-        signs = [found for found in sqlstates.driver_errors(error) if sqlstates.is_unavailable(found)]
+        signs = list(filter(sqlstates.is_unavailable, sqlstates.driver_errors(error)))
         if not signs:
             return False
         disk_full = any(sign.sqlstate == sqlstates.DISK_FULL for sign in signs)
@@ -178,55 +188,49 @@ class Availability:
                 del self._excuses[next(iter(self._excuses))]
             self._failing.add(DISPATCHER)
             self.in_doubt = True
-        log_safely(
-            logger,
-            logging.WARNING,
-            "Run %s failed because of the database (%s); the attempt does not count as a failure",
-            lease.run_id,
-            type(signs[0]).__name__,
-            extra=about("attempt_excused", lease, self._worker_id),
+        message = "Run %s failed because of the database (%s); the attempt does not count as a failure"
+        self.log.warning(
+            "attempt_excused", message, lease.run_id, type(signs[0]).__name__, **run_facts(lease)
         )
         return True
 
     def _is_down(self, disk_full: bool) -> bool:
         """Try a new connection: the worker's open ones miss what `ALTER DATABASE ... SET` has changed."""
         try:
-            with self._connections.own() as connection:
-                self._probe(connection, needs_space=disk_full)
-        except Exception as error:  # the host's backend may raise anything while it connects
+            with self._connections.own():
+                self._probe(needs_space=disk_full)
+        except Exception as error:  # the project's backend may raise anything while it connects
             self.failed(DISPATCHER, error)
             return sqlstates.is_unavailable(error)
         return False
 
     def _task_session_is_stale(self) -> bool:
         """Return whether the task's session dates from an outage and is still read-only because of it."""
-        connection: Any = connections[self._connections.alias]
+        connection: Any = self._database.connection
         if (session := connection.connection) is None:
             return False
         with suppress(psycopg.Error), Deadline(lambda: session, self._connections.deadline_seconds):
-            return all(session.execute(load("read_only")).fetchone())
+            return all(session.execute(statement("read_only")).fetchone())
         return False
 
-    def _probe(self, connection: BaseDatabaseWrapper, *, needs_space: bool) -> None:
-        with self._connections.deadline("write check"), connection.cursor() as cursor:
-            cursor.execute(load("read_only"))
-            is_read_only, _ = cursor.fetchone()
+    def _probe(self, *, needs_space: bool) -> None:
+        """Raise `django.db.Error` unless this thread's connection can write."""
+        database = self._database
+        with self._connections.deadline("write check"):
+            is_read_only, _ = database.one("read_only")
             if is_read_only:
-                with connection.wrap_database_errors:
+                with database.connection.wrap_database_errors:
                     raise read_only_error()
             if not needs_space:
                 return
             try:
-                with transaction.atomic(using=connection.alias):
-                    cursor.execute(load("needs_disk_space"))
-                    transaction.set_rollback(True, using=connection.alias)
+                with transaction.atomic(using=database.alias):
+                    database.execute("needs_disk_space")
+                    transaction.set_rollback(True, using=database.alias)
             except Error as error:
                 # A role that may not create temporary tables cannot find out.
                 if sqlstates.is_unavailable(error):
                     raise
-
-    def _log(self, level: int, event: str, message: str, *arguments: object) -> None:
-        log_safely(logger, level, message, *arguments, extra={"event": event, "worker_id": self._worker_id})
 
 
 def _address(connection: BaseDatabaseWrapper) -> tuple[object, ...]:

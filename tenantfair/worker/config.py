@@ -1,13 +1,22 @@
-"""The options of one worker."""
+"""The options of one worker, and its log."""
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
 from tenantfair.conf import Settings
-from tenantfair.telemetry.logs import naming_database
+from tenantfair.telemetry.logs import EventLog, naming_database
+
+logger = logging.getLogger("tenantfair.worker")
+
+
+def worker_log(worker_id: str) -> EventLog:
+    """Return a log whose records name the worker."""
+    return EventLog(logger, worker_id=worker_id)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -15,7 +24,7 @@ class WorkerConfig:
     """Worker options, with defaults filled in from settings. Times are seconds."""
 
     settings: Settings
-    # The database that a part of the worker is for; the first of `aliases` for the worker as a whole.
+    # Each database has its own copy, with its alias here. The worker's own has the first of `aliases`.
     using: str
     aliases: tuple[str, ...]
     concurrency: int
@@ -27,6 +36,7 @@ class WorkerConfig:
     listen: bool
     health_file: Path | None
     metrics_address: tuple[str, int] | None
+    on_event: Callable[..., None] | None = None
     queues: tuple[str, ...] | None = None
     reserve: int = 0
     max_rss: int | None = None
@@ -39,6 +49,11 @@ class WorkerConfig:
     def has_several(self) -> bool:
         """Whether the worker serves more than one database."""
         return len(self.aliases) > 1
+
+    @property
+    def most_leases(self) -> int:
+        """How many leases the worker can hold on one database: a task and a deferred outcome per thread."""
+        return 2 * self.concurrency
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:
         """Return a context in which this thread's log records name `alias`, by default `using`."""

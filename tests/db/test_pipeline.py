@@ -13,7 +13,7 @@ from psycopg.pq import ExecStatus
 
 from tenantfair.claim import claim_due
 from tenantfair.db import pipeline
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.connections import WorkerConnections
 from tests.support.db.rows import Session, in_background, result, sessions, until_blocked
 from tests.support.factories import policy_in_force, run_in
 

@@ -6,7 +6,6 @@ import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
-from queue import SimpleQueue
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -14,9 +13,8 @@ from asgiref.sync import sync_to_async
 from tenantfair.claim.base import Lease
 from tenantfair.compat import task
 from tenantfair.runs import Completed, Outcome
-from tenantfair.worker.executor import Executor
-from tenantfair.worker.leases import HeldLeases
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
+from tests.support.worker_parts import ExecutorRig
 
 _STEPS: dict[str, Callable[[], Any]] = {}
 
@@ -55,15 +53,12 @@ class Slot:
 
     def __init__(self, through: Any) -> None:
         self._through = through
-        self._outcomes: SimpleQueue[Outcome] = SimpleQueue()
-        self.executor = Executor(
-            worker_id="slot", on_outcome=lambda _, outcome, __: self._outcomes.put(outcome)
-        )
+        self.rig = ExecutorRig()
 
     def outcome(self, function: Callable[[], Any], tenant_id: str | None = "acme") -> Outcome:
         lease = lease_for(function, through=self._through, tenant_id=tenant_id)
-        self.executor.launch(HeldLeases(threads=1).take(lease))
-        return self._outcomes.get(timeout=LONGEST_WAIT_SECONDS)
+        self.rig.launch(lease)
+        return self.rig.next_outcome()
 
     def run(self, function: Callable[[], Any], tenant_id: str | None = "acme") -> Any:
         """Return the result of `function`, which must complete."""
@@ -78,4 +73,4 @@ def one_slot(through: Any = step) -> Iterator[Slot]:
     try:
         yield slot
     finally:
-        assert slot.executor.stop(LONGEST_WAIT_SECONDS)
+        assert slot.rig.executor.stop(LONGEST_WAIT_SECONDS)

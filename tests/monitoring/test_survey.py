@@ -15,7 +15,7 @@ from tests.support.db.rows import connect
 from tests.support.factories import claim, policy_in_force
 from tests.support.monitoring.figures import add_runs, ago, waits_by_cause
 from tests.support.monitoring.worker_rows import report_worker
-from tests.support.worker_parts import running, until
+from tests.support.worker_parts import running, until, worker_context
 
 pytestmark = pytest.mark.django_db
 
@@ -176,12 +176,11 @@ def test_a_worker_surveys_and_outlives_a_failed_step(monkeypatch, caplog):
 def test_a_role_without_the_rights_skips_the_survey_and_says_so(monkeypatch, caplog):
     monkeypatch.setattr(maintenance, "_SURVEY_DELAY", 0)
     caplog.set_level("INFO")
-    config = type("Config", (), {"using": "default", "worker_id": "w", "until_idle": False})
-    keeper = maintenance.Timekeeper(config, None, on_done=None)
+    service = maintenance.Maintenance(worker_context())
     with connection.cursor() as cursor:
         cursor.execute("CREATE ROLE tests_no_survey; SET LOCAL ROLE tests_no_survey")
 
-    assert keeper._survey() == keeper._survey() == float("inf")
+    assert service._survey() == service._survey() == float("inf")
 
     [record] = caplog.records
     assert record.event == "survey_not_granted"

@@ -13,10 +13,9 @@ from tenantfair.models import Run
 from tenantfair.moving import MoveResult
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
-from tenantfair.worker.forwarder import Forwarder
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.services.maintenance import Forwarder
 from tests.moving.support import BOTH, claim, enqueue, forward, ids_on, move, periodic
-from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO
 
 ROLES_PAGE = Path(__file__).parents[2] / "docs/howto/roles.md"
@@ -47,18 +46,15 @@ def execute(alias, statement):
 
 
 def test_with_one_database_it_makes_no_query(db, django_assert_num_queries):
-    forwarder = Forwarder(WorkerConnections("default", "w"), start=in_django_thread)
+    forwarder = Forwarder(WorkerConnections("default", "w"))
     with django_assert_num_queries(0):
         forwarder.step()
         forwarder.begin()
 
 
 def test_a_target_that_hangs_is_given_up_and_gets_the_run_later(east):
-    rounds = []
     connections_of = WorkerConnections("default", "w")
-    forwarder = Forwarder(
-        connections_of, start=lambda call: rounds.append(in_django_thread(call)) or rounds[-1]
-    )
+    forwarder = Forwarder(connections_of)
     move()
     forwarder.begin()
     assert not forwarder.is_sending
@@ -69,7 +65,7 @@ def test_a_target_that_hangs_is_given_up_and_gets_the_run_later(east):
         try:
             connections_of.deadline_seconds = 0.5
             forwarder.begin()
-            wait(rounds, timeout=30)
+            wait(forwarder._rounds.values(), timeout=30)
             with pytest.raises(OperationalError):
                 forwarder.collect()
         finally:
@@ -79,7 +75,7 @@ def test_a_target_that_hangs_is_given_up_and_gets_the_run_later(east):
 
     connections_of.deadline_seconds = 30
     forwarder.begin()
-    wait(rounds, timeout=30)
+    wait(forwarder._rounds.values(), timeout=30)
     assert (ids_on("default"), ids_on(east)) == ([], [run_id])
 
 

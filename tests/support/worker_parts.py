@@ -1,30 +1,37 @@
-"""A worker, or its dispatcher alone, in threads of the test's own process."""
+"""A worker, or some of its services alone, in threads of the test's own process."""
 
 from __future__ import annotations
 
 import logging
-import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
+from dataclasses import replace
+from queue import SimpleQueue
 from typing import Any
 
 from tenantfair.claim.base import Lease
+from tenantfair.conf import get_settings
 from tenantfair.runs import Outcome
 from tenantfair.signals import claim_observed
 from tenantfair.worker import Worker
-from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.context import Context
+from tenantfair.worker.databases import Databases
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
-from tenantfair.worker.sessions import WorkerConnections
-from tenantfair.worker.threads import ThreadPool
+from tenantfair.worker.services.executor import Executor
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
 # Long enough that whatever a test sees happen was asked for, and not the timer's doing.
 # Seconds. A pause is a random part of its interval: of an hour, one in 3,600 would end within a second.
 NEVER = 1e9
+# Shared by all contexts, because each has a pipe that only a worker's `run()` closes.
+_REQUESTS = StopRequests()
 
 
 def until(condition: Callable[[], Any], what: str) -> Any:
@@ -52,16 +59,41 @@ def run_until_idle(**options: Any) -> int:
     return Worker(until_idle=True, **{"listen": False, "interval": 0.05, **options}).run()
 
 
+def worker_context(
+    *, using: str = "default", threads: int = 1, heartbeat_seconds: float | None = None, **options: Any
+) -> Context:
+    """Return the context of a worker on one database, without a watchdog. `options` go to its config."""
+    settings = get_settings()
+    defaults = {"worker_id": "tested", "interval": NEVER, "until_idle": False, "max_tasks": None}
+    config = WorkerConfig(
+        settings=replace(settings, heartbeat_interval=heartbeat_seconds or settings.heartbeat_interval),
+        using=using,
+        aliases=(using,),
+        concurrency=threads,
+        drain_timeout=0.0,
+        listen=True,
+        health_file=None,
+        metrics_address=None,
+        **defaults | options,
+    )
+    databases = Databases(config, _REQUESTS)
+    return Context(databases, databases.states[using], None)
+
+
+def hold(context: Context, lease: Lease) -> HeldLease:
+    """Hold `lease` as the dispatcher does, with a thread if one is free."""
+    return context.leases.take([lease], have_threads=context.threads.take(1) == 1)[0]
+
+
 def store(outcome: Outcome, worker_id: str = "stores") -> None:
     """Store `outcome` as a worker does, and return once the worker is done with its lease."""
-    connections_of = WorkerConnections("default", worker_id)
-    connections_of.probe()
-    holdings = HeldLeases(threads=1)
-    completer = Completer(connections_of=connections_of, leases=holdings, worker_id=worker_id)
-    completer.put(holdings.take(outcome.lease), outcome, 0.0)
+    context = worker_context(worker_id=worker_id)
+    context.connections.probe()
+    completer = Completer(context)
+    completer.put(hold(context, outcome.lease), outcome, 0.0)
     ended = in_django_thread(completer.run)
     try:
-        until(lambda: len(holdings) == 0, "the outcome is settled")
+        until(lambda: len(context.leases) == 0, "the outcome is settled")
     finally:
         completer.stop()
         ended.result(timeout=LONGEST_WAIT_SECONDS)
@@ -81,47 +113,51 @@ def logging_that_raises(name: str) -> Iterator[None]:
         logging.getLogger(name).removeFilter(spoil)
 
 
-class DispatcherRig:
-    """A dispatcher with `threads` threads whose launches the test sees, and ends, one by one."""
+class ExecutorRig(Completer):
+    """An executor, and a completer that hands its outcomes to the test and stores none."""
 
-    def __init__(
-        self,
-        *,
-        threads: int,
-        interval: float = NEVER,
-        until_idle: bool = False,
-        limit: int | None = None,
-        **options: Any,
-    ) -> None:
-        self.threads = threads
-        self.live: list[Lease] = []
+    def __init__(self) -> None:
+        super().__init__(worker_context())
+        self.executor = Executor(self.config)
+        self.outcomes: SimpleQueue[Outcome] = SimpleQueue()
+
+    def launch(self, lease: Lease) -> None:
+        self.executor.launch(hold(self.context, lease), self)
+
+    def put(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
+        self.context.leases.end(held)
+        self.context.leases.drop(held)
+        self.outcomes.put(outcome)
+
+    def next_outcome(self) -> Outcome:
+        return self.outcomes.get(timeout=LONGEST_WAIT_SECONDS)
+
+
+class DispatcherRig:
+    """A dispatcher with `threads` threads, whose launches the test sees and ends. It acts as the executor."""
+
+    def __init__(self, *, threads: int, **options: Any) -> None:
+        self.context = worker_context(threads=threads, **options)
+        self.live: list[HeldLease] = []
         self.launched: list[Lease] = []
         self.demands: list[int] = []
         self.results: list[str] = []
-        self.dispatcher = Dispatcher(
-            connections_of=WorkerConnections("default", "bench"),
-            free=lambda: self.threads - len(self.live),
-            busy=lambda: bool(self.live),
-            launch=self._launch,
-            prepare=lambda: None,
-            interval=interval,
-            threads=ThreadPool(sys.maxsize, limit),
-            on_idle=(lambda _: self.dispatcher.stop()) if until_idle else None,
-            **options,
-        )
+        self.dispatcher = Dispatcher(self.context, self, Completer(self.context))
         self._polled = threading.Event()
-        poll = self.dispatcher._poll_safely
+        poll = self.dispatcher._step_safely
 
         def poll_and_tell() -> None:
             poll()
             self._polled.set()
 
-        self.dispatcher._poll_safely = poll_and_tell
+        self.dispatcher._step_safely = poll_and_tell
 
-    def _launch(self, leases: Sequence[Lease], asked_at: float) -> int:
-        self.live += leases
-        self.launched += leases
-        return len(leases)
+    def launch(self, held: HeldLease, completer: Completer) -> None:
+        self.live.append(held)
+        self.launched.append(held.lease)
+
+    def discard_sessions(self) -> None:
+        """Do nothing: no task runs here."""
 
     def _observe(self, *, demand: int, result: str, **_: Any) -> None:
         self.demands.append(demand)
@@ -132,10 +168,23 @@ class DispatcherRig:
         """Whether the dispatcher's thread has ended."""
         return self._ended.done()
 
+    def end_tasks(self, count: int) -> list[HeldLease]:
+        """Let `count` live tasks end, and return their leases, whose outcomes are then being stored."""
+        ended = [self.live.pop() for _ in range(count)]
+        for held in ended:
+            self.context.leases.end(held)
+        return ended
+
     def exit_one(self) -> None:
-        """Let one live task end: its thread is free, and the dispatcher is told."""
-        self.live.pop()
-        self.dispatcher.request()
+        """Let one live task end and its outcome be stored, which wakes the dispatcher."""
+        self.context.leases.drop(*self.end_tasks(1))
+
+    def resize(self, threads: int) -> None:
+        """Change the number of threads, which no worker does."""
+        pool = self.context.threads.pool
+        with pool._lock:
+            pool.idle += threads - pool.size
+            pool.size = threads
 
     def until_polled(self) -> None:
         """Return when the first poll is over: until then it would claim for a thread that becomes free."""

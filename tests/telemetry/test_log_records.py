@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import ast
 import logging
-import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -19,14 +19,11 @@ from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
 from tenantfair.execution import execute
 from tenantfair.models import Run
-from tenantfair.worker import executor
-from tenantfair.worker.availability import Availability
-from tenantfair.worker.executor import Executor
-from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker.services import executor
+from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
-from tenantfair.worker.sessions import WorkerConnections
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import run_until_idle, store
+from tests.support.worker_parts import hold, run_until_idle, store, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -43,7 +40,7 @@ def attempt_failed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def attempt_excused(monkeypatch: pytest.MonkeyPatch) -> None:
-    Availability(WorkerConnections("default", WORKER)).excuses(
+    worker_context(worker_id=WORKER).availability.excuses(
         claimed_lease(tenant_id=TENANT), 1.0, AdminShutdown()
     )
 
@@ -95,10 +92,10 @@ def run_poisoned(monkeypatch: pytest.MonkeyPatch) -> None:
 def launch_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     launch, refusals = Executor.launch, iter([True])
 
-    def refuse_once(self: Executor, holding: Any) -> None:
+    def refuse_once(self: Executor, *arguments: Any) -> None:
         if next(refusals, False):
             raise RuntimeError("can't start new thread")
-        launch(self, holding)
+        launch(self, *arguments)
 
     monkeypatch.setattr(Executor, "launch", refuse_once)
     run_in("queued", tenant_id=TENANT)
@@ -120,12 +117,9 @@ def fence_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     lease = claimed_lease(tenant_id=TENANT)
     Run.objects.update(claim_token=uuid4())
     store(runs.Completed(lease, 1))
-    leases = HeldLeases(threads=1)
-    leases.take(lease)
-    connections_of = WorkerConnections("default", WORKER)
-    Heartbeat(
-        connections_of=connections_of, leases=leases, interval=60, lease_seconds=60, worker_id=WORKER
-    ).renew()
+    context = worker_context(worker_id=WORKER)
+    hold(context, lease)
+    Heartbeat(context).renew()
 
 
 OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
@@ -186,9 +180,18 @@ def test_a_record_about_one_run_names_its_tenant_if_and_only_if_that_is_allowed(
 
 def test_these_are_all_events_about_one_run() -> None:
     sources = Path(tenantfair.__file__).parent.rglob("*.py")
-    written = re.findall(
-        r'\babout\(\s*"(\w+)"', "".join(source.read_text(encoding="utf-8") for source in sources)
-    )
+    calls = [
+        node
+        for source in sources
+        for node in ast.walk(ast.parse(source.read_text(encoding="utf-8")))
+        if isinstance(node, ast.Call)
+    ]
+    written = [
+        call.args[0].value
+        for call in calls
+        if ast.unparse(call.func) == "about"
+        or any("run_facts(" in ast.unparse(each) for each in call.keywords)
+    ]
     assert set(written) == set(OCCASIONS)
 
 

@@ -9,11 +9,10 @@ from psycopg import errors
 
 from tenantfair.models import Run
 from tenantfair.worker import Worker
-from tenantfair.worker.availability import DISPATCHER, HEARTBEAT, Availability
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.availability import DISPATCHER, HEARTBEAT
 from tests.support.db.rows import connect
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import GATES, run_until_idle, running, until
+from tests.support.worker_parts import GATES, run_until_idle, running, until, worker_context
 from tests.worker import worker_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -96,7 +95,7 @@ def test_an_idle_worker_says_that_its_database_is_read_only(caplog):
 
 def test_a_session_that_is_read_only_from_an_outage_that_the_worker_missed_costs_nothing():
     lease = claimed_lease()
-    availability = Availability(WorkerConnections("default", "missed"))
+    availability = worker_context().availability
     connection.close()
     with new_sessions_read_only():
         connection.ensure_connection()
@@ -177,7 +176,7 @@ def test_a_task_that_always_causes_the_error_is_excused_once(statement):
 
 
 def test_a_run_that_meets_an_outage_at_every_start_is_excused_ten_times():
-    availability, lease = Availability(WorkerConnections("default", "crashes")), claimed_lease()
+    availability, lease = worker_context().availability, claimed_lease()
     availability.failed(DISPATCHER, errors.CannotConnectNow())
 
     excused = [availability.excuses(lease, 0.0, errors.CrashShutdown()) for _ in range(12)]
@@ -207,13 +206,14 @@ def test_a_full_disk_stops_claims_until_there_is_space(caplog):
 
 
 def test_after_an_outage_leases_are_renewed_before_anything_is_claimed():
-    polls = []
-    connections_of = WorkerConnections("default", "renews first")
-    availability = Availability(connections_of, on_renewed=lambda: polls.append(availability.allows_claims))
+    context = worker_context()
+    availability, wakeup = context.availability, context.state.dispatcher_wakeup
     availability.failed(HEARTBEAT, errors.ReadOnlySqlTransaction())
-    with connections_of.own():
-        availability.verify()
+    with context.connections.own():
+        availability.verify([], 60)
 
-    assert not availability.allows_claims
+    assert (availability.allows_claims, wakeup.is_requested) == (False, False)
+    polls = []
+    wakeup.request = lambda: polls.append(availability.allows_claims)
     availability.succeeded(HEARTBEAT)
     assert polls == [True]

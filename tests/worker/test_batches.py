@@ -11,18 +11,14 @@ import pytest
 from django.db import connection
 
 from tenantfair import claim, metrics, runs
-from tenantfair.execution import LeaseMonitor
 from tenantfair.models import Run
 from tenantfair.runs import Completed, Outcome, Settlement
-from tenantfair.worker import calls, executor
-from tenantfair.worker.executor import Executor
-from tenantfair.worker.leases import HeldLease, HeldLeases
-from tenantfair.worker.services import completer, dispatcher
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.services import completer, dispatcher, executor
 from tenantfair.worker.services.completer import Completer
-from tenantfair.worker.sessions import WorkerConnections
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import NEVER, DispatcherRig, until
+from tests.support.worker_parts import NEVER, DispatcherRig, ExecutorRig, hold, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -35,14 +31,12 @@ def default_policy() -> None:
 class Storing:
     """A completer in a thread of its own, and the sizes of the batches that it stores."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, threads: int, **options: Any) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, threads: int) -> None:
         self.sizes: list[int] = []
-        self.connections_of = WorkerConnections("default", "stores")
-        self.connections_of.probe()
-        self.leases = HeldLeases(threads=threads)
-        self.completer = Completer(
-            connections_of=self.connections_of, leases=self.leases, worker_id="stores", **options
-        )
+        self.context = worker_context(threads=threads, worker_id="stores")
+        self.context.connections.probe()
+        self.leases, self.threads = self.context.leases, self.context.threads
+        self.completer = Completer(self.context)
         settle = runs.settle
 
         def counted(outcomes: Any, **options: Any) -> Settlement:
@@ -61,7 +55,7 @@ class Storing:
             ended.result(timeout=LONGEST_WAIT_SECONDS)
 
     def take(self, number: int) -> list[HeldLease]:
-        return [self.leases.take(claimed_lease()) for _ in range(number)]
+        return [hold(self.context, claimed_lease()) for _ in range(number)]
 
     def end(self, holding: HeldLease) -> None:
         self.completer.put(holding, Completed(holding.lease, None), 0.0)
@@ -69,14 +63,17 @@ class Storing:
 
 def test_no_more_give_their_thread_back_than_there_are_threads() -> None:
     """While nothing can be stored: some of them wait already, and then all tasks end together."""
-    holdings = HeldLeases(threads=3)
-    for holding in holdings.take_all(claimed_lease() for _ in range(3))[:2]:
-        holdings.vacate(holding)
-    more = holdings.take_all(claimed_lease() for _ in range(2))
-    for holding in more:
-        holdings.vacate(holding)
+    context = worker_context(threads=3)
+    first = [hold(context, claimed_lease()) for _ in range(3)]
+    for held in first[:2]:
+        context.leases.end(held)
+        context.threads.defer(held)
+    more = [hold(context, claimed_lease()) for _ in range(2)]
+    for held in more:
+        context.leases.end(held)
+        context.threads.defer(held)
 
-    assert (holdings.free, len(holdings)) == (1, 5)
+    assert (context.threads.free, len(context.leases)) == (1, 5)
 
 
 def test_the_outcome_of_the_only_task_is_stored_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -113,7 +110,7 @@ def test_no_outcome_waits_for_a_task_that_runs_on(monkeypatch: pytest.MonkeyPatc
 
     with storing.running():
         storing.end(ended)
-        until(lambda: storing.leases.free == 1, "the first outcome is stored")
+        until(lambda: storing.threads.free == 1, "the first outcome is stored")
         assert not runs_on.ended
 
         storing.end(runs_on)
@@ -155,7 +152,7 @@ def test_a_session_that_loses_its_statements_is_replaced_and_prepares_no_more(
     monkeypatch.setattr(runs, "settle", forget)
     with storing.running():
         storing.end(first)
-        until(lambda: storing.leases.free == 1, "the first outcome is stored")
+        until(lambda: storing.threads.free == 1, "the first outcome is stored")
         storing.end(second)
         until(lambda: len(storing.leases) == 0, "the second one too")
 
@@ -202,7 +199,7 @@ class Asking:
 def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
+    monkeypatch.setattr(dispatcher, "_MORE_SECONDS", NEVER)
     asking = Asking(monkeypatch)
     for _ in range(4):
         run_in("queued")
@@ -219,7 +216,7 @@ def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
 
 
 def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
+    monkeypatch.setattr(dispatcher, "_MORE_SECONDS", NEVER)
     asking = Asking(monkeypatch)
     run_in("queued")
 
@@ -227,14 +224,14 @@ def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.
         rig.until_launched(1)
         rig.until_polled()
         called = len(rig.demands)
-        rig.dispatcher.request()
+        rig.dispatcher.wake()
         until(lambda: asking.times == 2, "a further poll asks")
 
     assert len(rig.demands) == called
 
 
 def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls, "_MORE_SECONDS", 0.0)
+    monkeypatch.setattr(dispatcher, "_MORE_SECONDS", 0.0)
     asking = Asking(monkeypatch)
     for _ in range(2):
         run_in("queued")
@@ -250,34 +247,31 @@ def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch)
 def test_threads_whose_outcome_is_being_stored_are_claimed_for_together(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
+    monkeypatch.setattr(dispatcher, "_MORE_SECONDS", NEVER)
     monkeypatch.setattr(dispatcher, "_GATHER_SECONDS", NEVER)
     for _ in range(4):
         run_in("queued")
-    soon = [0]
 
-    with DispatcherRig(threads=2, soon=lambda: soon[0]) as rig:
+    with DispatcherRig(threads=2) as rig:
         rig.until_polled()
-        soon[0] = 1
-        rig.exit_one()
-        with rig.dispatcher._changed:  # in one step, as holdings do it
-            soon[0] = 0
-            rig.exit_one()
+        first, second = rig.end_tasks(2)
+        rig.context.leases.drop(first)
+        until(lambda: not rig.context.threads.wakeup.is_requested, "the next poll has begun")
+        rig.context.leases.drop(second)
         rig.until_launched(4)
 
     assert rig.demands == [2, 2]
 
 
 def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls, "_MORE_SECONDS", NEVER)
+    monkeypatch.setattr(dispatcher, "_MORE_SECONDS", NEVER)
     monkeypatch.setattr(dispatcher, "_GATHER_SECONDS", NEVER)
     for _ in range(3):
         run_in("queued")
-    soon = [0]
 
-    with DispatcherRig(threads=2, soon=lambda: soon[0]) as rig:
+    with DispatcherRig(threads=2) as rig:
         rig.until_polled()
-        soon[0] = 1
+        rig.end_tasks(1)
         rig.exit_one()
 
     assert rig.demands == [2]
@@ -289,7 +283,7 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
     metrics.reset()
 
     with ExitStack() as somebody_elses_turn:
-        somebody_elses_turn.enter_context(calls._turns["default"])
+        somebody_elses_turn.enter_context(dispatcher._turns["default"])
         with DispatcherRig(threads=1) as rig:
             until(metrics.snapshot, "a poll begins")
             assert (asking.times, rig.demands) == (0, [])
@@ -299,37 +293,31 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
     assert (asking.times, rig.demands) == (1, [1])
 
 
-def holding() -> HeldLease:
-    return HeldLease(lease=claimed_lease(), using="default", monitor=LeaseMonitor())
-
-
 def test_tasks_that_wait_for_each_other_all_run_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """One idle thread at a time is woken, yet each lease has a thread of its own."""
     meeting = threading.Barrier(8, timeout=LONGEST_WAIT_SECONDS)
-    ended = threading.Semaphore(0)
 
     def meet(lease: Any, **_: Any) -> Outcome:
         meeting.wait()
         return Completed(lease, None)
 
     monkeypatch.setattr(executor, "execute", meet)
-    runner = Executor(worker_id="meets", on_outcome=lambda *_: ended.release())
+    rig = ExecutorRig()
 
     for _ in range(3):
         for _ in range(8):
-            runner.launch(holding())
+            rig.launch(claimed_lease())
         for _ in range(8):
-            assert ended.acquire(timeout=LONGEST_WAIT_SECONDS)
+            assert isinstance(rig.next_outcome(), Completed)
 
     assert not meeting.broken
-    assert runner.stop(LONGEST_WAIT_SECONDS)
-    assert len(runner._threads) == 8
+    assert rig.executor.stop(LONGEST_WAIT_SECONDS)
+    assert len(rig.executor._threads) == 8
 
 
 def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pytest.MonkeyPatch) -> None:
     gate = threading.Event()
     begun: list[Any] = []
-    ended = threading.Semaphore(0)
 
     def execute(lease: Any, **_: Any) -> Outcome:
         begun.append(lease.run_id)
@@ -338,27 +326,29 @@ def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pyte
         return Completed(lease, None)
 
     monkeypatch.setattr(executor, "execute", execute)
-    runner = Executor(worker_id="busy", on_outcome=lambda *_: ended.release())
+    rig = ExecutorRig()
 
     for _ in range(3):
-        runner.launch(holding())
+        rig.launch(claimed_lease())
     until(lambda: len(begun) == 3, "three tasks run")
     for _ in range(5):
-        runner.launch(holding())
-        assert ended.acquire(timeout=LONGEST_WAIT_SECONDS), "a short task runs beside the long ones"
+        rig.launch(claimed_lease())
+        assert rig.next_outcome(), "a short task runs beside the long ones"
     gate.set()
 
-    assert runner.stop(LONGEST_WAIT_SECONDS)
+    assert rig.executor.stop(LONGEST_WAIT_SECONDS)
     assert len(begun) == 8
 
 
 def test_what_no_thread_has_taken_up_can_be_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner = Executor(worker_id="drains", on_outcome=lambda *_: None)
-    monkeypatch.setattr(runner, "_next", lambda: None)
-    launched = [holding() for _ in range(3)]
-    for one in launched:
-        runner.launch(one)
+    rig = ExecutorRig()
+    monkeypatch.setattr(rig.executor, "_next", lambda: None)
+    leases = [claimed_lease() for _ in range(3)]
+    for lease in leases:
+        rig.launch(lease)
 
-    assert runner.take_unstarted() == launched
-    assert runner.take_unstarted() == []
-    assert runner.stop(LONGEST_WAIT_SECONDS)
+    rig.executor.give_back_unstarted()
+    assert [rig.next_outcome() for _ in leases] == [runs.Released(lease, started=False) for lease in leases]
+    rig.executor.give_back_unstarted()
+    assert rig.outcomes.empty()
+    assert rig.executor.stop(LONGEST_WAIT_SECONDS)

@@ -16,7 +16,6 @@ from tenantfair.claim.base import Answer, ClaimBatch
 from tenantfair.claim.engines import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
-from tenantfair.worker.calls import Calls
 from tests.support.db.rows import Session, sessions
 from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force, run_in
@@ -78,7 +77,7 @@ def test_full_threads_claim_nothing_and_a_freed_one_claims_at_once() -> None:
 
     with DispatcherRig(threads=2) as rig:
         rig.until_launched(2)
-        rig.dispatcher.request()
+        rig.dispatcher.wake()
         rig.exit_one()
         rig.until_launched(3)
 
@@ -92,11 +91,11 @@ def test_any_number_of_requests_during_a_poll_are_one_more_poll(other: Session, 
     with DispatcherRig(threads=1) as rig:
         until_someone_waits_for(other, observer)
         for _ in range(200):
-            rig.dispatcher.request()
+            rig.dispatcher.wake()
         other.execute("ROLLBACK")
         until(lambda: events("idle") == 2, "the poll in flight and one more have ended")
         # Had there been more of them, they would all come before what this asks for.
-        rig.dispatcher.request()
+        rig.dispatcher.wake()
         until(lambda: events("idle") >= 3, "a further request is a further poll")
 
     assert events("poll") == 3
@@ -117,12 +116,12 @@ def test_the_preference_alternates_with_successful_claims_of_one(other: Session)
         until(lambda: "lock_contention" in rig.results, "a claim is refused")
         other.execute("ROLLBACK")
         rig.until_launched(3)
-        rig.threads = 3
-        rig.dispatcher.request()
+        rig.resize(3)
+        rig.dispatcher.wake()
         rig.until_launched(5)
-        rig.live.clear()
-        rig.threads = 1
-        rig.dispatcher.request()
+        ended = rig.end_tasks(3)
+        rig.resize(1)
+        rig.context.leases.drop(*ended)
         rig.until_launched(6)
 
     assert [lease.work_class for lease in rig.launched[:3]] == [
@@ -159,8 +158,8 @@ def test_contention_is_waited_out_and_requests_do_not_shorten_the_wait(clock: Cl
 
     pauses = []
     for _ in range(12):
-        dispatcher._refused(ClaimUnavailable("lock_contention", "policy_cursor"))
-        dispatcher.request()
+        dispatcher._on_refusal(ClaimUnavailable("lock_contention", "policy_cursor"))
+        dispatcher.wake()
         assert dispatcher._earliest == dispatcher._latest
         pauses.append(dispatcher._latest - clock.now)
 
@@ -188,8 +187,9 @@ def test_claims_that_are_refused_for_more_than_5_s_are_an_error_once(
         monkeypatch.setattr(claim, "claim_due", refuse if refused else claim_due)
         caplog.clear()
         run_in("queued")
-        rig.live.clear()
-        rig.dispatcher._poll_safely()
+        if rig.live:
+            rig.exit_one()
+        rig.dispatcher._step_safely()
         assert bool(rig.live) is not refused
         return [
             record.getMessage()
@@ -227,7 +227,7 @@ def test_poison_is_reported_and_its_thread_is_claimed_for_at_once() -> None:
     reported = []
 
     with DispatcherRig(
-        threads=1, report=lambda event, **facts: reported.append((event, facts["run"].tenant_id))
+        threads=1, on_event=lambda event, **facts: reported.append((event, facts["run"].tenant_id))
     ) as rig:
         rig.until_launched(1)
 
@@ -240,10 +240,10 @@ def test_a_launch_that_failed_is_followed_by_a_pause(clock: Clock) -> None:
     """The run went back with its thread, so a claim made at once would only bring it here again."""
     run_in("queued")
     dispatcher = DispatcherRig(threads=1).dispatcher
-    dispatcher._launch = lambda leases, asked_at: 0
+    dispatcher._launch = lambda held: False
 
-    dispatcher._poll_safely()
-    dispatcher.request()
+    dispatcher._step_safely()
+    dispatcher.wake()
 
     assert dispatcher._earliest == dispatcher._latest
     assert clock.now + 0.05 <= dispatcher._earliest <= clock.now + 0.1
@@ -288,18 +288,17 @@ def test_a_lost_wakeup_is_swept_logged_and_counted(other: Session, caplog: pytes
 
 
 def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(
-    other: Session, monkeypatch: pytest.MonkeyPatch
+    other: Session, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tenantfair.worker.calls.time", clock := Clock())
     monkeypatch.setattr(claim, "sweep", partial(claim.sweep, limit=2))
     for tenant in "abc":
         run_in("queued", tenant_id=tenant)
-    calls = Calls("default")
+    dispatcher = DispatcherRig(threads=1).dispatcher
 
     def sweep_after(seconds: float) -> int:
         other.execute("DELETE FROM tenantfair_nudge")
         clock.now += seconds
-        return calls.sweep()
+        return dispatcher._sweep()
 
     assert [sweep_after(seconds) for seconds in (0, 4, 1, 5)] == [2, 0, 1, 2]
 
@@ -349,7 +348,7 @@ def test_no_pause_is_longer_than_the_interval(
 
     monkeypatch.setattr(claim, "next_claim_in", slow)
     for _ in range(8):
-        dispatcher._poll_safely()
+        dispatcher._step_safely()
         assert 0 < dispatcher._latest - clock.now <= 0.5
 
 
@@ -358,7 +357,7 @@ def test_pauses_are_spread_over_the_whole_interval() -> None:
     pauses = set()
     for _ in range(200):
         before = time.monotonic()
-        dispatcher._regular_pause()
+        dispatcher._schedule_next_poll()
         pauses.add(dispatcher._latest - before)
 
     assert len(pauses) > 100
@@ -372,7 +371,7 @@ def test_a_policy_that_was_flushed_is_synchronised_again() -> None:
     Policy.objects.all().delete()
     Policy.objects.create()
     rig = DispatcherRig(threads=1)
-    rig.dispatcher._prepare = policy_in_force
+    rig.context.state.prepare = policy_in_force
 
     with rig:
         rig.until_launched(1)
@@ -389,11 +388,11 @@ def test_a_domain_of_another_engine_is_fatal() -> None:
         raise InactiveEngine("legacy")
 
     rig = DispatcherRig(threads=1)
-    rig.dispatcher._prepare = prepare
+    rig.context.state.prepare = prepare
     with rig:
-        until(lambda: rig.dispatcher.stopping, "the dispatcher gives up")
+        until(lambda: rig.dispatcher.is_stopping, "the dispatcher gives up")
 
-    assert isinstance(rig.dispatcher.fatal, InactiveEngine)
+    assert isinstance(rig.context.databases.fatal, InactiveEngine)
     assert Run.objects.get().claim_token is None
 
 
@@ -406,9 +405,9 @@ def test_a_claim_function_that_answers_in_another_shape_is_fatal(monkeypatch: py
     monkeypatch.setattr(claim, "claim_due", another_shape)
     rig = DispatcherRig(threads=1)
     with rig:
-        until(lambda: rig.dispatcher.stopping, "the dispatcher gives up")
+        until(lambda: rig.dispatcher.is_stopping, "the dispatcher gives up")
 
-    assert isinstance(rig.dispatcher.fatal, SchemaMismatch)
+    assert isinstance(rig.context.databases.fatal, SchemaMismatch)
 
 
 @pytest.mark.parametrize("error", [RuntimeError("no token"), OperationalError("no session")], ids=repr)
@@ -420,8 +419,8 @@ def test_a_dispatcher_goes_on_after_any_error_and_whatever_logging_does(
     claimed = claim.claim_due
 
     def fail_first(demand: int, **options: Any) -> ClaimBatch:
-        if (found := next(errors, None)) is not None:
-            raise found
+        if (first := next(errors, None)) is not None:
+            raise first
         return claimed(demand, **options)
 
     monkeypatch.setattr(claim, "claim_due", fail_first)
@@ -450,42 +449,42 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
     rig = DispatcherRig(threads=1, interval=0.01)
 
     def fail(alias: str, **_: Any) -> bool:
-        failures.append(rig.dispatcher.beat)
+        failures.append(rig.dispatcher.answered_at)
         raise OperationalError("the database is away")
 
-    rig.dispatcher.beat = 0.0
+    rig.dispatcher.answered_at = 0.0
     with monkeypatch.context() as patch:
         for statement in ("sweep", "next_claim_in"):
             patch.setattr(claim, statement, lambda *_, **__: fail("default"))
-        rig.dispatcher._poll_safely()
-        rig.dispatcher.request()
+        rig.dispatcher._step_safely()
+        rig.dispatcher.wake()
         with rig:
             until(lambda: len(failures) > 3, "it has tried again and again")
     assert set(failures) == {0.0}
 
     answered = DispatcherRig(threads=1).dispatcher
-    answered.beat = 0.0
+    answered.answered_at = 0.0
     answered._poll()
-    assert answered.beat > 0.0
+    assert answered.answered_at > 0.0
 
 
 def test_full_threads_end_no_row_of_failures() -> None:
     """A poll that asked nothing is no answer: the health file must not become fresh by it."""
     dispatcher = DispatcherRig(threads=0).dispatcher
     dispatcher._back_off()
-    dispatcher.beat = 0.0
+    dispatcher.answered_at = 0.0
 
-    dispatcher._poll_safely()
-    dispatcher.request()
+    dispatcher._step_safely()
+    dispatcher.wake()
     assert dispatcher._wait()
 
-    assert dispatcher.beat == 0.0
+    assert dispatcher.answered_at == 0.0
 
 
 def test_a_refusal_is_an_answer() -> None:
     dispatcher = DispatcherRig(threads=1).dispatcher
-    dispatcher.beat = 0.0
+    dispatcher.answered_at = 0.0
 
-    dispatcher._refused(ClaimUnavailable("lock_contention", "policy_cursor"))
+    dispatcher._on_refusal(ClaimUnavailable("lock_contention", "policy_cursor"))
 
-    assert dispatcher.beat > 0.0
+    assert dispatcher.answered_at > 0.0

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,16 +18,16 @@ from psycopg import IsolationLevel
 from tenantfair import metrics, runs
 from tenantfair.models import Run
 from tenantfair.runs.running import extend
+from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.leases import HeldLease, HeldLeases
 from tenantfair.worker.process.watchdog import Watchdog
 from tenantfair.worker.process.watchdog_process import cpu_time
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.heartbeat import Heartbeat
-from tenantfair.worker.sessions import WorkerConnections
 from tests.support.db.rows import sessions
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
-from tests.support.worker_parts import logging_that_raises, until
+from tests.support.worker_parts import hold, logging_that_raises, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -41,38 +42,33 @@ def counting() -> Iterator[None]:
     metrics.reset()
 
 
-def beating(holdings: HeldLeases, interval: float = 3600) -> Heartbeat:
-    return Heartbeat(
-        connections_of=WorkerConnections("default", "beats"),
-        leases=holdings,
-        interval=interval,
-        lease_seconds=60,
-        worker_id="beats",
-    )
+def beat_now(heartbeat: Heartbeat) -> None:
+    heartbeat._due_at = 0.0
+    heartbeat._step_safely()
 
 
 def claimed_at(run_id: object) -> datetime:
-    found = Run.objects.get(run_id=run_id).claimed_at
-    assert found is not None
-    return found
+    moment = Run.objects.get(run_id=run_id).claimed_at
+    assert moment is not None
+    return moment
 
 
 def test_every_lease_held_is_renewed_and_no_other() -> None:
-    holdings = HeldLeases(threads=5)
-    held = [holdings.take(claimed_lease()) for _ in range(3)]
+    context = worker_context(threads=5)
+    held = [hold(context, claimed_lease()) for _ in range(3)]
     somebody_elses = run_in("claimed")
 
-    beating(holdings).renew()
+    Heartbeat(context).renew()
 
     assert all(claimed_at(holding.lease.run_id) > LONG_AGO for holding in held)
     assert claimed_at(somebody_elses.run_id) == LONG_AGO
 
 
 def test_a_lost_lease_is_marked_once_and_renewed_no_more(caplog: pytest.LogCaptureFixture) -> None:
-    holdings = HeldLeases(threads=5)
-    kept, lost = holdings.take(claimed_lease()), holdings.take(claimed_lease())
+    context = worker_context(threads=5)
+    kept, lost = hold(context, claimed_lease()), hold(context, claimed_lease())
     Run.objects.filter(run_id=lost.lease.run_id).update(claim_token="11111111-1111-4111-8111-111111111111")
-    heartbeat = beating(holdings)
+    heartbeat = Heartbeat(context)
 
     heartbeat.renew()
     heartbeat.renew()
@@ -83,14 +79,14 @@ def test_a_lost_lease_is_marked_once_and_renewed_no_more(caplog: pytest.LogCaptu
 
 
 def test_an_ended_task_is_not_called_lost_when_its_outcome_is_just_being_stored() -> None:
-    holdings = HeldLeases(threads=1)
-    holding = holdings.take(claimed_lease())
+    context = worker_context(threads=1)
+    holding = hold(context, claimed_lease())
     Run.objects.update(
         claim_token=None, claimed_at=None, tenant_admitted_at=None, status="completed", finished_at=FAR
     )
     holding.ended = True
 
-    beating(holdings).renew()
+    Heartbeat(context).renew()
 
     assert not holding.monitor.lost.is_set()
 
@@ -98,13 +94,11 @@ def test_an_ended_task_is_not_called_lost_when_its_outcome_is_just_being_stored(
 def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    holdings = HeldLeases(threads=1)
-    holding = holdings.take(claimed_lease())
+    context = worker_context(threads=1)
+    holding = hold(context, claimed_lease())
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
-    completer = Completer(
-        connections_of=WorkerConnections("default", "stores"), leases=holdings, worker_id="stores"
-    )
-    heartbeat = beating(holdings)
+    completer = Completer(context)
+    heartbeat = Heartbeat(context)
     report = heartbeat._report_loss
 
     def end_and_report(lost: HeldLease) -> None:
@@ -114,7 +108,7 @@ def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
     monkeypatch.setattr(heartbeat, "_report_loss", end_and_report)
     heartbeat.renew()
     ended = in_django_thread(completer.run)
-    assert holdings.wait_until_empty(LONGEST_WAIT_SECONDS)
+    assert context.leases.wait_until_empty(LONGEST_WAIT_SECONDS)
     completer.stop()
     ended.result(timeout=LONGEST_WAIT_SECONDS)
 
@@ -124,31 +118,29 @@ def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
 
 
 def test_a_run_that_was_lost_and_claimed_again_is_held_twice_and_judged_by_its_tokens() -> None:
-    holdings = HeldLeases(threads=2)
+    context = worker_context(threads=2)
     run = run_in("claimed")
-    old = holdings.take(lease_of(run))
+    old = hold(context, lease_of(run))
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
-    new = holdings.take(lease_of(Run.objects.get()))
+    new = hold(context, lease_of(Run.objects.get()))
 
-    beating(holdings).renew()
+    Heartbeat(context).renew()
 
     assert (old.monitor.lost.is_set(), new.monitor.lost.is_set()) == (True, False)
 
 
 def test_two_claims_of_one_run_are_settled_each_by_its_own_fence() -> None:
-    holdings = HeldLeases(threads=2)
+    context = worker_context(threads=2)
     run = run_in("claimed")
-    old = holdings.take(lease_of(run))
+    old = hold(context, lease_of(run))
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
-    new = holdings.take(lease_of(Run.objects.get()))
-    completer = Completer(
-        connections_of=WorkerConnections("default", "stores"), leases=holdings, worker_id="stores"
-    )
+    new = hold(context, lease_of(Run.objects.get()))
+    completer = Completer(context)
     for holding, result in ((old, "old"), (new, "new")):
         completer.put(holding, runs.Completed(holding.lease, result), 0.0)
 
     ended = in_django_thread(completer.run)
-    assert holdings.wait_until_empty(10)
+    assert context.leases.wait_until_empty(10)
     completer.stop()
     ended.result(timeout=10)
 
@@ -157,15 +149,15 @@ def test_two_claims_of_one_run_are_settled_each_by_its_own_fence() -> None:
 
 
 def test_a_failed_heartbeat_is_repeated_on_a_new_connection() -> None:
-    holdings = HeldLeases(threads=1)
-    holding = holdings.take(claimed_lease())
-    heartbeat = beating(holdings)
+    context = worker_context(threads=1)
+    holding = hold(context, claimed_lease())
+    heartbeat = Heartbeat(context)
     with connections_own() as own, sessions() as another:
         own.ensure_connection()
         another().execute("SELECT pg_terminate_backend(%s)", [own.connection.info.backend_pid])
-        heartbeat._safely(heartbeat.renew)
+        beat_now(heartbeat)
         assert claimed_at(holding.lease.run_id) == LONG_AGO
-        heartbeat._safely(heartbeat.renew)
+        beat_now(heartbeat)
         assert claimed_at(holding.lease.run_id) > LONG_AGO
 
     assert metrics.snapshot()["tenantfair_worker_events_total", (("event", "heartbeat_error"),)] == 1
@@ -174,9 +166,9 @@ def test_a_failed_heartbeat_is_repeated_on_a_new_connection() -> None:
 def test_a_lease_that_somebody_locked_is_renewed_soon_after_it_is_free_and_delays_no_other() -> None:
     """Between two beats, of which the next is a quarter of an hour away."""
     policy_in_force(lease_seconds=3600)
-    holdings = HeldLeases(threads=2)
-    locked, free = (holdings.take(claimed_lease()) for _ in range(2))
-    heartbeat = beating(holdings)
+    context = worker_context(threads=2, heartbeat_seconds=3600)
+    locked, free = (hold(context, claimed_lease()) for _ in range(2))
+    heartbeat = Heartbeat(context)
     with sessions() as another:
         other = another()
         other.execute("BEGIN")
@@ -198,16 +190,16 @@ def test_a_lease_that_somebody_locked_is_renewed_soon_after_it_is_free_and_delay
 
 
 def test_what_was_skipped_and_is_held_no_more_is_not_tried_again() -> None:
-    holdings = HeldLeases(threads=2)
-    gone, kept = (holdings.take(claimed_lease()) for _ in range(2))
-    heartbeat = beating(holdings)
+    context = worker_context(threads=2)
+    gone, kept = (hold(context, claimed_lease()) for _ in range(2))
+    heartbeat = Heartbeat(context)
     with sessions() as another:
         other = another()
         other.execute("BEGIN")
         other.execute("SELECT 1 FROM tenantfair_run FOR UPDATE")
         heartbeat.renew()
         assert heartbeat._skipped == [gone, kept]
-        holdings.drop(gone)
+        context.leases.drop(gone)
         heartbeat.renew_skipped()
         assert heartbeat._skipped == [kept]
         other.execute("ROLLBACK")
@@ -221,8 +213,8 @@ def test_a_heartbeat_goes_on_after_any_error_and_whatever_logging_does(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As when credentials are fetched from a service that fails in a way of its own."""
-    holdings = HeldLeases(threads=1)
-    holding = holdings.take(claimed_lease())
+    context = worker_context(heartbeat_seconds=0.01)
+    holding = hold(context, claimed_lease())
     errors = iter([RuntimeError("no token"), OperationalError("no session")])
 
     def fail_first(leases: Any, **options: Any) -> dict[Any, bool]:
@@ -231,7 +223,7 @@ def test_a_heartbeat_goes_on_after_any_error_and_whatever_logging_does(
         return extend(leases, **options)
 
     monkeypatch.setattr("tenantfair.worker.services.heartbeat.extend", fail_first)
-    heartbeat = beating(holdings, interval=0.01)
+    heartbeat = Heartbeat(context)
     with logging_that_raises("tenantfair.worker"):
         ended = in_django_thread(heartbeat.run)
         until(lambda: claimed_at(holding.lease.run_id) > LONG_AGO or ended.done(), "the lease is renewed")
@@ -242,16 +234,16 @@ def test_a_heartbeat_goes_on_after_any_error_and_whatever_logging_does(
 
 
 def test_a_heartbeat_is_stamped_by_answers_alone() -> None:
-    heartbeat = beating(HeldLeases(threads=1))
+    heartbeat = Heartbeat(worker_context())
     with connections_own() as own, sessions() as another:
         own.ensure_connection()
         another().execute("SELECT pg_terminate_backend(%s)", [own.connection.info.backend_pid])
-        heartbeat.beat = 0.0
-        heartbeat._safely(heartbeat.renew)
-        assert heartbeat.beat == 0.0
-        heartbeat._safely(heartbeat.renew)
+        heartbeat.answered_at = 0.0
+        beat_now(heartbeat)
+        assert heartbeat.answered_at == 0.0
+        beat_now(heartbeat)
 
-    assert heartbeat.beat > 0.0
+    assert heartbeat.answered_at > 0.0
 
 
 def connections_own() -> Any:
@@ -259,26 +251,29 @@ def connections_own() -> Any:
 
 
 def test_a_thread_is_free_once_its_outcome_was_tried_and_the_lease_is_held_until_settled() -> None:
-    freed: list[int] = []
-    holdings = HeldLeases(threads=1, on_freed=lambda: freed.append(1))
-    holding = holdings.take(claimed_lease())
-    assert holdings.free == 0
+    context = worker_context(threads=1)
+    threads, wakeup = context.threads, context.threads.wakeup
+    holding = hold(context, claimed_lease())
+    context.leases.end(holding)
+    assert (threads.free, wakeup.is_requested) == (0, False)
 
-    holdings.vacate(holding)
-    assert (holdings.free, len(holdings), len(freed)) == (1, 1, 1)
-    holdings.drop(holding)
-    assert (holdings.free, len(holdings), len(freed)) == (1, 0, 1)
+    threads.defer(holding)
+    assert (threads.free, len(context.leases), wakeup.is_requested) == (1, 1, True)
+    context.leases.drop(holding)
+    assert (threads.free, len(context.leases), threads.has_work) == (1, 0, False)
 
 
 def test_the_shared_table_has_a_row_per_holding_and_clears_it() -> None:
     rows: dict[int, Any] = {}
-    holdings = HeldLeases(threads=1, write_row=rows.__setitem__)
-    first, second, third = (holdings.take(claimed_lease()) for _ in range(3))
+    context = worker_context(threads=1)
+    watchdog = SimpleNamespace(write_row=rows.__setitem__)
+    leases = HeldLeases(context.config, context.threads, context.availability, watchdog)
+    first, second, third = leases.take([claimed_lease() for _ in range(3)], have_threads=False)
 
     # Two rows for one thread; what does not fit is kept by the heartbeat alone.
     assert sorted(row for row in (first.row, second.row) if row is not None) == [0, 1]
     assert third.row is None
-    holdings.drop(first)
+    leases.drop(first)
     assert sorted(rows.values(), key=lambda lease: lease is not None) == [None, second.lease]
 
 
@@ -441,7 +436,7 @@ def test_a_server_that_refuses_session_options_is_connected_to_without(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", logger="tenantfair")
-    monkeypatch.setattr("tenantfair.worker.sessions._SERVER_OPTIONS", "-c no_such_setting=1")
+    monkeypatch.setattr("tenantfair.worker.connections._SERVER_OPTIONS", "-c no_such_setting=1")
     connections_of = WorkerConnections("default", "behind a pooler")
 
     connections_of.probe()

@@ -28,13 +28,12 @@ from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tenantfair.worker import Worker
 from tenantfair.worker.services.listener import Listener
-from tenantfair.worker.sessions import WorkerConnections
 from tests.support import tasks
 from tests.support.db.domains import scratch_domain
 from tests.support.db.rows import Session, connect, in_background, sessions
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import NEVER, logging_that_raises, running, until
+from tests.support.worker_parts import NEVER, logging_that_raises, running, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -363,12 +362,17 @@ def test_a_lost_connection_of_the_senders_costs_one_wake_up(
     assert [record.message for record in caplog.records if record.levelname == "ERROR"] == []
 
 
+def counted_listener(**options: Any) -> tuple[Listener, threading.Semaphore]:
+    """Return a listener, and a semaphore that counts how often it wakes the dispatcher."""
+    context, woken = worker_context(**options), threading.Semaphore(0)
+    context.state.dispatcher_wakeup.request = woken.release
+    return Listener(context), woken
+
+
 @contextmanager
 def listening(alias: str = "default") -> Iterator[tuple[Listener, threading.Semaphore]]:
     """Run a listener, and hand out a semaphore that counts wake-ups, the first of which is taken."""
-    woken = threading.Semaphore(0)
-    connections_of = WorkerConnections(alias, "listening test")
-    listener = Listener(connections_of=connections_of, on_wakeup=woken.release, worker_id="listening test")
+    listener, woken = counted_listener(using=alias, worker_id="listening test")
     ended = in_background(listener.run)
     try:
         assert listener.hears.wait(LONGEST_WAIT_SECONDS)
@@ -394,18 +398,13 @@ def test_only_the_domains_own_wake_ups_are_heard() -> None:
 
 @pytest.mark.parametrize(("payload", "wakes"), [("of somebody else's", False), ("", True)])
 def test_notification_with_a_payload_is_not_ours(payload: str, wakes: bool) -> None:
-    woken = threading.Semaphore(0)
-    listener = Listener(
-        connections_of=WorkerConnections("default", "test"),
-        on_wakeup=woken.release,
-        worker_id="listening test",
-    )
+    listener, woken = counted_listener()
     with sessions() as another:
         session, hearing = another(), another()
         hearing.execute("LISTEN tests_payload")
         session.execute("SELECT pg_notify('tests_payload', %s)", [payload])
         select.select([hearing], [], [], LONGEST_WAIT_SECONDS)
-        listener._hear(hearing)
+        listener._read_notifications(hearing)
     assert woken.acquire(blocking=False) == wakes
 
 
@@ -449,16 +448,16 @@ class Deafness:
     def __init__(self, *, trials: float) -> None:
         self.trials = trials
         self.tried = 0
-        self._hears = Listener._hears
+        self._passes_trial = Listener._passes_trial
 
     def hears(self, listener: Listener, session: Any) -> bool:
         self.tried += 1
         if self.tried > self.trials:
-            return self._hears(listener, session)
+            return self._passes_trial(listener, session)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(session.connection, "notifies", lambda **_: iter(()))
             patch.setattr("tenantfair.worker.services.listener._TRIAL_SECONDS", 0.1)
-            return self._hears(listener, session)
+            return self._passes_trial(listener, session)
 
 
 @pytest.fixture
@@ -468,7 +467,7 @@ def deaf(monkeypatch: pytest.MonkeyPatch) -> Deafness:
     def hears(listener: Listener, session: Any) -> bool:
         return deafness.hears(listener, session)
 
-    monkeypatch.setattr(Listener, "_hears", hears)
+    monkeypatch.setattr(Listener, "_passes_trial", hears)
     monkeypatch.setattr("tenantfair.worker.services.listener._DEAF_SECONDS", (0.02, 0.02))
     return deafness
 
@@ -476,8 +475,7 @@ def deaf(monkeypatch: pytest.MonkeyPatch) -> Deafness:
 def test_a_deaf_listener_says_so_once_tries_again_seldom_and_gives_up(
     deaf: Deafness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    connections_of = WorkerConnections("default", "deaf")
-    listener = Listener(connections_of=connections_of, on_wakeup=lambda: None, worker_id="deaf")
+    listener, _ = counted_listener()
 
     listener.run()
 
@@ -495,8 +493,8 @@ def test_a_server_that_was_only_slow_is_listened_to_later(deaf: Deafness) -> Non
 
 def test_a_listener_goes_on_after_any_error_and_whatever_logging_does() -> None:
     """As when credentials are fetched from a service that fails in a way of its own."""
-    woken = threading.Semaphore(0)
-    connections_of = WorkerConnections("default", "goes on")
+    listener, woken = counted_listener()
+    connections_of = listener.context.connections
     errors = iter([RuntimeError("no token"), psycopg.OperationalError("no session")])
 
     own = connections_of.own
@@ -507,7 +505,6 @@ def test_a_listener_goes_on_after_any_error_and_whatever_logging_does() -> None:
         return own(*arguments)
 
     connections_of.own = fail_first
-    listener = Listener(connections_of=connections_of, on_wakeup=woken.release, worker_id="goes on")
     with logging_that_raises("tenantfair.worker"):
         ended = in_background(listener.run)
         until(lambda: listener.hears.is_set() or ended.done(), "it listens")

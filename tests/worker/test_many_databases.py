@@ -14,7 +14,9 @@ from tenantfair.compat import task
 from tenantfair.exceptions import DatabasesUnavailable, SchemaMismatch, UnknownDatabase
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.monitoring import request_drain
-from tenantfair.worker import EXIT_DRAINED, EXIT_UNDRAINED, Worker, runtimes
+from tenantfair.worker import EXIT_DRAINED, EXIT_UNDRAINED, Worker
+from tenantfair.worker.databases import DatabaseState
+from tenantfair.worker.runtime import Runtime
 from tests.support.db.many_databases import EAST, east  # noqa: F401
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES, run_until_idle, running, until
@@ -144,7 +146,7 @@ def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():
 
 
 def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(monkeypatch):
-    monkeypatch.setattr(runtimes, "_AWAY_SECONDS", 0.2)
+    monkeypatch.setattr("tenantfair.worker.databases._AWAY_SECONDS", 0.2)
     enqueue("e1", "e2", each=2)
     away = threading.Event()
     settle = runs.settle
@@ -160,15 +162,15 @@ def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(m
         until(lambda: mine.tasks_left == 10, "the second database is at its back-pressure")
         enqueue("acme", each=10)
         # It would have to wait for ever for the other outcomes, so it gives them up.
-        monkeypatch.setattr(runtimes.Runtime, "healthy", property(lambda self: self.config.using != EAST))
+        monkeypatch.setattr(Runtime, "is_healthy", property(lambda self: self.config.using != EAST))
         assert code.result(LONGEST_WAIT_SECONDS) == EXIT_UNDRAINED
     away.set()
-    assert (completed("default"), mine._runtimes.wait_until_drained(LONGEST_WAIT_SECONDS)) == (10, True)
-    assert mine._runtimes.close(LONGEST_WAIT_SECONDS)
+    assert (completed("default"), mine._wait_until_drained(LONGEST_WAIT_SECONDS)) == (10, True)
+    assert mine._close(LONGEST_WAIT_SECONDS)
 
 
 def test_a_batch_that_cannot_reach_one_database_finishes_the_other_and_says_so(monkeypatch):
-    monkeypatch.setattr(runtimes.Runtimes, "_is_away", lambda self, alias: alias == EAST)
+    monkeypatch.setattr(DatabaseState, "is_away", property(lambda self: self.config.using == EAST))
     enqueue("acme", "e")
 
     with (

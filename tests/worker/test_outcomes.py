@@ -17,7 +17,7 @@ from tenantfair.worker import EXIT_DRAINED, Worker
 from tenantfair.worker.services import completer
 from tests.support.db.rows import sessions
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import GATES, NEVER, logging_that_raises, running, store, until
+from tests.support.worker_parts import GATES, NEVER, hold, logging_that_raises, running, store, until
 from tests.worker.test_batches import Storing
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -86,8 +86,8 @@ def test_of_blocked_outcomes_one_of_a_tenant_is_tried_alone(
     def blocked(outcomes: Any, **options: Any) -> Settlement:
         batches.append(len(outcomes))
         if held:
-            found = frozenset(outcome.lease.run_id for outcome in outcomes)
-            return Settlement(frozenset(), busy=found, blocked=found)
+            run_ids = frozenset(outcome.lease.run_id for outcome in outcomes)
+            return Settlement(frozenset(), busy=run_ids, blocked=run_ids)
         return settle(outcomes, **options)
 
     monkeypatch.setattr(runs, "settle", blocked)
@@ -98,7 +98,7 @@ def test_of_blocked_outcomes_one_of_a_tenant_is_tried_alone(
         for holding in holdings:
             storing.end(holding)
         until(lambda: len(batches) >= 5, "the outcomes are tried again and again")
-        assert storing.leases.free == 2
+        assert storing.threads.free == 2
         held = False
         until(lambda: len(storing.leases) == 0, "both are stored")
 
@@ -117,18 +117,18 @@ def test_an_outcome_of_a_blocked_tenant_waits_with_those_before_it_and_spoils_no
         tried.append({outcome.lease.tenant_id for outcome in outcomes})
         if "held" not in tried[-1]:
             return settle(outcomes, **options)
-        found = frozenset(outcome.lease.run_id for outcome in outcomes)
-        return Settlement(frozenset(), busy=found, blocked=found)
+        run_ids = frozenset(outcome.lease.run_id for outcome in outcomes)
+        return Settlement(frozenset(), busy=run_ids, blocked=run_ids)
 
     monkeypatch.setattr(runs, "settle", blocked)
     first, second, neighbour = [
-        storing.leases.take(claimed_lease(tenant_id=name)) for name in ("held", "held", "neighbour")
+        hold(storing.context, claimed_lease(tenant_id=name)) for name in ("held", "held", "neighbour")
     ]
     with storing.running():
         storing.end(first)
         until(lambda: any(pending.blocked for pending in storing.completer._queue), "the first is blocked")
         storing.end(second)
-        assert not second.occupies
+        assert not storing.threads.is_settling
         storing.end(neighbour)
         until(lambda: len(storing.leases) == 2, "the neighbour's outcome is stored")
 
@@ -145,12 +145,12 @@ def test_a_tenant_whose_outcomes_are_blocked_takes_turns_with_the_others(
     def blocked(outcomes: Any, **options: Any) -> Settlement:
         turns.append(outcomes[0].lease.tenant_id)
         if turns[-1] == "held":
-            found = frozenset(outcome.lease.run_id for outcome in outcomes)
-            return Settlement(frozenset(), busy=found, blocked=found)
+            run_ids = frozenset(outcome.lease.run_id for outcome in outcomes)
+            return Settlement(frozenset(), busy=run_ids, blocked=run_ids)
         return settle(outcomes, **options)
 
     monkeypatch.setattr(runs, "settle", blocked)
-    held, *others = [storing.leases.take(claimed_lease(tenant_id=name)) for name in ("held", "a", "b")]
+    held, *others = [hold(storing.context, claimed_lease(tenant_id=name)) for name in ("held", "a", "b")]
     with storing.running():
         storing.end(held)
         until(lambda: len(turns) >= 3, "the blocked outcome is tried all the time")
@@ -173,7 +173,7 @@ def test_an_outcome_that_fails_gives_its_thread_back(
     with storing.running():
         storing.end(failing)
         storing.end(neighbour)
-        until(lambda: storing.leases.free == 2, "both threads are free")
+        until(lambda: storing.threads.free == 2, "both threads are free")
         until(lambda: len(storing.leases) == 1, "the neighbour's outcome is stored")
 
     assert runs.get(failing.lease.run_id).state == "claimed"
@@ -253,11 +253,11 @@ def test_no_exception_ends_the_completer(
     def report(event: str, **fields: Any) -> None:
         raise RuntimeError("an observer, not guarded here")
 
-    monkeypatch.setattr(storing.completer, "_report", report)
+    monkeypatch.setattr(storing.context, "notify", report)
     first, second = storing.take(2)
     with caplog.at_level(logging.CRITICAL, "tenantfair.worker"), storing.running():
         storing.end(first)
-        until(lambda: storing.leases.free == 1, "the first outcome is stored")
+        until(lambda: storing.threads.free == 1, "the first outcome is stored")
         storing.end(second)
         until(lambda: len(storing.leases) == 0, "the second one too")
 

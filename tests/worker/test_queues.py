@@ -54,7 +54,7 @@ def test_a_lone_tenant_borrows_all_threads_but_the_reserve(settings):
         rig.until_polled()
         assert len(rig.launched) == 3
         enqueue("b")
-        rig.dispatcher.request()
+        rig.dispatcher.wake()
         rig.until_launched(4)
 
     assert [lease.tenant_id for lease in rig.launched] == ["a", "a", "a", "b"]
@@ -66,7 +66,7 @@ def test_threads_beyond_max_tasks_count_towards_the_reserve(settings):
     for _ in range(4):
         enqueue()
 
-    with DispatcherRig(threads=5, reserve=2, limit=3) as rig:
+    with DispatcherRig(threads=5, reserve=2, max_tasks=3) as rig:
         rig.until_polled()
 
     assert len(rig.launched) == 3

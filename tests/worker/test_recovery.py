@@ -9,13 +9,11 @@ from psycopg import errors
 
 from tenantfair import claim
 from tenantfair.models import Run
-from tenantfair.worker import Worker, recovery
-from tenantfair.worker.availability import DISPATCHER, HEARTBEAT, Availability
-from tenantfair.worker.leases import HeldLeases
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker import Worker
+from tenantfair.worker.availability import DISPATCHER, HEARTBEAT
 from tests.support.db.rows import connect
-from tests.support.factories import lease_of, policy_in_force, run_in, snapshot
-from tests.support.worker_parts import running, until
+from tests.support.factories import policy_in_force, run_in, snapshot
+from tests.support.worker_parts import running, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -33,11 +31,9 @@ def claimed(seconds_ago, by="another"):
 
 
 def come_back(seconds, *, was_down=True, holding=()):
-    leases = HeldLeases(threads=4)
-    leases.take_all(map(lease_of, holding))
-    connections_of = WorkerConnections("default", "me")
-    with connections_of.own():
-        recovery.recover(connections_of, leases, seconds=seconds, was_down=was_down, lease_seconds=LEASE)
+    context = worker_context(worker_id="me")
+    with context.connections.own():
+        context.availability._recover(seconds, [run.claim_token for run in holding], LEASE, was_down=was_down)
 
 
 @pytest.mark.parametrize("was_down", [True, False])
@@ -77,8 +73,8 @@ def test_only_this_workers_unreceived_claims_are_refunded_and_only_once():
     come_back(10, holding=[held])
     come_back(10, holding=[held])
 
-    found = Run.objects.get(pk=unreceived.pk)
-    assert (found.claim_attempts, found.worker_ids, found.claim_token) == (1, ["me"], unreceived.claim_token)
+    run = Run.objects.get(pk=unreceived.pk)
+    assert (run.claim_attempts, run.worker_ids, run.claim_token) == (1, ["me"], unreceived.claim_token)
     assert list(map(snapshot, others)) == before
 
 
@@ -93,13 +89,14 @@ def test_a_claim_that_only_breaks_its_connection_stays_counted():
 def test_an_outage_is_measured_from_the_last_answer_and_kept_until_its_recovery_succeeds(monkeypatch):
     clock, calls = [100.0], []
 
-    def on_recovered(seconds, was_down):
+    def recover(seconds, held_tokens, lease_seconds, *, was_down):
         calls.append((seconds, was_down))
         if len(calls) == 1:
             raise OperationalError
 
-    connections_of = WorkerConnections("default", "me")
-    availability = Availability(connections_of, on_recovered=on_recovered)
+    context = worker_context()
+    availability = context.availability
+    monkeypatch.setattr(availability, "_recover", recover)
     monkeypatch.setattr(
         "tenantfair.worker.availability.time", type("Time", (), {"monotonic": lambda: clock[0]})
     )
@@ -107,15 +104,15 @@ def test_an_outage_is_measured_from_the_last_answer_and_kept_until_its_recovery_
     clock[0] = 110.0
     availability.failed(DISPATCHER, errors.CannotConnectNow())
     availability.succeeded(HEARTBEAT)
-    with connections_of.own():
+    with context.connections.own():
         with pytest.raises(OperationalError):
-            availability.verify()
+            availability.verify([], LEASE)
         assert not availability.allows_claims
         clock[0] = 130.0
-        availability.verify()
+        availability.verify([], LEASE)
         clock[0] = 131.0
         availability.failed(DISPATCHER, errors.AdminShutdown())
-        availability.verify()
+        availability.verify([], LEASE)
 
     assert calls == [(10.0, True), (30.0, True), (1.0, False)]
 

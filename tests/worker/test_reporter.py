@@ -51,7 +51,7 @@ def events(caplog):
 
 
 def test_a_worker_describes_itself_and_drains_on_request(monkeypatch):
-    monkeypatch.setattr(reporter, "_LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(reporter, "_CHECK_SECONDS", 0.01)
     run = run_in("queued", task_path=f"{TASKS}.meet", args=["reported"], kwargs={})
     with running(mine := worker(worker_id="w", queues=["default"], listen=True)) as code:
         row = until(WorkerStatus.objects.filter(busy=1, is_listening=True).first, "the run is reported")
@@ -136,7 +136,7 @@ def test_locked_tables_delay_no_work_and_lose_no_count(caplog):
             for run in runs:
                 until_completed(run)
             until(
-                lambda: len(mine._runtimes.running["default"].reporter._failing) == 3,
+                lambda: len(mine._runtimes[0].reporter._failing) == 3,
                 "each kind of report has failed",
             )
             until(lambda: mine.is_healthy, "the worker is healthy")
@@ -154,7 +154,7 @@ def test_a_report_that_hangs_does_not_keep_the_worker_from_ending(monkeypatch):
     assert mine.run() == 0
 
     until_completed(run)
-    thread = mine._runtimes.running["default"].reporter._thread
+    thread = mine._runtimes[0].reporter._thread
     assert thread.is_alive()
     GATES["report"].set()
     thread.join(LONGEST_WAIT_SECONDS)
@@ -190,7 +190,7 @@ def test_a_role_without_rights_works_and_is_told_the_grant_once(monkeypatch, cap
             with running(mine := worker()):
                 until_completed(quick_run())
                 until(
-                    lambda: len(mine._runtimes.running["default"].reporter._failing) == 3,
+                    lambda: len(mine._runtimes[0].reporter._failing) == 3,
                     "each kind of report has failed",
                 )
                 until(lambda: mine.is_healthy, "the worker is healthy")

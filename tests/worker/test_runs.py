@@ -10,7 +10,6 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from queue import SimpleQueue
 from typing import Any
 
 import pytest
@@ -20,19 +19,27 @@ from django.db import OperationalError, connection, connections
 from tenantfair import metrics, runs
 from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.models import Run
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id, executor
-from tenantfair.worker.executor import Executor
-from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id
 from tenantfair.worker.runtime import Runtime
+from tenantfair.worker.services import executor
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
+from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.services.listener import Listener
-from tenantfair.worker.sessions import WorkerConnections
 from tests.support.db.rows import Session, sessions
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
-from tests.support.worker_parts import GATES, NEVER, logging_that_raises, run_until_idle, running, until
+from tests.support.worker_parts import (
+    GATES,
+    NEVER,
+    ExecutorRig,
+    logging_that_raises,
+    run_until_idle,
+    running,
+    until,
+    worker_context,
+)
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -305,10 +312,10 @@ def test_a_lease_that_cannot_be_started_is_released_and_claimed_again(
     good, poisoned = queue("thread_name"), queue("thread_name", claim_attempts=5)
     launch, refusals, reported = Executor.launch, iter([True]), []
 
-    def refuse_once(self: Executor, holding: Any) -> None:
+    def refuse_once(self: Executor, held: Any, completer: Completer) -> None:
         if next(refusals, False):
             raise RuntimeError("can't start new thread")
-        launch(self, holding)
+        launch(self, held, completer)
 
     monkeypatch.setattr(Executor, "launch", refuse_once)
 
@@ -323,35 +330,28 @@ def test_a_lease_that_cannot_be_started_is_released_and_claimed_again(
 
 def test_an_attempt_that_leaves_no_outcome_is_one_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     """As when tidying up after a task fails in a way that nobody thought of."""
-    outcomes: SimpleQueue[runs.Outcome] = SimpleQueue()
-    running = Executor(worker_id="lost", on_outcome=lambda holding, outcome, seconds: outcomes.put(outcome))
+    rig = ExecutorRig()
 
     def fail(lease: Any, **options: Any) -> None:
         raise SystemExit("around the task")
 
     with monkeypatch.context() as patch:
         patch.setattr(executor, "execute", fail)
-        running.launch(HeldLeases(threads=1).take(claimed_lease()))
-        lost = outcomes.get(timeout=10)
-    running.launch(
-        HeldLeases(threads=1).take(claimed_lease(task_path="tests.worker.worker_tasks.thread_name", args=[]))
-    )
-    after = outcomes.get(timeout=10)
+        rig.launch(claimed_lease())
+        lost = rig.next_outcome()
+    rig.launch(claimed_lease(task_path="tests.worker.worker_tasks.thread_name", args=[]))
+    after = rig.next_outcome()
 
     assert isinstance(lost, runs.Retry)
     assert "without an outcome" in lost.error["traceback"]
     assert isinstance(after, runs.Completed)
-    assert running.stop(5)
+    assert rig.executor.stop(5)
 
 
 def test_nothing_that_logging_raises_keeps_an_outcome_or_a_thread_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    outcomes: SimpleQueue[runs.Outcome] = SimpleQueue()
-    running = Executor(
-        worker_id="spoilt",
-        on_outcome=lambda holding, outcome, seconds: outcomes.put(outcome),
-    )
+    rig = ExecutorRig()
 
     def fail(lease: Any, **options: Any) -> None:
         raise SystemExit("around the task")
@@ -359,11 +359,11 @@ def test_nothing_that_logging_raises_keeps_an_outcome_or_a_thread_back(
     with monkeypatch.context() as patch, logging_that_raises("tenantfair.worker"):
         patch.setattr(executor, "execute", fail)
         for _ in range(2):
-            running.launch(HeldLeases(threads=1).take(claimed_lease()))
-            assert isinstance(outcomes.get(timeout=10), runs.Retry)
+            rig.launch(claimed_lease())
+            assert isinstance(rig.next_outcome(), runs.Retry)
 
-    assert running.stop(5)
-    assert len(running._threads) == 1
+    assert rig.executor.stop(5)
+    assert len(rig.executor._threads) == 1
 
 
 @pytest.mark.parametrize("service", [Heartbeat, Completer, Dispatcher, Listener])
@@ -445,7 +445,7 @@ def test_a_worker_that_is_stopped_while_its_start_waits_ends_at_once_with_0(
 def test_a_start_that_waits_for_a_lock_says_so_and_goes_on_once_it_is_free(
     other: Session, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("tenantfair.worker.boot._BOOT_OPTIONS", "-c lock_timeout=20ms")
+    monkeypatch.setattr("tenantfair.worker.databases._BOOT_OPTIONS", "-c lock_timeout=20ms")
     run = queue("thread_name")
     other.execute("BEGIN")
     other.execute("LOCK TABLE tenantfair_policy IN ACCESS EXCLUSIVE MODE")
@@ -469,34 +469,30 @@ def test_a_look_at_the_domain_waits_for_no_lock_without_a_bound(
     other: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A refused claim makes the dispatcher look again, and a drain waits for the dispatcher."""
-    monkeypatch.setattr("tenantfair.worker.boot._BOOT_OPTIONS", "-c lock_timeout=20ms")
+    monkeypatch.setattr("tenantfair.worker.databases._BOOT_OPTIONS", "-c lock_timeout=20ms")
     other.execute("BEGIN")
     other.execute("LOCK TABLE tenantfair_policy IN ACCESS EXCLUSIVE MODE")
 
     with pytest.raises(OperationalError, match="lock timeout"):
-        Worker()._runtimes.boots["default"].prepare()
-
-
-def runtime_of(worker: Worker) -> Runtime:
-    """Return the parts of a worker that has not started."""
-    connections_of = WorkerConnections(worker.config.using, worker.config.worker_id)
-    return Runtime(worker.config, connections_of, worker._runtimes.shared, prepare=lambda: None)
+        Worker()._databases.states["default"].prepare()
 
 
 def test_what_was_claimed_longer_ago_than_the_domains_lease_is_given_back_unstarted() -> None:
     """As after a stop of the process: the lease may have ended, whatever these settings say."""
     policy_in_force(lease_seconds=1)
     lease = claimed_lease(task_path="tests.worker.worker_tasks.thread_name")
-    runtime = runtime_of(Worker(listen=False))
-    runtime.heartbeat.renew()
+    context = worker_context()
+    completer = Completer(context)
+    dispatcher = Dispatcher(context, Executor(context.config), completer)
+    Heartbeat(context).renew()
+    context.threads.take(1)
 
-    assert runtime.launch([lease], time.monotonic() - 2) == 0
+    assert dispatcher._launch_all([lease], time.monotonic() - 2) == 0
 
-    ended = in_django_thread(runtime.completer.run)
+    ended = in_django_thread(completer.run)
     until(lambda: runs.get(lease.run_id).state == "ready", "the run is given back")
-    runtime.completer.stop()
+    completer.stop()
     ended.result(timeout=LONGEST_WAIT_SECONDS)
-    runtime.finish(is_clean=True)
     assert Run.objects.get().claim_attempts == 0
 
 
@@ -527,11 +523,7 @@ def test_the_alias_to_listen_on_leads_to_the_domain_of_the_settings_alone(
     for alias in ("direct", "gpu"):
         monkeypatch.setitem(connections.settings, alias, connections.settings["default"])
 
-    runtime = runtime_of(Worker(using=using))
-    assert runtime._listener is not None
-    runtime.finish(is_clean=True)
-
-    assert runtime._listener.alias == listens_on
+    assert Listener(worker_context(using=using)).alias == listens_on
 
 
 def test_one_log_record_names_the_run_and_never_the_tenant(caplog: pytest.LogCaptureFixture) -> None:

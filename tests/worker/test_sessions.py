@@ -11,7 +11,7 @@ from django.db import connections
 from tenantfair import runs
 from tenantfair.claim import claim_due, due_work_exists
 from tenantfair.models import Run
-from tenantfair.worker.sessions import WorkerConnections
+from tenantfair.worker.connections import WorkerConnections
 from tests.support.db.rows import without_autovacuum
 from tests.support.factories import LONG_AGO, policy_in_force, run_in
 
@@ -42,7 +42,7 @@ def test_a_session_through_a_pooler_prepares_nothing(monkeypatch: pytest.MonkeyP
 
 
 def test_a_session_without_our_parameters_prepares_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenantfair.worker.sessions._SERVER_OPTIONS", "-c no_such_setting=1")
+    monkeypatch.setattr("tenantfair.worker.connections._SERVER_OPTIONS", "-c no_such_setting=1")
     connections_of = WorkerConnections("default", "refused")
     connections_of.probe()
 

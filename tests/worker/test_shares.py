@@ -11,7 +11,8 @@ from tenantfair import policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Run
-from tenantfair.worker import Worker, calls
+from tenantfair.worker import Worker
+from tenantfair.worker.services import dispatcher
 from tests.support.db.threads import in_django_thread
 from tests.support.tasks import echo
 from tests.support.worker_parts import NEVER, running, until
@@ -47,7 +48,7 @@ def test_ten_claimers_split_the_starts_three_to_one(demand, calls_each):
 
 def test_several_workers_never_exceed_a_rate(monkeypatch):
     # Workers in separate processes do not take turns, so these must not either.
-    monkeypatch.setattr(calls, "_turns", {"default": nullcontext()})
+    monkeypatch.setattr(dispatcher, "_turns", {"default": nullcontext()})
     policy.synchronize()
     policy.configure("a", rate="25/s", burst=3)
     enqueue("a", 40)

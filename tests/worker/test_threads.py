@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tenantfair.worker import threads
-from tenantfair.worker.threads import ThreadPool, ThreadShare
+from tenantfair.worker.pool import ThreadPool, ThreadShare
+from tenantfair.worker.waiting import Wakeup
 
 ALL = 256
 
@@ -14,33 +14,40 @@ ALL = 256
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     clock = SimpleNamespace(now=0.0)
-    monkeypatch.setattr(threads, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr("tenantfair.worker.pool.time", SimpleNamespace(monotonic=lambda: clock.now))
     return clock
 
 
 def shares(pool, count=2):
-    return [ThreadShare(pool, lambda: None) for _ in range(count)]
+    return [ThreadShare(pool, Wakeup()) for _ in range(count)]
 
 
 def start(share):
     """Start runs as the dispatcher of a busy database does, and return how many."""
     started = 0
-    while demand := share.reserve(ALL, ALL):
+    while demand := share.reserve(ALL):
         taken = share.take(demand)
         share.count_starts(taken, taken)
         started += taken
     return started
 
 
+def finish(share):
+    """End one task of `share` and store its outcome."""
+    lease = object()
+    share.end_task(lease, had_thread=True)
+    share.forget([lease])
+
+
 @pytest.mark.parametrize("size", [1, 2, 7])
 def test_busy_databases_get_equal_starts_whichever_asks_first(size):
-    pool = ThreadPool(size)
+    pool = ThreadPool(size, None)
     first, *others = everyone = shares(pool, 3)
     assert [start(share) for share in everyone] == [size, 0, 0]
 
     starts = Counter()
     for _ in range(300):
-        pool.vacate()
+        finish(max(everyone, key=lambda share: share.running))
         for share in (first, *others):
             starts[share] += start(share)
         assert pool.idle == 0
@@ -49,43 +56,42 @@ def test_busy_databases_get_equal_starts_whichever_asks_first(size):
 
 
 def test_threads_that_a_claim_leaves_are_divided_among_the_line():
-    pool, woken = ThreadPool(5), []
-    idle, second, third = (ThreadShare(pool, lambda name=name: woken.append(name)) for name in "abc")
-    assert [share.reserve(ALL, ALL) for share in (idle, second, third)] == [5, 0, 0]
+    idle, second, third = shares(ThreadPool(5, None), 3)
+    assert [share.reserve(ALL) for share in (idle, second, third)] == [5, 0, 0]
 
     idle.release()
 
-    assert woken == ["b", "c"]
-    assert [share.reserve(ALL, ALL) for share in (second, third)] == [3, 2]
+    assert [share.wakeup.is_requested for share in (idle, second, third)] == [False, True, True]
+    assert [share.reserve(ALL) for share in (second, third)] == [3, 2]
 
 
 def test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones(clock):
-    pool = ThreadPool(4)
+    pool = ThreadPool(4, None)
     hung, other = shares(pool)
-    assert (hung.reserve(ALL, ALL), other.reserve(ALL, ALL)) == (4, 0)
+    assert (hung.reserve(ALL), other.reserve(ALL)) == (4, 0)
 
     clock.now = 0.2
     assert start(other) == 0
     clock.now = 0.3
     assert start(other) + start(other) == 4
-    other.reserve(0, ALL)
-    pool.vacate()
+    other.reserve(0)
+    finish(other)
 
     assert hung.take(4) == 1
 
 
 def test_a_slow_database_keeps_its_reservation_from_its_second_claim_on(clock):
-    pool = ThreadPool(1)
+    pool = ThreadPool(1, None)
     slow, other = shares(pool)
     taken = []
     for _ in range(2):
-        assert slow.reserve(ALL, ALL) == 1
+        assert slow.reserve(ALL) == 1
         clock.now += 1
         started = start(other) + start(other)
         taken.append(slow.take(1))
-        other.reserve(0, ALL)
+        other.reserve(0)
         if started:
-            pool.vacate()
+            finish(other)
 
     assert taken == [0, 1]
 
@@ -93,17 +99,38 @@ def test_a_slow_database_keeps_its_reservation_from_its_second_claim_on(clock):
 def test_the_limit_of_tasks_is_for_all_databases_and_counts_only_starts():
     pool = ThreadPool(8, limit=3)
     one, other = shares(pool)
-    assert (one.reserve(ALL, ALL), one.spare, other.reserve(ALL, ALL)) == (3, 5, 0)
+    assert (one.reserve(ALL), one.spare, other.reserve(ALL)) == (3, 5, 0)
 
     assert one.take(3) == 3
-    assert other.reserve(ALL, ALL) == 0
+    assert other.reserve(ALL) == 0
     one.count_starts(3, 2)
 
     assert (start(other), pool.tasks_left) == (1, 0)
 
 
 def test_threads_that_another_claim_has_reserved_are_not_spare():
-    one, other = shares(ThreadPool(8))
+    one, other = shares(ThreadPool(8, None))
 
-    assert (one.reserve(ALL, 5), one.spare) == (5, 3)
-    assert (other.reserve(ALL, 2), other.spare) == (2, 1)
+    assert (one.reserve(5), one.spare) == (5, 3)
+    assert (other.reserve(2), other.spare) == (2, 1)
+
+
+def test_an_outcome_that_is_being_stored_keeps_its_thread_only_from_its_own_database():
+    one, other = shares(ThreadPool(1, None))
+    assert start(one) == 1
+
+    one.end_task("lease", had_thread=True)
+
+    assert (one.free, one.has_work, start(one)) == (0, True, 0)
+    assert start(other) == 1
+
+
+def test_a_lease_that_got_no_thread_frees_none():
+    pool = ThreadPool(2, None)
+    late, other = shares(pool)
+    assert start(other) == 2
+
+    late.end_task("lease", had_thread=False)
+    late.forget(["lease"])
+
+    assert (pool.idle, late.running, start(late)) == (0, 0, 0)

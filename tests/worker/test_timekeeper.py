@@ -15,7 +15,7 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import PeriodicTick, Run
 from tenantfair.periodic import RowTicker, SettingsTicker, fire_due, from_settings
 from tenantfair.worker import Worker
-from tenantfair.worker.services import maintenance
+from tenantfair.worker.databases import check_maintenance_rights
 from tests.periodic.support import HERE, at, configure, daily, report, row
 from tests.support.db.rows import connect
 from tests.support.worker_parts import GATES, run_until_idle, running, until
@@ -188,10 +188,10 @@ def test_a_role_needs_rights_only_for_what_the_settings_use(settings, used, gran
     with connection.cursor() as cursor:
         cursor.execute("CREATE ROLE tf_ticks; SET ROLE tf_ticks")
         try:
-            maintenance.check_rights(Worker().config)
+            check_maintenance_rights(Worker().config)
             settings.TENANTFAIR = {**settings.TENANTFAIR, **used}
             with pytest.raises(ConfigurationError, match=grant):
-                maintenance.check_rights(Worker().config)
+                check_maintenance_rights(Worker().config)
         finally:
             cursor.execute("RESET ROLE; DROP ROLE tf_ticks")
 

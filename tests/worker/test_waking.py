@@ -13,6 +13,7 @@ from tenantfair.claim import claim_due
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.services.dispatcher import Dispatcher
+from tenantfair.worker.waiting import Wakeup
 from tests.support.tasks import echo
 from tests.support.worker_parts import NEVER, DispatcherRig, run_until_idle, running, until
 
@@ -38,22 +39,26 @@ def events(name):
 @contextmanager
 def idle_worker():
     """Run a worker, and wait until it has made the poll that its listener asks for once it is connected."""
-    asked = []
-    request, wait = Dispatcher.request, Dispatcher._wait
+    asked = set()
+    request, wait = Wakeup.request, Dispatcher._wait
     is_idle = threading.Event()
 
-    def note_request(dispatcher):
-        with dispatcher._changed:
-            asked.append(dispatcher)
-            request(dispatcher)
+    def note_request(wakeup):
+        with wakeup.changed:
+            asked.add(wakeup)
+            request(wakeup)
 
     def note_wait(dispatcher):
-        with dispatcher._changed:
-            if asked and not dispatcher._requested:
+        with (wakeup := dispatcher._wakeup).changed:
+            if wakeup in asked and not wakeup.is_requested:
                 is_idle.set()
         return wait(dispatcher)
 
-    with patch.multiple(Dispatcher, request=note_request, _wait=note_wait), running(Worker(interval=NEVER)):
+    with (
+        patch.object(Wakeup, "request", note_request),
+        patch.object(Dispatcher, "_wait", note_wait),
+        running(Worker(interval=NEVER)),
+    ):
         until(is_idle.is_set, "the worker is idle")
         yield
 
@@ -86,9 +91,9 @@ def test_work_that_is_held_back_sets_no_timer(hold):
     hold()
     dispatcher = DispatcherRig(threads=1).dispatcher
 
-    dispatcher._poll_safely()
+    dispatcher._step_safely()
 
-    assert dispatcher._calls.due_at == float("inf")
+    assert dispatcher._due_at == float("inf")
 
 
 def fill_the_cap():

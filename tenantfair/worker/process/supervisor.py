@@ -28,9 +28,9 @@ from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.metrics.store import Key, export
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT, Worker
-from tenantfair.worker.backoff import backoff
 from tenantfair.worker.process.metrics_server import open_server
 from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.waiting import backoff
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
 

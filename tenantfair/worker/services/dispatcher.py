@@ -1,4 +1,4 @@
-"""Decides when to claim and how many runs, in its own thread. One claim is in flight at a time.
+"""Claims runs for the free threads and launches them. One claim is in flight at a time.
 
 A poll first runs the idle check, then claims for all free threads. It repeats until the threads are busy,
 nothing is left, or locks block a whole lap. For 250 ms after a filled call it skips the idle check, and waits
@@ -11,18 +11,18 @@ a failure it backs off, for the poll interval at most.
 
 from __future__ import annotations
 
-import logging
+import math
 import random
-import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Sequence
 from typing import Final
 
-from django.db import Error, connections
+from django.db import Error
 
-from tenantfair import metrics
-from tenantfair.claim.base import ClaimBatch, Lease, Poisoned
+from tenantfair import claim, metrics
+from tenantfair.claim.base import ClaimBatch, Lease, Preference
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import (
     ClaimUnavailable,
@@ -31,213 +31,166 @@ from tenantfair.exceptions import (
     SchemaMismatch,
     TenantFairError,
 )
-from tenantfair.runs.log_facts import report_poisoned
-from tenantfair.telemetry.logs import log_safely
-from tenantfair.worker.availability import DISPATCHER, Availability, read_only_error
-from tenantfair.worker.backoff import backoff, is_logged
-from tenantfair.worker.calls import Calls
-from tenantfair.worker.sessions import WorkerConnections
-from tenantfair.worker.threads import ThreadPool, ThreadShare
-
-logger = logging.getLogger("tenantfair.worker")
+from tenantfair.metrics.families import WAIT
+from tenantfair.metrics.store import observe
+from tenantfair.runs.log_facts import report_poisoned, run_facts
+from tenantfair.worker.availability import DISPATCHER, read_only_error
+from tenantfair.worker.config import logger
+from tenantfair.worker.context import Context
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.services.base import Service
+from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.waiting import backoff, is_logged
 
 _LARGEST_DEMAND: Final = 256
 _GATHER_SECONDS: Final = 0.002
+# How long after a filled call more work is expected.
+_MORE_SECONDS: Final = 0.25
+_SWEEP_SECONDS: Final = 5.0
 _LONGEST_BACKOFF: Final = 10.0
+# How often a sleeping dispatcher updates its health time.
 _BEAT_SECONDS: Final = 5.0
 _ALARM_SECONDS: Final = 5.0
-# Refusals that settings and the policy row explain.
+# Refusals that synchronizing the policy with the settings can mend or explain.
 _POLICY_REASONS: Final = frozenset({"not_initialized", "inactive_engine", "malformed_policy"})
+
+# The dispatchers of one process check and claim one after the other, by alias. Woken together, they would
+# otherwise all see the same work and queue for the policy row, although the first of them takes it all.
+_turns: Final[defaultdict[str, threading.Lock]] = defaultdict(threading.Lock)
 
 
 class _Pause(Exception):
-    """Claiming on is of no use: a lease was given back at once, or the database does not fit."""
+    """Ends a poll with a back-off: a lease was given back unstarted, or the database does not fit."""
 
 
-class Dispatcher:
-    """Claims for the `free()` threads that `threads` lets it reserve, and hands the leases to `launch`.
+class Dispatcher(Service):
+    """Polls until it is stopped, or until the pool's limit of tasks is reached."""
 
-    `soon()` says how many more are about to be free. `launch` also gets the time of the claim, and returns
-    how many were started; it has given the others back. `give_back` gets leases for which no thread is left.
-    `prepare` verifies the schema and synchronises the policy, when a claim says that these have changed. What
-    it raises is `fatal`: `on_unfit` is called, and nothing is claimed until `prepare` succeeds.
-    `on_idle` gets the start time of each poll that finds nothing while `busy()` is False.
-    """
+    name = DISPATCHER
 
-    def __init__(
-        self,
-        *,
-        connections_of: WorkerConnections,
-        free: Callable[[], int],
-        busy: Callable[[], bool],
-        launch: Callable[[Sequence[Lease], float], int],
-        prepare: Callable[[], None],
-        interval: float,
-        threads: ThreadPool | None = None,
-        give_back: Callable[[Sequence[Lease]], None] = lambda leases: None,
-        on_idle: Callable[[float], None] | None = None,
-        on_unfit: Callable[[], None] | None = None,
-        soon: Callable[[], int] = lambda: 0,
-        availability: Availability | None = None,
-        queues: Sequence[str] | None = None,
-        reserve: int = 0,
-        worker_id: str = "",
-        report: Callable[..., None] = lambda event, **_: None,
-        on_poisoned: Callable[[Poisoned], None] = lambda run: None,
-    ) -> None:
-        self._connections = connections_of
-        self._availability = availability or Availability(connections_of, worker_id)
-        self._free = free
-        self._soon = soon
-        self._busy = busy
-        self._launch = launch
-        self._prepare = prepare
-        self._interval = interval
-        self.threads = ThreadShare(threads or ThreadPool(sys.maxsize), self.request)
-        self._give_back = give_back
-        self._on_idle = on_idle
-        self._on_unfit = on_unfit or self.stop
-        self._worker_id = worker_id
-        self._report = report
-        self._on_poisoned = on_poisoned
-        self._changed = threading.Condition()
-        self._requested = False
-        self._stopping = False
-        self._calls = Calls(
-            connections_of.alias, lambda: connections_of.deadline(DISPATCHER), queues=queues, reserve=reserve
-        )
+    def __init__(self, context: Context, executor: Executor, completer: Completer) -> None:
+        super().__init__(context, context.state.dispatcher_wakeup)
+        self._executor = executor
+        self._completer = completer
+        self._threads = context.threads
+        self._availability = context.availability
         # When the next poll may begin if one is requested, and when it begins anyway.
         self._earliest = self._latest = 0.0
-        self._failures = 0
+        # What the last call says about the next: until when more work is expected, when the next scheduled
+        # run or token is due, and which class of work a claim of one run prefers.
+        self._more_until = 0.0
+        self._due_at = math.inf
+        self._preference: Preference = "ready"
+        self._swept_at = -math.inf
+        self._sweep_after = 0
         self._refused_since: float | None = None
-        self._alarmed = False
+        self._is_alarmed = False
         # Whether the last poll ended in an error, or claims have been refused for long.
-        self.failing = False
-        self.fatal: TenantFairError | None = None
-        self.beat = time.monotonic()
-
-    def request(self) -> None:
-        """Ask for a poll; returns at once."""
-        with self._changed:
-            self._requested = True
-            self._changed.notify()
-
-    def stop(self) -> None:
-        """Claim no more. A claim in flight comes back to `launch`."""
-        with self._changed:
-            self._stopping = True
-            self._changed.notify()
-
-    @property
-    def stopping(self) -> bool:
-        """Whether no further lease may be started."""
-        return self._stopping
-
-    def run(self) -> None:
-        """Poll until `stop()`, or until the pool's limit of tasks is reached."""
-        with self._connections.own():
-            while self._wait():
-                self._poll_safely()
+        self.is_failing = False
+        self.answered_at = time.monotonic()
+        self.has_started_tasks = False
 
     def _wait(self) -> bool:
-        """Wait for the next poll; False when there is none."""
-        with self._changed:
-            while not self._stopping:
+        wakeup = self._wakeup
+        with wakeup.changed:
+            while not wakeup.is_stopped:
                 now = time.monotonic()
                 if self._failures == 0:
                     # No query is pending and the last one succeeded, so the dispatcher is healthy.
-                    self.beat = now
-                due = self._earliest if self._requested else self._latest
+                    self.answered_at = now
+                due = self._earliest if wakeup.is_requested else self._latest
                 if now >= due:
-                    self._requested = False
+                    wakeup.is_requested = False
                     return True
-                self._changed.wait(min(due - now, _BEAT_SECONDS))
+                wakeup.changed.wait(min(due - now, _BEAT_SECONDS))
             return False
 
-    def _poll_safely(self) -> None:
+    def _step(self) -> None:
         try:
-            self._poll_or_back_off()
-        except Exception:  # the top of the thread's loop: a worker that no longer claims must not look alive
-            self.failing = True
-            self._back_off()
-            if is_logged(self._failures):
-                self._log(logging.CRITICAL, "dispatcher_failed", "The dispatcher failed", exc_info=True)
-        finally:
-            self.threads.release()
-
-    def _poll_or_back_off(self) -> None:
-        try:
-            answered = self._poll()
+            was_answered = self._poll()
         except _Pause:
             self._back_off()
         except SchemaMismatch as error:
             self._give_up(error)
             self._back_off()
         except ClaimUnavailable as refusal:
-            self._refused(refusal)
+            self._on_refusal(refusal)
         except Error as error:
-            self._failed(error)
+            self._on_database_error(error)
         else:
-            self._latest = min(self._latest, self.threads.look_at)
-            if answered:
+            self._latest = min(self._latest, self._threads.retry_at)
+            if was_answered:
                 self._failures = 0
                 self._refused_since = None
-                self._alarmed = self.failing = False
+                self._is_alarmed = self.is_failing = False
                 self._availability.succeeded(DISPATCHER)
+        finally:
+            self._threads.release()
 
-    def _demand(self) -> int:
-        may_claim = not self._stopping and self._availability.allows_claims
-        return self.threads.reserve(self._free() if may_claim else 0, _LARGEST_DEMAND)
-
-    def _gathered_demand(self) -> int:
-        """Return the demand; while there is more work, with the threads that are just about to be free."""
-        deadline = min(self._calls.more_until, time.monotonic() + _GATHER_SECONDS)
-        with self._changed:
-            while not self._stopping and self._soon() > 0 and (left := deadline - time.monotonic()) > 0:
-                self._changed.wait(left)
-        return self._demand()
+    # Claiming
 
     def _poll(self) -> bool:
-        """Claim what there is for the free threads; return whether the database was asked."""
-        self._regular_pause()
-        if verifies := self._availability.in_doubt:
-            self._availability.verify()
-            self.beat = time.monotonic()
-        if self.fatal is not None and not self._check_again():
+        """Claim for the free threads, and return whether the database was asked anything."""
+        context = self.context
+        self._schedule_next_poll()
+        if was_in_doubt := self._availability.in_doubt:
+            self._availability.verify(context.leases.tokens(), context.leases.lease_seconds)
+            self._executor.discard_sessions()
+            self.answered_at = time.monotonic()
+        if context.state.misfit is not None and not self._prepare_again():
             raise _Pause
-        began, may_end = time.monotonic(), self._on_idle is not None and not self._busy()
-        if self._demand() == 0:
-            return verifies
+        began, may_end = time.monotonic(), self.config.until_idle and not context.databases.is_busy
+        if self._reserve() == 0:
+            return was_in_doubt
         metrics.increment("tenantfair_worker_events_total", event="poll")
-        if lost := self._calls.sweep():
-            self._log(logging.WARNING, "wakeups_lost", "The sweep woke %d parked tenants that had work", lost)
-        granted = self._claim_a_lap()
-        self.threads.release()
-        if not granted and not self.threads.is_waiting:
+        if woken := self._sweep():
+            self.log.warning("wakeups_lost", "The sweep woke %d parked tenants that had work", woken)
+        was_granted = self._claim_a_lap()
+        self._threads.release()
+        if not was_granted and not self._threads.is_waiting:
             self._availability.require_writable()
             metrics.increment("tenantfair_worker_events_total", event="idle")
-            self._regular_pause()
-            if self._on_idle and may_end and not self._requested and self._availability.allows_claims:
-                self._on_idle(began)
-        self._latest = min(self._latest, self._calls.due_at)
+            self._schedule_next_poll()
+            if may_end and not self._wakeup.is_requested and self._availability.allows_claims:
+                context.state.idle_at = began
+                context.databases.stop_if_all_idle()
+        self._latest = min(self._latest, self._due_at)
         return True
 
+    def _reserve(self) -> int:
+        """Reserve the threads that the next claim may fill, and return their number."""
+        may_claim = not self.is_stopping and self._availability.allows_claims
+        return self._threads.reserve(_LARGEST_DEMAND if may_claim else 0)
+
+    def _gather_and_reserve(self) -> int:
+        """Reserve threads. While more work is expected, first wait for those that are about to be free."""
+        deadline = min(self._more_until, time.monotonic() + _GATHER_SECONDS)
+        with self._wakeup.changed:
+            while (
+                not self.is_stopping
+                and self._threads.is_settling
+                and (left := deadline - time.monotonic()) > 0
+            ):
+                self._wakeup.changed.wait(left)
+        return self._reserve()
+
     def _claim_a_lap(self) -> bool:
-        """Claim until threads or ring are used up; return whether anything was granted."""
-        # Where the walk ends: a lap after where the first of its calls began.
+        """Claim until no thread is free or every tenant was visited; return whether anything was granted."""
+        # The cursor at which the walk ends: one lap after the start of its first call.
         end: tuple[int, int] | None = None
-        granted = False
-        asks = True
-        while (demand := self._gathered_demand()) > 0:
-            batch = self._calls.claim(demand, asks=asks, spare=self.threads.spare)
-            self.beat = time.monotonic()
+        was_granted = False
+        check_first = True
+        while (demand := self._gather_and_reserve()) > 0:
+            batch, asked_at = self._claim(demand, check_first=check_first)
+            self.answered_at = time.monotonic()
             if batch is None:
                 break
-            asks = False
-            granted = granted or batch.call.outcomes > 0
-            self._start(batch, self._calls.asked_at)
+            check_first = False
+            was_granted = was_granted or batch.call.outcomes > 0
+            self._start(batch, asked_at)
             if batch.call.outcomes >= demand:
-                # Filled: poisoned runs have left threads free, or tasks have ended. A new walk begins.
+                # The call was filled. If poisoned runs or ended tasks leave threads free, a new walk begins.
                 end = None
                 continue
             if end is None:
@@ -245,97 +198,171 @@ class Dispatcher:
                 end = (laps + 1, cursor)
             if batch.call.exhausted or (batch.call.was_blocked and batch.call.after >= end):
                 break
-        return granted
+        return was_granted
+
+    def _claim(self, demand: int, *, check_first: bool) -> tuple[ClaimBatch | None, float]:
+        """Claim once, and return the batch and the time of the call.
+
+        With `check_first`, the batch is None if the idle check finds no work. The check is skipped while
+        more work is expected anyway.
+        """
+        config = self.config
+        with _turns[config.using], self.context.connections.deadline(DISPATCHER):
+            asked_at = time.monotonic()
+            if check_first and asked_at >= self._more_until:
+                seconds = claim.next_claim_in(queues=config.queues, using=config.using)
+                if seconds != 0:
+                    self._expect_work_in(seconds)
+                    return None, asked_at
+                asked_at = time.monotonic()
+            batch = claim.claim_due(
+                demand,
+                preference=self._preference if demand == 1 else None,
+                using=config.using,
+                queues=config.queues,
+                # Threads that are free beyond the demand count towards the reserve.
+                reserve=max(config.reserve - self._threads.spare, 0),
+            )
+        if demand == 1:
+            self._preference = "expired" if self._preference == "ready" else "ready"
+        self._expect_work_in(batch.call.next_in)
+        self._more_until = time.monotonic() + _MORE_SECONDS if batch.call.outcomes >= demand else 0.0
+        return batch, asked_at
+
+    def _expect_work_in(self, seconds: float | None) -> None:
+        self._due_at = math.inf if seconds is None else time.monotonic() + seconds
+
+    def _sweep(self) -> int:
+        """Sweep the next stretch of the ring, at most every five seconds; return how many tenants it woke."""
+        if time.monotonic() < self._swept_at + _SWEEP_SECONDS:
+            return 0
+        self._swept_at = time.monotonic()
+        with self.context.connections.deadline(DISPATCHER):
+            self._sweep_after, woken = claim.sweep(self._sweep_after, using=self.config.using)
+        return woken
+
+    def _schedule_next_poll(self) -> None:
+        """Poll again after a random part of the interval, or earlier on request."""
+        pause = self.config.interval * (1.0 - random.random())  # noqa: S311 - jitter, in (0, interval]
+        self._earliest = 0.0
+        self._latest = time.monotonic() + pause
+
+    # Starting
 
     def _start(self, batch: ClaimBatch, asked_at: float) -> None:
-        """Launch what was granted; `_Pause` when one of the leases could not be started."""
+        """Launch what was granted. Raise `_Pause` if a lease that had a thread could not be started."""
+        context = self.context
         for run in batch.poisoned:
-            report_poisoned(logger, run, self._worker_id)
-            self._on_poisoned(run)
-            self._report("run_poisoned", run=run)
-        taken = self.threads.take(len(batch.leases))
-        started = self._launch(batch.leases[:taken], asked_at)
-        self.threads.count_starts(taken, started)
+            report_poisoned(logger, run, self.config.worker_id)
+            context.activity.count_poisoned(run)
+            context.notify("run_poisoned", run=run)
+        taken = self._threads.take(len(batch.leases))
+        started = self._launch_all(batch.leases[:taken], asked_at)
+        self._threads.count_starts(taken, started)
         if taken < len(batch.leases):
-            self._give_back(batch.leases[taken:])
-        if self.threads.pool.tasks_left == 0:
+            for held in context.leases.take(batch.leases[taken:], have_threads=False):
+                self._completer.give_back(held)
+        if self._threads.pool.tasks_left == 0:
             self.stop()
         if started < taken:
             raise _Pause
 
-    def _regular_pause(self) -> None:
-        """Wait a random part of the interval."""
-        pause = self._interval * (1.0 - random.random())  # noqa: S311 - jitter, in (0, interval]
-        self._earliest = 0.0
-        self._latest = time.monotonic() + pause
+    def _launch_all(self, leases: Sequence[Lease], asked_at: float) -> int:
+        """Launch `leases` and return how many were started. The others are given back."""
+        context = self.context
+        # Hold all before the first starts: tasks that compute leave this thread little time for the others.
+        taken = context.leases.take(leases, have_threads=True)
+        may_have_expired = time.monotonic() - asked_at > context.leases.lease_seconds
+        unstarted = [held for held in taken if may_have_expired or not self._launch(held)]
+        for held in unstarted:
+            self._completer.give_back(held)
+        # A lease that was taken over after it expired has no due time.
+        observe(WAIT, [lease.waited for lease in leases if lease.work_class != "expired"])
+        started = [held.lease for held in taken if held not in unstarted]
+        context.activity.count_starts(started, lease_seconds=context.leases.lease_seconds)
+        return len(started)
+
+    def _launch(self, held: HeldLease) -> bool:
+        if self.is_stopping:
+            return False
+        try:
+            self._executor.launch(held, self._completer)
+        except RuntimeError:
+            metrics.increment("tenantfair_worker_events_total", event="launch_error")
+            message = "Run %s could not be started and is released"
+            self.log.error(
+                "launch_failed", message, held.lease.run_id, exc_info=True, **run_facts(held.lease)
+            )
+            return False
+        self.has_started_tasks = True
+        return True
+
+    # Failures
 
     def _back_off(self) -> None:
-        """Wait longer with each failure in a row, up to the interval; requests do not shorten it."""
+        """Wait longer after each failure in a row, up to the interval. Requests do not shorten the wait."""
         self._failures += 1
-        pause = backoff(self._failures, longest=min(self._interval, _LONGEST_BACKOFF))
+        pause = backoff(self._failures, longest=min(self.config.interval, _LONGEST_BACKOFF))
         self._earliest = self._latest = time.monotonic() + pause
 
-    def _refused(self, refusal: ClaimUnavailable) -> None:
+    def _on_error(self, error: Exception) -> None:
+        self.is_failing = True
+        self._back_off()
+        if is_logged(self._failures):
+            self.log.critical("dispatcher_failed", "The dispatcher failed", exc_info=True)
+
+    def _on_refusal(self, refusal: ClaimUnavailable) -> None:
         # A refusal shows that the database is reachable.
-        self.beat = now = time.monotonic()
+        self.answered_at = now = time.monotonic()
         self._refused_since = self._refused_since or now
         if refusal.reason == "unsupported_isolation":
             self._give_up(
                 ConfigurationError(
-                    f"sessions of database {self._connections.alias!r} begin at an isolation level other than"
+                    f"sessions of database {self.config.using!r} begin at an isolation level other than"
                     " READ COMMITTED, and what is in between lets no session choose. Run: ALTER ROLE ... SET"
                     " default_transaction_isolation = 'read committed'"
                 )
             )
         elif refusal.reason in _POLICY_REASONS:
-            self._log(logging.WARNING, "claim_refused", "Claims are refused: %s", refusal.reason)
-            self._check_again()
+            self.log.warning("claim_refused", "Claims are refused: %s", refusal.reason)
+            self._prepare_again()
         elif refusal.reason == "read_only_transaction":
             self._availability.failed(DISPATCHER, read_only_error())
-        if now - self._refused_since > _ALARM_SECONDS and not self._alarmed:
-            self._alarmed = self.failing = True
-            self._log(
-                logging.ERROR,
-                "claims_refused",
-                "Claims have been refused for more than %d s: %s",
-                _ALARM_SECONDS,
-                refusal.reason,
-            )
+        if now - self._refused_since > _ALARM_SECONDS and not self._is_alarmed:
+            self._is_alarmed = self.is_failing = True
+            message = "Claims have been refused for more than %d s: %s"
+            self.log.error("claims_refused", message, _ALARM_SECONDS, refusal.reason)
         self._back_off()
 
-    def _failed(self, error: Error) -> None:
+    def _on_database_error(self, error: Error) -> None:
         metrics.increment("tenantfair_worker_events_total", event="claim_error")
-        self.failing = True
+        self.is_failing = True
         self._availability.failed(DISPATCHER, error)
         if is_logged(self._failures + 1):
-            self._log(logging.WARNING, "claim_failed", "A claim failed: %s", str(error).strip())
-        self._connections.unprepare(error)
-        connections[self._connections.alias].close()
+            self.log.warning("claim_failed", "A claim failed: %s", str(error).strip())
+        self.context.connections.unprepare(error)
+        self.context.database.connection.close()
         if sqlstates.sqlstate(error) in sqlstates.SCHEMA_CHANGED:
-            self._check_again()
+            self._prepare_again()
         self._back_off()
 
-    def _check_again(self) -> bool:
+    def _prepare_again(self) -> bool:
+        """Verify the schema and synchronize the policy, as at the start; return whether they fit."""
         try:
-            self._prepare()
+            self.context.state.prepare()
         except (ConfigurationError, InactiveEngine, SchemaMismatch) as error:
             self._give_up(error)
         except Error as error:
-            self._log(logging.WARNING, "verify_failed", "The schema cannot be verified now: %s", error)
+            self.log.warning("verify_failed", "The schema cannot be verified now: %s", error)
         else:
-            self.fatal = None
+            self.context.state.misfit = None
             return True
         return False
 
     def _give_up(self, error: TenantFairError) -> None:
+        """Claim nothing until the database fits again. The worker ends if none of its databases does."""
         # Log it now with its remedy, because running tasks may take long or be cut off.
-        if self.fatal is None:
-            self._log(logging.CRITICAL, "domain_unfit", "No more is claimed: %s", error)
-        self.fatal = error
-        self._on_unfit()
-
-    def _log(
-        self, level: int, event: str, message: str, *arguments: object, exc_info: bool | None = None
-    ) -> None:
-        extra = {"event": event, "worker_id": self._worker_id}
-        log_safely(logger, level, message, *arguments, exc_info=exc_info, extra=extra)
+        if self.context.state.misfit is None:
+            self.log.critical("domain_unfit", "No more is claimed: %s", error)
+        self.context.state.misfit = error
+        self.context.databases.stop_if_all_unfit()

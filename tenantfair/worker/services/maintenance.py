@@ -1,33 +1,36 @@
-"""The thread that fires periodic tasks, forwards, prunes and surveys, on a connection of its own."""
+"""Fires periodic tasks, forwards the runs of moved tenants, prunes finished runs and surveys the tenants."""
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
-from typing import Final, TypeVar
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from django.db import connections
 
+from tenantfair import databases, metrics
+from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
-from tenantfair.exceptions import ConfigurationError
 from tenantfair.monitoring import survey
+from tenantfair.moving import forwarding
+from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
-from tenantfair.sql import load
-from tenantfair.telemetry.logs import log_safely
+from tenantfair.runs.pruning import prune_in_batches
 from tenantfair.worker.availability import read_only_error
-from tenantfair.worker.backoff import is_logged
-from tenantfair.worker.config import WorkerConfig
-from tenantfair.worker.forwarder import Forwarder
-from tenantfair.worker.retention import Retention
-from tenantfair.worker.sessions import WorkerConnections
-
-logger = logging.getLogger("tenantfair.worker")
+from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.context import Context
+from tenantfair.worker.databases import missing_grants
+from tenantfair.worker.services.base import Service
+from tenantfair.worker.waiting import is_logged
 
 T = TypeVar("T")
 
@@ -38,184 +41,263 @@ _BATCH_PAUSE: Final = 0.02
 _DEADLINE_SECONDS: Final = 120.0
 # How long after the worker's start, or after a failed step, the survey goes on.
 _SURVEY_DELAY: Final = 10.0
-_JOBS: Final = {
-    "_prune": "Pruning",
-    "_survey": "Surveying the tenants",
-    "_forward": "Forwarding runs",
-    "_begin_forwarding": "Forwarding runs",
-    "_collect": "Forwarding runs",
-}
+_PRUNE_BATCH: Final = 200
+_SHORTEST_PRUNE_PAUSE: Final = 0.01
+# The pause between rounds of pruning is the shortest retention age, within these bounds.
+_PRUNE_ROUND_SECONDS: Final = (1.0, 60.0)
+_FORWARD_ROUND_SECONDS: Final = 2.0
 
 
-def check_rights(config: WorkerConfig) -> None:
-    """Raise `ConfigurationError` with the GRANT statements that PERIODIC and RETENTION need and lack."""
-    missing = _missing_grants(config.using)
-    for key, is_used in (("PERIODIC", config.settings.periodic), ("RETENTION", config.settings.retention)):
-        if is_used and key in missing:
-            raise ConfigurationError(
-                f"the database role lacks rights that {key} needs. Run as the tables' owner: {missing[key]}"
-            )
+@dataclass(slots=True)
+class Job:
+    """A piece of maintenance. `step` returns the seconds until it is due again, if it knows them."""
+
+    title: str
+    step: Callable[[], float | None]
+    failures: int = 0
 
 
-def _missing_grants(alias: str) -> dict[str, str]:
-    with connections[alias].cursor() as cursor:
-        cursor.execute(load("periodic_rights"))
-        return dict(cursor.fetchall())
+class Maintenance(Service):
+    """Runs each job in turn. A job that fails delays no other, and affects neither claims nor health.
 
-
-class Timekeeper:
-    """Fires ticks and prunes until it is stopped. No failure of it stops the worker or its claims.
-
-    In a worker that ends when idle, it does what is due at the start and then calls `on_done`.
+    In a worker that ends when idle, it does what is due at the start. After that it only forwards runs, each
+    time it is woken.
     """
 
-    def __init__(
-        self, config: WorkerConfig, connections_of: WorkerConnections, *, on_done: Callable[[], None]
-    ) -> None:
-        self._config = config
-        self._connections = connections_of
-        self._on_done = on_done
-        self._entries = SettingsTicker(config.using, worker_id=config.worker_id, start=_in_thread)
-        self._rows = RowTicker(config.using, worker_id=config.worker_id)
-        self._retention = Retention(config.using)
-        self._forwarder = Forwarder(connections_of, start=_in_thread)
+    name = "maintenance"
+    may_be_abandoned = True
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context, context.state.maintenance_wakeup)
+        using, worker_id = self.config.using, self.config.worker_id
+        self._entries = SettingsTicker(using, worker_id=worker_id, start=_in_thread)
+        self._rows = RowTicker(using, worker_id=worker_id)
+        self._retention = Retention(using)
+        self._forwarder = Forwarder(context.connections)
+        self._check_job = Job("Firing periodic tasks", self._check_connection)
+        self._entries_job = Job("Firing periodic tasks", self._entries.fire)
+        self._rows_job = Job("Firing periodic tasks", self._fire_rows)
+        self._prune_job = Job("Pruning", self._retention.step)
+        self._jobs = [
+            self._entries_job,
+            self._rows_job,
+            Job("Forwarding runs", self._forwarder.step),
+            self._prune_job,
+            Job("Surveying the tenants", self._survey),
+        ]
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + _SURVEY_DELAY
         self._is_read_only = False
-        self._failures: Counter[str] = Counter()
-        self._stopped = threading.Event()
-        self._woken = threading.Event()
-        # Whether a worker that ends when idle has to wait for this thread.
-        self.is_busy = config.until_idle
+        self._has_caught_up = False
+        self._next_step_in: float | None = 0.0
 
     def run(self) -> None:
-        """Work until `stop()`."""
+        """Work until `stop()`. A transaction under way then commits or is rolled back as a whole."""
         try:
-            with self._connections.own():
-                if self._config.until_idle:
-                    self._catch_up()
-                    while self._rest():
-                        self._forward_all()
-                while not self._stopped.is_set():
-                    self._attempt(self._check_connection)
-                    # Entries that failed on a read-only session would back off beyond the end of the outage.
-                    steps = (self._fire_entries, self._fire_rows, self._forward, self._prune, self._survey)
-                    waits = map(self._attempt, () if self._is_read_only else steps)
-                    self._stopped.wait(min(*waits, self._config.interval, _LONGEST_PAUSE))
+            super().run()
         finally:
-            # The host's receivers of deletions may have used other aliases.
+            # The project's receivers of deletions may have used other aliases.
             connections.close_all()
 
-    def stop(self) -> None:
-        """Start nothing more. A transaction under way commits or is rolled back as a whole."""
-        self._stopped.set()
-        self._woken.set()
+    def _pause(self) -> float | None:
+        return self._next_step_in
 
-    def forward_again(self) -> None:
-        """In a worker that ends when idle, forward runs once more and then call `on_done` again."""
-        self.is_busy = True
-        self._woken.set()
+    def _step(self) -> None:
+        if self.config.until_idle:
+            self._step_until_idle()
+            return
+        self._attempt(self._check_job)
+        # Entries that failed on a read-only session would back off beyond the end of the outage.
+        pauses = [] if self._is_read_only else [self._attempt(job) for job in self._jobs]
+        self._next_step_in = min(*pauses, self.config.interval, _LONGEST_PAUSE)
 
-    def _rest(self) -> bool:
-        """Report that all is done, and return whether `forward_again()` was called before `stop()`."""
-        self._woken.clear()
-        self.is_busy = False
-        self._on_done()
-        if not self._stopped.is_set():
-            self._woken.wait()
-        return not self._stopped.is_set()
+    def _attempt(self, job: Job) -> float:
+        """Take one step of `job`. Return the seconds until its next one, or infinity if it fails."""
+        connection = self.context.database.connection
+        try:
+            with Deadline(lambda: connection.connection, _DEADLINE_SECONDS):
+                pause = job.step()
+        except Exception as error:  # from the database, or from the project's receivers of deletions
+            connection.close()
+            job.failures += 1
+            if is_logged(job.failures):
+                message = "%s failed and will be tried again: %s"
+                self.log.warning("timekeeper_failed", message, job.title, bounded(error))
+            return math.inf
+        job.failures = 0
+        return math.inf if pause is None else pause
 
-    def _catch_up(self) -> None:
-        self._attempt(self._fire_entries)
-        while self._attempt(self._fire_rows) == 0 and not self._stopped.is_set():
+    # In a worker that ends when idle
+
+    def _step_until_idle(self) -> None:
+        if self._has_caught_up:
+            self._forward_all()
+        else:
+            self._fire_all()
+            self._forward_all()
+            self._prune_all()
+        self._has_caught_up, self._next_step_in = True, None
+        self._wakeup.is_requested = False
+        self.context.state.is_maintaining = False
+        self.context.state.dispatcher_wakeup.request()
+
+    def _fire_all(self) -> None:
+        self._attempt(self._entries_job)
+        while self._attempt(self._rows_job) == 0 and not self.is_stopping:
             pass
-        while self._entries.is_listing and not self._stopped.wait(_BATCH_PAUSE):
-            if self._attempt(self._finish_entries) == math.inf:
+        finish = Job("Firing periodic tasks", partial(self._entries.fire, only_listing=True))
+        while self._entries.is_listing and self._wakeup.wait(_BATCH_PAUSE):
+            if self._attempt(finish) == math.inf:
                 break
-        self._forward_all()
-        wait = self._attempt(self._prune)
-        while self._retention.is_pruning and not self._stopped.wait(wait):
-            wait = self._attempt(self._prune)
 
     def _forward_all(self) -> None:
-        self._attempt(self._begin_forwarding)
-        while self._forwarder.is_sending and not self._stopped.wait(_BATCH_PAUSE):
-            self._attempt(self._collect)
+        self._attempt(Job("Forwarding runs", self._forwarder.begin))
+        collect = Job("Forwarding runs", self._forwarder.collect)
+        while self._forwarder.is_sending and self._wakeup.wait(_BATCH_PAUSE):
+            self._attempt(collect)
 
-    def _check_connection(self) -> float:
-        """Fail on a read-only connection, and on a deaf one sooner than the long deadline of a tick would."""
+    def _prune_all(self) -> None:
+        pause = self._attempt(self._prune_job)
+        while self._retention.is_pruning and self._wakeup.wait(pause):
+            pause = self._attempt(self._prune_job)
+
+    # Jobs
+
+    def _check_connection(self) -> None:
+        """Fail on a read-only connection, and on a deaf one sooner than the long deadline of a job would."""
         self._is_read_only = False
-        with self._connections.deadline("timekeeper"), connections[self._config.using].cursor() as cursor:
-            cursor.execute(load("read_only"))
-            self._is_read_only, _ = cursor.fetchone()
+        with self.context.connections.deadline("maintenance thread"):
+            self._is_read_only, _ = self.context.database.one("read_only")
         if self._is_read_only:
             raise read_only_error()
-        return math.inf
-
-    def _fire_entries(self) -> float:
-        return self._entries.fire()
-
-    def _finish_entries(self) -> float:
-        return self._entries.fire(only_listing=True)
 
     def _fire_rows(self) -> float:
         if self._may_fire_rows is None:
-            grant = _missing_grants(self._config.using).get("PeriodicTask")
+            grant = missing_grants(self.context.database).get("PeriodicTask")
             self._may_fire_rows = grant is None
             if grant is not None:
                 message = "This worker does not fire PeriodicTask rows. To use them, restart it after: %s"
-                self._log(logging.INFO, "periodic_not_granted", message, grant)
+                self.log.info("periodic_not_granted", message, grant)
         return self._rows.fire() if self._may_fire_rows else math.inf
-
-    def _forward(self) -> float:
-        return self._forwarder.step()
-
-    def _begin_forwarding(self) -> float:
-        self._forwarder.begin()
-        return math.inf
-
-    def _collect(self) -> float:
-        self._forwarder.collect()
-        return math.inf
-
-    def _prune(self) -> float:
-        return self._retention.step()
 
     def _survey(self) -> float:
         if time.monotonic() >= self._survey_at:
             # Set first, so that an error delays the next step.
             self._survey_at = time.monotonic() + _SURVEY_DELAY
             if self._may_survey is None:
-                grant = _missing_grants(self._config.using).get("survey")
+                grant = missing_grants(self.context.database).get("survey")
                 self._may_survey = grant is None
                 if grant is not None:
                     message = "This worker does not survey the tenants. To let it, restart it after: %s"
-                    self._log(logging.INFO, "survey_not_granted", message, grant)
-            rest = survey.step(self._config.using) if self._may_survey else math.inf
-            self._survey_at = time.monotonic() + rest
+                    self.log.info("survey_not_granted", message, grant)
+            pause = survey.step(self.config.using) if self._may_survey else math.inf
+            self._survey_at = time.monotonic() + pause
         return self._survey_at - time.monotonic()
 
-    def _attempt(self, step: Callable[[], float]) -> float:
-        """Return the seconds that `step` asks to wait, or infinity if it fails."""
-        connection = connections[self._config.using]
-        job = _JOBS.get(step.__name__, "Firing periodic tasks")
-        try:
-            with Deadline(lambda: connection.connection, _DEADLINE_SECONDS):
-                wait = step()
-        except Exception as error:  # the database, or the host's receivers of deletions
-            connection.close()
-            self._failures[step.__name__] += 1
-            if is_logged(self._failures[step.__name__]):
-                message = "%s failed and will be tried again: %s"
-                self._log(logging.WARNING, "timekeeper_failed", message, job, bounded(error))
-            return math.inf
-        del self._failures[step.__name__]
-        return wait
 
-    def _log(self, level: int, event: str, message: str, *arguments: object) -> None:
-        extra = {"event": event, "worker_id": self._config.worker_id}
-        log_safely(logger, level, message, *arguments, extra=extra)
+class Retention:
+    """Prunes by `TENANTFAIR["RETENTION"]`, in rounds of small batches. Workers skip each other's batches."""
+
+    def __init__(self, using: str) -> None:
+        self._using = using
+        self._round: Iterator[None] | None = None
+        self._next_at = 0.0
+
+    @property
+    def is_pruning(self) -> bool:
+        """Whether a round has begun and not ended."""
+        return self._round is not None
+
+    def step(self) -> float:
+        """Prune one batch if it is time to, and return the seconds until the next one."""
+        ages = get_settings().retention
+        if not ages:
+            self._round = None
+            return math.inf
+        began = time.monotonic()
+        if began >= self._next_at:
+            # Set first, so that an error ends the round.
+            batches, self._round = self._round or self._batches(ages), None
+            shortest, longest = _PRUNE_ROUND_SECONDS
+            self._next_at = began + min(max(min(ages.values()), shortest), longest)
+            for _ in batches:
+                # Pausing as long as the batch took leaves at least half of the time to claims.
+                now = time.monotonic()
+                self._round, self._next_at = batches, now + max(now - began, _SHORTEST_PRUNE_PAUSE)
+                break
+        return self._next_at - time.monotonic()
+
+    def _batches(self, ages: dict[str, float]) -> Iterator[None]:
+        for state, seconds in ages.items():
+            for deleted in prune_in_batches(
+                state, timedelta(seconds=seconds), _PRUNE_BATCH, using=self._using
+            ):
+                metrics.increment("tenantfair_pruned_runs_total", deleted, state=state)
+                yield
+
+
+class Forwarder:
+    """Forwards the runs of moved tenants in rounds. Each target has its own thread, and delays no other."""
+
+    def __init__(self, own: WorkerConnections) -> None:
+        self._connections = own
+        self._rounds: dict[str, Future[None]] = {}
+        self._failures: Counter[str] = Counter()
+        self._next_at = 0.0
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether a round has begun, and `collect()` has not seen its end."""
+        return bool(self._rounds)
+
+    def collect(self) -> None:
+        """Forget the rounds that have ended. Raise the error of a failed one if it is to be logged."""
+        for target in [target for target, future in self._rounds.items() if future.done()]:
+            ended = self._rounds.pop(target)
+            self._failures[target] = 0 if ended.exception() is None else self._failures[target] + 1
+            if is_logged(self._failures[target]):
+                ended.result()
+
+    def step(self) -> float:
+        """Call `begin()` if it is due, and return the seconds until the next time."""
+        if len(databases.aliases()) == 1:
+            return math.inf
+        self.collect()
+        if (wait := self._next_at - time.monotonic()) > 0:
+            return wait
+        self._next_at = time.monotonic() + _FORWARD_ROUND_SECONDS
+        self.begin()
+        return _FORWARD_ROUND_SECONDS
+
+    def begin(self) -> None:
+        """Begin a round for each target that has runs waiting and no round under way."""
+        routes = forwarding.pending(self._connections.alias)
+        for target in {route.target for route in routes}.difference(self._rounds):
+            to_target = [route for route in routes if route.target == target]
+            self._rounds[target] = _in_thread(partial(self._send, to_target))
+
+    def _send(self, routes: Sequence[Route]) -> None:
+        with self._watched_connections():
+            forwarding.forward(routes)
+
+    @contextmanager
+    def _watched_connections(self) -> Iterator[None]:
+        """Install a connection to each database. Break all if no statement begins within one deadline."""
+        deadlines: list[Deadline] = []
+
+        def renew(execute: Callable[..., Any], *arguments: Any) -> Any:
+            for deadline in deadlines:
+                deadline.renew()
+            return execute(*arguments)
+
+        with ExitStack() as stack:
+            for alias in databases.aliases():
+                connection = stack.enter_context(self._connections.own(alias))
+                stack.enter_context(connection.execute_wrapper(renew))
+                session = partial(getattr, connection, "connection")
+                deadlines.append(stack.enter_context(Deadline(session, self._connections.deadline_seconds)))
+            yield
 
 
 def _in_thread(call: Callable[[], T]) -> Future[T]:
@@ -225,13 +307,13 @@ def _in_thread(call: Callable[[], T]) -> Future[T]:
     def run() -> None:
         try:
             try:
-                result = call()
+                returned = call()
             finally:
                 connections.close_all()
-        except BaseException as error:  # handed on to the ticker
+        except BaseException as error:  # raised again by `future.result()`
             future.set_exception(error)
         else:
-            future.set_result(result)
+            future.set_result(returned)
 
     # A daemon, unlike the threads of an executor: a callable that hangs must not keep the process alive.
     threading.Thread(target=run, name="tenantfair-tenants", daemon=True).start()

@@ -4,12 +4,11 @@
     a third into the grace   `TaskInterrupted` is raised in its thread, and its queries are cancelled
     after the grace          it is stuck: only the end of its process can stop it
 
-A worker that owns its process then retires, to be replaced. In a host's process it abandons the thread.
+A worker that owns its process then retires, to be replaced. In any other process it abandons the thread.
 """
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -24,16 +23,15 @@ from tenantfair.execution.connections import busy_sessions, cancel_queries, disc
 from tenantfair.execution.control import CallControl, timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.runs import Failed, Outcome, Released, Retry
-from tenantfair.runs.log_facts import about
+from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.outcomes import retry_backoff
 from tenantfair.telemetry.failures import flush_reports
-from tenantfair.telemetry.logs import log_safely
-from tenantfair.worker.config import WorkerConfig
-from tenantfair.worker.leases import HeldLease, HeldLeases
+from tenantfair.worker.context import Context
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.services.base import Service
+from tenantfair.worker.services.completer import Completer
 
-logger = logging.getLogger("tenantfair.worker")
-
-_LOOK_SECONDS: Final = 0.2
+_CHECK_SECONDS: Final = 0.2
 _INTERRUPT_SHARE: Final = 1 / 3
 # Time for a retiring process to end, so that a retry does not run beside the attempt that is stuck.
 _SHORTEST_RETRY: Final = timedelta(seconds=1)
@@ -42,53 +40,38 @@ _FLUSH_SECONDS: Final = 2.0
 
 @dataclass(slots=True)
 class _Stopping:
+    """How far the stopping of one task has come."""
+
     asked_at: float
     is_interrupted: bool = False
     is_stuck: bool = False
 
 
-class Limiter:
-    """Watches the running tasks from a thread of its own.
+class Timeouts(Service):
+    """Checks the running tasks five times a second, and gives the outcomes of those that do not stop."""
 
-    `store` takes the outcomes of tasks that have not ended. `on_stuck` is called when the process has to end,
-    and `on_look` at each look, as a sign that Python code can run.
-    """
+    name = "timeouts"
+    keeps_connection = False
 
-    def __init__(
-        self,
-        config: WorkerConfig,
-        leases: HeldLeases,
-        *,
-        store: Callable[[HeldLease, Outcome, float], None],
-        on_stuck: Callable[[], None],
-        on_look: Callable[[], None],
-    ) -> None:
-        self._config = config
-        self._leases = leases
-        self._store = store
-        self._on_stuck = on_stuck
-        self._on_look = on_look
-        self._ending = threading.Event()
+    def __init__(self, context: Context, completer: Completer) -> None:
+        super().__init__(context)
+        self._leases = context.leases
+        self._completer = completer
         self._stopping: dict[HeldLease, _Stopping] = {}
 
-    def run(self) -> None:
-        """Watch until `stop()`."""
-        while not self._ending.wait(_LOOK_SECONDS):
-            self._on_look()
-            self.look(time.monotonic())
+    def _pause(self) -> float:
+        return _CHECK_SECONDS
 
-    def stop(self) -> None:
-        """Let `run()` end."""
-        self._ending.set()
-
-    def look(self, now: float) -> None:
-        """Take the step that is due at `now` for each task that has to stop."""
+    def _step(self) -> None:
+        if self.context.watchdog:
+            self.context.watchdog.alive()
+        now = time.monotonic()
         self._stopping = {
             held: self._stopping.get(held) or self._ask(held, now)
             for held in self._leases.unconcluded()
             if held in self._stopping or _must_stop(held, now)
         }
-        grace = self._config.settings.stop_grace
+        grace = self.config.settings.stop_grace
         for held, stopping in self._stopping.items():
             waited = now - stopping.asked_at
             if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
@@ -96,7 +79,7 @@ class Limiter:
                 _interrupt(held.monitor.control)
             elif not stopping.is_stuck and waited >= grace:
                 stopping.is_stuck = True
-                self._stuck(held)
+                self._on_stuck(held)
 
     @property
     def are_all_stuck(self) -> bool:
@@ -105,23 +88,26 @@ class Limiter:
         return stuck.issuperset(self._leases.unconcluded())
 
     def cut_off(self) -> None:
-        """Have an outcome stored for every task that still runs; the process is about to end."""
+        """Give an outcome to every task that still runs, because the process is about to end."""
         _in_thread(self._abandon, self._leases.unconcluded())
 
     def _ask(self, held: HeldLease, now: float) -> _Stopping:
         held.monitor.control.ask()
         if not held.monitor.lost.is_set():
             metrics.increment("tenantfair_worker_events_total", event="timeout")
-            self._log(logging.WARNING, "run_timed_out", "Run %s has reached its time limit", held)
+            message = "Run %s has reached its time limit"
+            self.log.warning("run_timed_out", message, held.lease.run_id, **run_facts(held.lease))
         return _Stopping(now)
 
-    def _stuck(self, held: HeldLease) -> None:
+    def _on_stuck(self, held: HeldLease) -> None:
         metrics.increment("tenantfair_worker_events_total", event="stuck")
-        if self._config.owns_process:
-            self._log(logging.ERROR, "task_stuck", "Run %s does not stop; its process will end", held)
-            self._on_stuck()
+        if self.config.owns_process:
+            message = "Run %s does not stop; its process will end"
+            self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))
+            self.context.databases.retire()
         else:
-            self._log(logging.ERROR, "task_stuck", "Run %s does not stop; its thread is abandoned", held)
+            message = "Run %s does not stop; its thread is abandoned"
+            self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))
             _in_thread(self._abandon, [held])
 
     def _abandon(self, running: Sequence[HeldLease]) -> None:
@@ -135,13 +121,13 @@ class Limiter:
                 # a row that a receiver of the failure writes.
                 if (thread := held.monitor.control.thread) is not None:
                     disconnect(thread)
-            # All are decided before one is stored: a run that is given back can start elsewhere at once.
-            with self._config.naming_database():
+            # Decide all before storing any: a run that is given back can start elsewhere at once.
+            with self.config.naming_database():
                 outcomes = list(map(self._outcome, taken, errors))
             # The process may end as soon as the last outcome is stored.
             flush_reports(_FLUSH_SECONDS)
             for held, outcome in zip(taken, outcomes, strict=True):
-                self._store(held, outcome, time.monotonic() - held.taken_at)
+                self._completer.put(held, outcome, time.monotonic() - held.taken_at)
         finally:
             connections.close_all()
 
@@ -150,15 +136,11 @@ class Limiter:
             return Failed(held.lease, record)  # its thread is held up in a log handler or a receiver
         if error is None:
             return Released(held.lease, started=False, interrupted=True)
-        outcome = fail_attempt(held.lease, error, using=self._config.using, worker_id=self._config.worker_id)
+        outcome = fail_attempt(held.lease, error, using=self.config.using, worker_id=self.config.worker_id)
         if isinstance(outcome, Retry):
             delay = retry_backoff(held.lease.failures) if outcome.delay is None else outcome.delay
             return replace(outcome, delay=max(delay, _SHORTEST_RETRY))
         return outcome
-
-    def _log(self, level: int, event: str, message: str, held: HeldLease) -> None:
-        extra = about(event, held.lease, self._config.worker_id)
-        log_safely(logger, level, message, held.lease.run_id, extra=extra)
 
 
 def _must_stop(held: HeldLease, now: float) -> bool:
@@ -175,7 +157,7 @@ def _timeout_of(held: HeldLease) -> Exception | None:
 
 
 def _interrupt(control: CallControl) -> None:
-    # Listed first: the interrupted task may begin a query at once, to clean up.
+    # List the sessions first: the interrupted task may begin a query at once, to clean up.
     waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
     control.interrupt()
     if waiting:
@@ -183,7 +165,7 @@ def _interrupt(control: CallControl) -> None:
 
 
 def _in_thread(function: Callable[..., None], *arguments: object) -> None:
-    """Call what may wait for the network or for the host's code, without holding up the other limits."""
+    """Call a function that may wait for the network or the project's code, without delaying other tasks."""
     try:
         threading.Thread(target=function, args=arguments, name="tenantfair-stop", daemon=True).start()
     except RuntimeError:  # the system has no thread

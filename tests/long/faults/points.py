@@ -74,7 +74,7 @@ def _in_poison() -> None:
 
 
 def _before_start() -> None:
-    from tenantfair.worker.executor import Executor
+    from tenantfair.worker.services.executor import Executor
 
     _before(Executor, "launch", "before start")
 
@@ -106,16 +106,16 @@ def _after_commit() -> None:
 def _in_release() -> None:
     """Refuse the first thread, as an exhausted system does: the lease is then given back unstarted."""
     from tenantfair import runs
-    from tenantfair.worker.executor import Executor
+    from tenantfair.worker.services.executor import Executor
 
     launch = Executor.launch
     refused: list[object] = []
 
-    def refusing(self: Executor, holding: Any) -> None:
+    def refusing(self: Executor, held: Any, completer: Any) -> None:
         if not refused:
-            refused.append(holding)
+            refused.append(held)
             raise RuntimeError("no thread, by order of the test")
-        launch(self, holding)
+        launch(self, held, completer)
 
     Executor.launch = refusing  # type: ignore[method-assign]
     _before(

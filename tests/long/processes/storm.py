@@ -12,7 +12,6 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Sequence
 from typing import Any
 
 import django
@@ -21,54 +20,40 @@ _LONGEST_SECONDS = 120.0
 
 
 class Crowd:
-    """Dispatchers with one place each; what they are granted, they hold."""
+    """Dispatchers with one thread each; what they are granted, they hold."""
 
     def __init__(self, size: int) -> None:
-        from tenantfair.claim.base import Lease
         from tenantfair.signals import claim_observed
-        from tenantfair.worker.services.dispatcher import Dispatcher
-        from tenantfair.worker.sessions import WorkerConnections
-        from tests.support.worker_parts import NEVER
+        from tests.support.worker_parts import DispatcherRig
 
         self.results: Counter[str] = Counter()
-        self.launched: list[str] = []
         self.polls = [0] * size
         self._changed = threading.Condition()
         claim_observed.connect(self._observe)
-        connections_of = WorkerConnections("default", "crowd")
-        connections_of.probe()
-        self._held: list[list[Lease]] = [[] for _ in range(size)]
-
-        def launch(place: int, leases: Sequence[Lease]) -> int:
-            self._held[place] += leases
-            self.launched += [str(lease.run_id) for lease in leases]
-            return len(leases)
-
-        self.dispatchers = [
-            Dispatcher(
-                connections_of=connections_of,
-                free=lambda place=place: 1 - len(self._held[place]),
-                busy=lambda place=place: bool(self._held[place]),
-                launch=lambda leases, _, place=place: launch(place, leases),
-                prepare=lambda: None,
-                interval=NEVER,
-            )
-            for place in range(size)
-        ]
-        for place, dispatcher in enumerate(self.dispatchers):
-            self._count_polls(place, dispatcher)
+        self._rigs = [DispatcherRig(threads=1, worker_id="crowd") for _ in range(size)]
+        own = self._rigs[0].context.connections
+        own.probe()
+        for rig in self._rigs:
+            rig.context.connections = own
+        self.dispatchers = [rig.dispatcher for rig in self._rigs]
+        for index, dispatcher in enumerate(self.dispatchers):
+            self._count_polls(index, dispatcher)
         self._threads = [threading.Thread(target=one.run, daemon=True) for one in self.dispatchers]
 
-    def _count_polls(self, place: int, dispatcher: Any) -> None:
-        poll = dispatcher._poll_safely
+    @property
+    def launched(self) -> list[str]:
+        return [str(lease.run_id) for rig in self._rigs for lease in rig.launched]
+
+    def _count_polls(self, index: int, dispatcher: Any) -> None:
+        poll = dispatcher._step_safely
 
         def counted() -> None:
             poll()
             with self._changed:
-                self.polls[place] += 1
+                self.polls[index] += 1
                 self._changed.notify_all()
 
-        dispatcher._poll_safely = counted
+        dispatcher._step_safely = counted
 
     def _observe(self, *, result: str, **_: Any) -> None:
         self.results[result] += 1
@@ -81,7 +66,7 @@ class Crowd:
     def wake(self) -> None:
         wanted = [count + 1 for count in self.polls]
         for dispatcher in self.dispatchers:
-            dispatcher.request()
+            dispatcher.wake()
         self._until_polled(wanted)
 
     def stop(self) -> None:

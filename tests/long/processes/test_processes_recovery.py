@@ -93,7 +93,7 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         until(lambda: len(stage.query(own)) == 6, "all six threads have connected")
 
         deaf |= pairs
-        for name in ("listener", "heartbeat", "dispatcher", "timekeeper"):
+        for name in ("listener", "heartbeat", "dispatcher", "maintenance thread"):
             worker.until_said(f"The connection of the {name} has not answered")
         stage.enqueue("quick")
         worker.until_said("The connection of the completer has not answered")

@@ -20,7 +20,9 @@ MUTANTS = (
     Mutant(
         "outage-renews",
         "A lease that expired during an outage is not taken over at its end.",
-        PythonFunction("tenantfair.worker.recovery.recover", "seconds >= lease_seconds / 2", "False"),
+        PythonFunction(
+            "tenantfair.worker.availability.Availability._recover", "seconds >= lease_seconds / 2", "False"
+        ),
         "worker/test_recovery.py::test_after_a_long_outage_only_leases_that_had_expired_before_it_are_taken_over[True]",
     ),
     Mutant(
@@ -105,29 +107,27 @@ MUTANTS = (
         "threads-in-turn",
         "Freed threads go to the database that has waited longest.",
         PythonFunction(
-            "tenantfair.worker.threads.ThreadPool._serve_line", "self._line.popleft()", "self._line.pop()"
+            "tenantfair.worker.pool.ThreadPool._serve_line", "self._line.popleft()", "self._line.pop()"
         ),
         "worker/test_threads.py::test_busy_databases_get_equal_starts_whichever_asks_first[1]",
     ),
     Mutant(
         "threads-lapse",
         "A claim that hangs keeps no thread from other databases.",
-        PythonFunction("tenantfair.worker.threads.ThreadShare.reserve", "pool._drop_lapsed()", "pass"),
+        PythonFunction("tenantfair.worker.pool.ThreadShare.reserve", "pool._drop_lapsed()", "pass"),
         "worker/test_threads.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
     ),
     Mutant(
         "threads-late-grant",
         "A late grant starts no more tasks than there are free threads.",
-        PythonFunction(
-            "tenantfair.worker.threads.ThreadShare.take", "min(count, pool._unreserved())", "count"
-        ),
+        PythonFunction("tenantfair.worker.pool.ThreadShare.take", "min(count, pool._unreserved())", "count"),
         "worker/test_threads.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
     ),
     Mutant(
         "batch-all-databases",
         "A batch looks at every database again after its last task.",
         PythonFunction(
-            "tenantfair.worker.runtimes.Runtimes._stop_if_all_idle", "self.threads.last_start", "-math.inf"
+            "tenantfair.worker.databases.Databases.stop_if_all_idle", "self.pool.last_start", "-math.inf"
         ),
         "worker/test_many_databases.py::test_a_batch_ends_only_when_no_task_has_left_work_on_another_database",
     ),

@@ -10,10 +10,9 @@ once per session, as index lookups only, so a plan made for a small table still 
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 from django.db import Error, OperationalError, connections
@@ -22,18 +21,16 @@ from psycopg import IsolationLevel
 
 from tenantfair import metrics
 from tenantfair.conf import get_settings
-from tenantfair.db import dedicated, prepared, sqlstates
+from tenantfair.db import Database, dedicated, prepared, sqlstates
 from tenantfair.db.deadlines import STALL_SECONDS, Deadline
-from tenantfair.sql import load
-from tenantfair.telemetry.logs import log_safely, naming_database
-
-logger = logging.getLogger("tenantfair.worker")
+from tenantfair.telemetry.logs import naming_database
+from tenantfair.worker.config import worker_log
 
 # An exchange may take one heartbeat, within these bounds.
 _SHORTEST_DEADLINE: Final = 3.0
 _LONGEST_DEADLINE: Final = 60.0
 _CONNECT_SECONDS: Final = 10
-# A dead peer or a lost network is noticed within about a minute. Hosts that set these keep their own.
+# A dead peer or a lost network is noticed within about a minute. A project's own values take precedence.
 _LIVENESS: Final = {
     "keepalives": 1,
     "keepalives_idle": 20,
@@ -45,26 +42,28 @@ _LIVENESS: Final = {
 _SERVER_OPTIONS: Final = (
     r"-c default_transaction_isolation=read\ committed"
     " -c idle_in_transaction_session_timeout=30s"
-    # What is prepared is planned once, whatever the statistics say then.
+    # A prepared statement is planned once, with indexes, whatever the statistics say at that moment.
     " -c plan_cache_mode=force_generic_plan"
     " -c enable_seqscan=off -c enable_bitmapscan=off -c enable_hashjoin=off -c enable_mergejoin=off"
     " -c jit=off"
 )
-# As psycopg has it: for what is not asked to be prepared at its first use.
+# psycopg's default. It applies to statements that do not ask to be prepared at their first use.
 _PREPARE_THRESHOLD: Final = 5
 
 
-def _host_options(alias: str) -> Mapping[str, Any]:
-    """Return the OPTIONS of `alias` from the settings, also where a connection of the worker is installed."""
+def _project_options(alias: str) -> Mapping[str, Any]:
+    """Return the OPTIONS of `alias` from the settings, even if the worker's connection is installed."""
     options: Mapping[str, Any] = connections.settings[alias]["OPTIONS"]
     return options
 
 
 class WorkerConnections:
-    """Opens the worker's connections to `alias` and, for listening, to others."""
+    """Opens the worker's connections to `alias` and, for listening and forwarding, to other aliases."""
 
     def __init__(self, alias: str, worker_id: str, *, is_one_of_several: bool = False) -> None:
         self.alias = alias
+        self.database = Database(alias)
+        self.log = worker_log(worker_id)
         self._is_one_of_several = is_one_of_several
         self._worker_id = worker_id
         self._with_server_options = True
@@ -78,45 +77,39 @@ class WorkerConnections:
         self.session_settings: dict[str, str] = {}
 
     def probe(self) -> None:
-        """Find out whether the server takes our options at the start of a session, as poolers may not.
+        """Find out whether the server accepts our session options, and whether a pooler is in between.
 
-        Also whether it is the server itself that answers. Raises `OperationalError` when there is no
-        connection either way.
+        Raises `OperationalError` if no connection can be made, with or without the options.
         """
-        if self._given_options(_host_options(self.alias)) is None:
+        if self._given_options(_project_options(self.alias)) is None:
             with self.own() as connection, self.deadline("start"):
                 self._service_options = dedicated.open_session(connection).info.options
         try:
-            self._try()
+            self._read_session()
         except OperationalError as error:
             if sqlstates.is_disconnect(error):
                 raise
             self._with_server_options = False
             try:
-                self._try()
+                self._read_session()
             except OperationalError:
                 self._with_server_options = True
                 raise error from None
-            log_safely(
-                logger,
-                logging.INFO,
-                "The server refuses session options at connect; a pooler is in between",
-                extra={"event": "options_refused", "worker_id": self._worker_id},
-            )
+            message = "The server refuses session options at connect; a pooler is in between"
+            self.log.info("options_refused", message)
 
-    def _try(self) -> None:
-        with self.own() as connection, self.deadline("start"), connection.cursor() as cursor:
-            cursor.execute(load("session_facts"))
-            pid, search_path, role = cursor.fetchone()
+    def _read_session(self) -> None:
+        with self.own() as connection, self.deadline("start"):
+            pid, search_path, role = self.database.one("session_facts")
             # A pooler reports a backend pid of its own.
             self._prepares = pid == connection.connection.info.backend_pid
         self.session_settings = {"search_path": search_path} | ({"role": role} if role else {})
 
     @contextmanager
     def own(self, alias: str | None = None, *, server_options: str = "") -> Iterator[BaseDatabaseWrapper]:
-        """Let `connections[alias]` be the worker's own in this thread; closed at the end.
+        """Install a new connection as this thread's `connections[alias]`, and close it after the block.
 
-        `server_options` are asked for besides, where the server takes ours.
+        `server_options` are added to ours, if the server accepts those.
         """
         mine = self._wrapper(alias or self.alias, server_options)
         with dedicated.installed(mine):
@@ -127,27 +120,33 @@ class WorkerConnections:
 
     @contextmanager
     def deadline(
-        self, name: str, *, factor: float = 1.0, connection: BaseDatabaseWrapper | None = None
+        self,
+        name: str,
+        *,
+        factor: float = 1.0,
+        connection: BaseDatabaseWrapper | None = None,
+        affects_health: bool = True,
     ) -> Iterator[None]:
         """Break the connection if the block takes longer than `factor` times `deadline_seconds`.
 
-        The connection is this thread's unless given. `name` says in the log whose it is.
+        The connection is this thread's unless given. `name` is its user, for the log.
         """
-        watched = connection or connections[self.alias]
+        watched = connection or self.database.connection
         seconds = factor * self.deadline_seconds
 
         def on_stall() -> None:
             metrics.increment("tenantfair_worker_events_total", event="stall")
             message = "The database has not answered the %s for %g s"
-            self._warn("database_stalled", message, name, STALL_SECONDS)
+            with self._naming_database():
+                self.log.warning("database_stalled", message, name, STALL_SECONDS)
 
         def on_expiry() -> None:
             message = "The connection of the %s has not answered for %g s; it is replaced"
-            self._warn("connection_deaf", message, name, seconds)
+            with self._naming_database():
+                self.log.warning("connection_deaf", message, name, seconds)
 
         deadline = Deadline(lambda: watched.connection, seconds, on_stall=on_stall, on_expiry=on_expiry)
-        # The worker is complete without its listener.
-        if name != "listener":
+        if affects_health:
             self._deadlines.add(deadline)
         try:
             with deadline:
@@ -164,11 +163,11 @@ class WorkerConnections:
         return any(deadline.stalled for deadline in self._deadlines.copy())
 
     def unprepare(self, error: Error) -> bool:
-        """Return whether `error` shows that sessions do not keep what was prepared; then prepare no more.
+        """Stop preparing if `error` shows that sessions lose prepared statements; return whether it does.
 
-        This thread's connection is closed in that case: what failed can be tried again.
+        This thread's connection is then closed, and the caller can repeat the statement.
         """
-        mine = connections[self.alias]
+        mine = self.database.connection
         options = mine.settings_dict["OPTIONS"]
         if sqlstates.sqlstate(error) not in sqlstates.STATEMENT_LOST:
             return False
@@ -184,17 +183,17 @@ class WorkerConnections:
         return dict(self._wrapper(alias).get_connection_params())
 
     def _wrapper(self, alias: str, server_options: str = "") -> BaseDatabaseWrapper:
-        host = _host_options(alias)
-        wrapper = dedicated.create(alias, self._options(host, server_options, is_own=alias == self.alias))
+        project = _project_options(alias)
+        wrapper = dedicated.create(alias, self._options(project, server_options, is_own=alias == self.alias))
         prepared.read_early(wrapper)
         return wrapper
 
-    def _options(self, host: Mapping[str, Any], server_options: str, *, is_own: bool) -> dict[str, Any]:
+    def _options(self, project: Mapping[str, Any], server_options: str, *, is_own: bool) -> dict[str, Any]:
         connect_timeout = min(_CONNECT_SECONDS, int(self.deadline_seconds))
-        options = {"connect_timeout": connect_timeout, **_LIVENESS, **host}
+        options = {"connect_timeout": connect_timeout, **_LIVENESS, **project}
         options["isolation_level"] = IsolationLevel.READ_COMMITTED
         options["application_name"] = self._worker_id
-        given = self._given_options(host)
+        given = self._given_options(project)
         # Another alias is only listened on, and may have a service of its own.
         if is_own and self._with_server_options and given is not None:
             # The server gives up on a lock before the client does, or abandoned statements would queue up.
@@ -204,15 +203,13 @@ class WorkerConnections:
                 options.setdefault("prepare_threshold", _PREPARE_THRESHOLD)
         return options
 
-    def _given_options(self, host: Mapping[str, Any]) -> str | None:
+    def _given_options(self, project: Mapping[str, Any]) -> str | None:
         """Return the `options` that libpq would use, which ours would replace; None while unknown."""
-        if "options" not in host and ("service" in host or os.environ.get("PGSERVICE")):
+        if "options" not in project and ("service" in project or os.environ.get("PGSERVICE")):
             return self._service_options
-        given: str = host.get("options", os.environ.get("PGOPTIONS", ""))
+        given: str = project.get("options", os.environ.get("PGOPTIONS", ""))
         return given
 
-    def _warn(self, event: str, message: str, *arguments: object) -> None:
-        extra = {"event": event, "worker_id": self._worker_id}
+    def _naming_database(self) -> AbstractContextManager[None]:
         # The thread that watches the deadlines serves all databases.
-        with naming_database(self.alias, in_message=self._is_one_of_several):
-            log_safely(logger, logging.WARNING, message, *arguments, extra=extra)
+        return naming_database(self.alias, in_message=self._is_one_of_several)

@@ -1,8 +1,11 @@
-"""Shares the task threads of one worker among its databases, in turn (decision 0045).
+"""Counts the worker's free task threads, and shares them among its databases in turn (decision 0045).
 
 A dispatcher reserves threads before it claims. One that gets none joins a line, and threads that become free
 are divided among the line from its head. A reservation lapses if its claim takes long, so a database that
 hangs keeps no thread from the others.
+
+Other databases may use a thread as soon as its task has ended. Its own database may claim for it only after
+the outcome was stored or deferred, so a database that cannot store outcomes stops claiming.
 """
 
 from __future__ import annotations
@@ -11,21 +14,23 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
+
+from tenantfair.worker.waiting import Wakeup
 
 # A reservation lasts twice as long as the last claim took, within these bounds.
 _SHORTEST_RESERVATION: Final = 0.25
 _LONGEST_RESERVATION: Final = 2.0
-# How often a dispatcher in the line looks for reservations that have lapsed.
-_LOOK_SECONDS: Final = 0.1
+# How often a dispatcher in the line checks for reservations that have lapsed.
+_RETRY_SECONDS: Final = 0.1
 
 
 class ThreadPool:
-    """Counts `size` threads, and the `limit` of tasks that may start on them; safe to use from any thread."""
+    """Counts `size` threads, and the `limit` of tasks that may start on them. It changes only by shares."""
 
-    def __init__(self, size: int, limit: int | None = None) -> None:
+    def __init__(self, size: int, limit: int | None) -> None:
         self.size = size
         # Threads without a task, reserved or not.
         self.idle = size
@@ -37,20 +42,19 @@ class ThreadPool:
         self._reserved: dict[ThreadShare, int] = {}
         self._line: deque[ThreadShare] = deque()
 
-    def vacate(self) -> None:
-        """Free the thread of a task that has ended."""
-        with self._changing():
-            self.idle += 1
-            self.last_end = time.monotonic()
+    @property
+    def is_busy(self) -> bool:
+        """Whether any thread has a task."""
+        return self.idle < self.size
 
     @contextmanager
     def _changing(self) -> Iterator[None]:
-        """Hold the lock for a change. Afterwards no thread is unreserved while a share is in line."""
+        """Hold the lock for a change, and then give all unreserved threads to the line."""
         with self._lock:
             yield
             served = self._serve_line()
         for share in served:
-            share.wake()
+            share.wakeup.request()
 
     def _unreserved(self) -> int:
         usable = self.idle if self.tasks_left is None else min(self.idle, self.tasks_left - self._starting)
@@ -76,28 +80,61 @@ class ThreadPool:
 
 
 class ThreadShare:
-    """One dispatcher's access to a pool. `wake` is called when threads were reserved for it in the line."""
+    """One database's use of the pool. `wakeup` is its dispatcher's.
 
-    def __init__(self, pool: ThreadPool, wake: Callable[[], None]) -> None:
+    The dispatcher calls `reserve()`, `take()`, `count_starts()` and `release()`. Any thread may call the
+    other methods, which follow a lease from the end of its task until its outcome is stored.
+    """
+
+    def __init__(self, pool: ThreadPool, wakeup: Wakeup) -> None:
         self.pool = pool
-        self.wake = wake
+        self.wakeup = wakeup
+        # How many of this database's tasks have a thread.
+        self.running = 0
         # Whether the last `reserve()` got threads that are not released yet, and whether it joined the line.
         self.is_claiming = self.is_waiting = False
         # The threads that the last `reserve()` left free.
         self.spare = 0
+        # Leases with an outcome to store: those that still count as a thread, and those that do not.
+        self._settling: set[Hashable] = set()
+        self._deferred: set[Hashable] = set()
         self._wanted = 0
         self._reserved_at = 0.0
         self._patience = _SHORTEST_RESERVATION
 
     @property
-    def look_at(self) -> float:
-        """When to call `reserve()` again without being woken."""
-        return time.monotonic() + _LOOK_SECONDS if self.is_waiting else math.inf
+    def free(self) -> int:
+        """How many threads this database could use now if none were reserved."""
+        with self.pool._lock:
+            return min(self._usable(), self.pool.idle)
 
-    def reserve(self, usable: int, most: int) -> int:
-        """Reserve up to `most` of `usable` threads and return how many. If there is none, join the line."""
-        pool, self._wanted = self.pool, min(usable, most)
+    @property
+    def is_settling(self) -> bool:
+        """Whether a thread will become usable as soon as an outcome has been stored."""
+        return bool(self._settling)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a task runs or an outcome has yet to be stored."""
+        with self.pool._lock:
+            return bool(self.running or self._settling or self._deferred)
+
+    @property
+    def retry_at(self) -> float:
+        """When to call `reserve()` again without being woken."""
+        return time.monotonic() + _RETRY_SECONDS if self.is_waiting else math.inf
+
+    def _usable(self) -> int:
+        return self.pool.size - self.running - len(self._settling)
+
+    # Claims
+
+    def reserve(self, most: int) -> int:
+        """Reserve up to `most` threads and return how many. If others have them all, join the line."""
+        pool = self.pool
         with pool._changing():
+            usable = self._usable()
+            self._wanted = min(usable, most)
             mine = pool._reserved.pop(self, 0)
             pool._drop_lapsed()
             # Lapsed threads belong to the line, not to the share that finds them.
@@ -124,6 +161,7 @@ class ThreadShare:
             if mine > taken:
                 pool._reserve(self, mine - taken)
             if taken:
+                self.running += taken
                 pool.idle -= taken
                 pool._starting += taken
                 pool.last_start = now
@@ -137,8 +175,40 @@ class ThreadShare:
                 self.pool.tasks_left -= started
 
     def release(self) -> None:
-        """Give up the threads that the claims have left unused."""
+        """Give up the reserved threads that the claims have left unused."""
         if self.is_claiming:
             with self.pool._changing():
                 self.is_claiming = False
                 self.pool._reserved.pop(self, None)
+
+    # Outcomes
+
+    def end_task(self, lease: Hashable, *, had_thread: bool) -> None:
+        """Return the thread of `lease` to the pool, and count the lease as settling."""
+        pool = self.pool
+        with pool._changing():
+            self._settling.add(lease)
+            if had_thread:
+                self.running -= 1
+                pool.idle += 1
+                pool.last_end = time.monotonic()
+
+    def defer(self, lease: Hashable) -> None:
+        """Allow a claim for the thread of `lease`, whose outcome cannot be stored yet.
+
+        Backpressure: it does nothing once as many outcomes are deferred as the pool has threads.
+        """
+        with self.pool._lock:
+            if lease not in self._settling or len(self._deferred) >= self.pool.size:
+                return
+            self._settling.remove(lease)
+            self._deferred.add(lease)
+        self.wakeup.request()
+
+    def forget(self, leases: Sequence[Hashable]) -> None:
+        """Stop counting leases whose outcomes are stored or dropped."""
+        with self.pool._lock:
+            self._settling.difference_update(leases)
+            self._deferred.difference_update(leases)
+        # Also if no thread has become usable: the tenants of these leases may have free slots now.
+        self.wakeup.request()

@@ -1,0 +1,2 @@
+-- Sends the notification with which a listener tests its connection.
+SELECT pg_notify(%s::text, '')

@@ -1,0 +1,237 @@
+"""The databases of one worker: which of them are ready, and when to stop claiming on all (decision 0045)."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from dataclasses import replace
+from typing import Final
+
+from django.db import Error, InterfaceError, OperationalError
+
+from tenantfair import databases, policy, schema
+from tenantfair.db import Database, sqlstates
+from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
+from tenantfair.worker import preflight
+from tenantfair.worker.config import WorkerConfig, worker_log
+from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.pool import ThreadPool, ThreadShare
+from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.waiting import Wakeup, backoff, is_logged
+
+# A worker that ends by itself waits this long for one of several databases that it cannot use.
+_AWAY_SECONDS: Final = 10.0
+_LONGEST_BACKOFF: Final = 10.0
+# A start that waits for a lock times out, logs that and tries again. The deadline leaves room for the wait.
+_BOOT_OPTIONS: Final = "-c lock_timeout=5s"
+_BOOT_DEADLINE_FACTOR: Final = 4
+
+
+class DatabaseState:
+    """What a worker knows about one database from its start on, before and after the services run."""
+
+    def __init__(self, config: WorkerConfig, pool: ThreadPool) -> None:
+        self.config = config
+        self.connections = WorkerConnections(
+            config.using, config.worker_id, is_one_of_several=config.has_several
+        )
+        self.dispatcher_wakeup = Wakeup()
+        self.maintenance_wakeup = Wakeup()
+        self.threads = ThreadShare(pool, self.dispatcher_wakeup)
+        # Whether the boot has succeeded, and whether the services have been started since.
+        self.is_ready = self.is_served = False
+        # Why the database does not fit the settings or the code. Nothing is claimed while it is set.
+        self.misfit: BaseException | None = None
+        self.healthy_at = time.monotonic()
+        # For `until_idle`: when the last poll that found nothing began, and whether maintenance is under way.
+        self.idle_at = -math.inf
+        self.is_maintaining = config.until_idle
+
+    @property
+    def is_away(self) -> bool:
+        """Whether this is one of several databases, and does not fit or has been unhealthy for a while."""
+        return self.config.has_several and (
+            self.misfit is not None or time.monotonic() - self.healthy_at > _AWAY_SECONDS
+        )
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a worker that ends when idle has to wait for this database."""
+        return self.is_served and (self.is_maintaining or self.threads.has_work) and not self.is_away
+
+    def prepare(self, *, is_start: bool = False) -> None:
+        """Verify the schema and synchronize the policy, on a new connection whose lock waits are bounded."""
+        config = self.config
+        with (
+            self.connections.own(server_options=_BOOT_OPTIONS),
+            self.connections.deadline("schema check", factor=_BOOT_DEADLINE_FACTOR),
+        ):
+            schema.verify(config.using)
+            policy.synchronize(config.using)
+            if is_start:
+                preflight.check_rights(config)
+                check_maintenance_rights(config)
+                preflight.check_server(config)
+
+
+class Databases:
+    """Boots the worker's databases, and decides when it stops claiming. Any thread may call it.
+
+    It wakes the main thread, which waits on `requests`, after each change that the thread has to act on.
+    """
+
+    def __init__(self, config: WorkerConfig, requests: StopRequests) -> None:
+        self.pool = ThreadPool(config.concurrency, config.max_tasks)
+        self.states = {
+            alias: DatabaseState(replace(config, using=alias), self.pool) for alias in config.aliases
+        }
+        self.requests = requests
+        self.log = worker_log(config.worker_id)
+        self.is_stopped = False
+        # Whether a service's thread has died, so that the worker must exit.
+        self.has_failed = False
+        # Set once no database fits the settings or the code.
+        self.fatal: BaseException | None = None
+        # Set when the worker has ended for lack of work, without having served every database.
+        self.incomplete: BaseException | None = None
+        # Since when the process is meant to end, whatever its tasks do.
+        self.retiring_since: float | None = None
+        self._config = config
+        self._boots_abandoned = threading.Event()
+        self._idle_lock = threading.Lock()
+        self._forwarded_at = -math.inf
+
+    # Booting
+
+    def boot(self) -> None:
+        """Prepare each database in a thread, so that neither signals nor other databases wait for it."""
+        for state in self.states.values():
+            state.healthy_at = time.monotonic()
+            threading.Thread(target=self._boot, args=[state], name="tenantfair-boot", daemon=True).start()
+
+    def abandon_boots(self) -> None:
+        """Stop retrying. Nobody waits for the threads, which may be connecting or waiting for a lock."""
+        self._boots_abandoned.set()
+
+    def _boot(self, state: DatabaseState) -> None:
+        """Prepare one database. One of several that does not fit is tried again until it does."""
+        longest_pause = min(self._config.interval, _LONGEST_BACKOFF)
+        with state.config.naming_database():
+            while not (state.is_ready or self._boots_abandoned.is_set()):
+                try:
+                    is_ready = self._prepare_when_reachable(state, longest_pause)
+                except BaseException as error:  # the main thread raises it again
+                    if self._config.has_several and str(error) != str(state.misfit):
+                        self.log.critical("domain_unfit", "Nothing is claimed: %s", error)
+                    state.misfit = error
+                    self.requests.poke()
+                    if not self._config.has_several:
+                        return
+                    self._boots_abandoned.wait(longest_pause)
+                else:
+                    # In this order, or the new dispatcher could see the error of an earlier attempt.
+                    state.misfit = None
+                    state.is_ready = is_ready
+                    self.requests.poke()
+
+    def _prepare_when_reachable(self, state: DatabaseState, longest_pause: float) -> bool:
+        """Retry while the database is unavailable. Return False if the boot is abandoned first."""
+        failures = 0
+        while not self._boots_abandoned.is_set():
+            try:
+                state.connections.probe()
+                state.prepare(is_start=True)
+                return True
+            except Error as error:
+                if not (
+                    isinstance(error, OperationalError | InterfaceError) or sqlstates.is_unavailable(error)
+                ):
+                    raise
+                failures += 1
+                if is_logged(failures):
+                    self._log_boot_failure(error)
+                self._boots_abandoned.wait(backoff(failures, longest=longest_pause))
+        return False
+
+    def _log_boot_failure(self, error: Error) -> None:
+        reason, code = str(error).strip(), sqlstates.sqlstate(error)
+        if code == sqlstates.LOCK_NOT_AVAILABLE:
+            self.log.warning("boot_locked", "The start waits for another session's lock: %s", reason)
+        elif code in (sqlstates.READ_ONLY, sqlstates.DISK_FULL):
+            self.log.error("database_unwritable", "The database cannot take writes: %s", reason)
+        else:
+            self.log.warning("database_away", "The database cannot be reached: %s", reason)
+
+    # Stopping
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a worker that ends when idle has to wait for a task or a database."""
+        return self.pool.is_busy or any(state.is_busy for state in self.states.values())
+
+    @property
+    def tasks_ended_long_ago(self) -> bool:
+        """Whether no task has run for as long as the worker waits for a database that is away."""
+        return not self.pool.is_busy and time.monotonic() - self.pool.last_end > _AWAY_SECONDS
+
+    def stop_claiming(self) -> None:
+        """Claim no more on any database. What a claim in flight is granted is given back."""
+        self.is_stopped = True
+        self.abandon_boots()
+        for state in self.states.values():
+            state.dispatcher_wakeup.stop()
+        self.requests.poke()
+
+    def retire(self) -> None:
+        """Claim no more, because the process has to end."""
+        self.retiring_since = self.retiring_since or time.monotonic()
+        self.stop_claiming()
+
+    def stop_if_all_unfit(self) -> None:
+        """Stop claiming, and set `fatal`, if no database fits."""
+        misfits = [state.misfit for state in self.states.values()]
+        if None not in misfits:
+            self.fatal = misfits[0]
+            self.stop_claiming()
+
+    def stop_if_all_idle(self) -> None:
+        """Stop once each database was found empty since the last task, which may enqueue on any of them."""
+        with self._idle_lock:
+            if self.is_stopped or self.is_busy:
+                return
+            last_start = self.pool.last_start
+            since = max(last_start, self._forwarded_at)
+            served = [state for state in self.states.values() if state.is_served]
+            unchecked = {alias: state for alias, state in self.states.items() if state.idle_at <= since}
+            if awaited := [state for state in unchecked.values() if not state.is_away]:
+                for state in awaited:
+                    state.dispatcher_wakeup.request()
+                return
+            if len(databases.aliases()) > 1 and served and self._forwarded_at <= last_start:
+                # Tasks may have enqueued on a database that their tenant has left, so forward once more.
+                for state in served:
+                    state.is_maintaining = True
+                    state.maintenance_wakeup.request()
+                self._forwarded_at = time.monotonic()
+                return
+            if unchecked:
+                done = [alias for alias in self.states if alias not in unchecked]
+                misfits = (state.misfit for state in unchecked.values() if state.misfit)
+                self.incomplete = next(misfits, DatabasesUnavailable(list(unchecked), done))
+            self.stop_claiming()
+
+
+def missing_grants(database: Database) -> dict[str, str]:
+    """Return the GRANT statements that the role lacks for maintenance, by the feature that needs them."""
+    return dict(database.rows("periodic_rights"))
+
+
+def check_maintenance_rights(config: WorkerConfig) -> None:
+    """Raise `ConfigurationError` with the GRANT statements that PERIODIC and RETENTION need and lack."""
+    missing = missing_grants(Database(config.using))
+    for key, is_used in (("PERIODIC", config.settings.periodic), ("RETENTION", config.settings.retention)):
+        if is_used and key in missing:
+            raise ConfigurationError(
+                f"the database role lacks rights that {key} needs. Run as the tables' owner: {missing[key]}"
+            )

@@ -1,0 +1,215 @@
+"""Runs each lease's task in a thread. It keeps the threads; `ThreadPool` decides how many tasks may start.
+
+Only one waiting thread is woken at a time. It takes a lease, wakes the next thread if more leases wait, and
+runs the task. So no lease waits for a long task, and short tasks run one after the other on few threads.
+
+Python cannot clear what libraries keep in thread-locals. So a thread whose tasks have used any does not run a
+lease of another tenant: it hands the lease, its database sessions and its cache backends to a new thread and
+ends. Each tenantless run counts as a tenant of its own.
+"""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+import time
+from collections import deque
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from tenantfair.core.errors import bounded
+from tenantfair.execution import execute
+from tenantfair.execution.connections import TaskConnections
+from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
+from tenantfair.runs import Outcome, Retry
+from tenantfair.runs.log_facts import about, run_facts
+from tenantfair.telemetry.failures import report_failure
+from tenantfair.worker.config import WorkerConfig, logger, worker_log
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.services.completer import Completer
+
+# The error of an attempt that leaves no outcome at all.
+_LOST: Final = {
+    "exception_class_path": "tenantfair.exceptions.TenantFairError",
+    "traceback": "the attempt ended without an outcome",
+}
+
+
+class _Job(NamedTuple):
+    """A lease to run, and the completer of its database."""
+
+    held: HeldLease
+    completer: Completer
+
+    @property
+    def using(self) -> str:
+        return self.completer.config.using
+
+    def has_tenant_of(self, other: _Job) -> bool:
+        tenant_id = self.held.lease.tenant_id
+        return tenant_id is not None and tenant_id == other.held.lease.tenant_id and self.using == other.using
+
+
+@dataclass(slots=True)
+class _Slot:
+    """What a thread hands to the thread that replaces it."""
+
+    number: int
+    # The executor's generation when these sessions were opened.
+    generation: int = 0
+    connections: TaskConnections = field(default_factory=TaskConnections)
+    caches: SharedCaches = field(default_factory=SharedCaches)
+
+
+class Executor:
+    """Runs the leases of all databases in the order of their launch, and starts threads as needed."""
+
+    def __init__(self, config: WorkerConfig) -> None:
+        self.log = worker_log(config.worker_id)
+        self._config = config
+        self._lock = threading.Lock()
+        self._unstarted: deque[_Job] = deque()
+        # What a waiting thread receives: True to look for a job, False to end.
+        self._calls: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        # Whether a thread has been woken and has not yet looked for a job.
+        self._is_called = False
+        # The current thread of each slot.
+        self._threads: list[threading.Thread] = []
+        # Jobs that wait or run. An abandoned task is still one of them, although the pool has replaced it.
+        self._jobs = 0
+        self._generation = 0
+
+    def launch(self, held: HeldLease, completer: Completer) -> None:
+        """Run `held` in a thread, and give its outcome to `completer`.
+
+        Raises `RuntimeError` if the system has no thread for it; then nothing has begun.
+        """
+        with self._lock:
+            if self._jobs == len(self._threads):
+                self._threads.append(self._start(len(self._threads)))
+            self._jobs += 1
+            self._unstarted.append(_Job(held, completer))
+        self._call()
+
+    def discard_sessions(self) -> None:
+        """Make each thread close its database sessions before its next task: they predate an outage."""
+        with self._lock:
+            self._generation += 1
+
+    def give_back_unstarted(self) -> None:
+        """Give back the leases that no thread has taken yet."""
+        jobs = []
+        with suppress(IndexError):
+            while True:
+                jobs.append(self._unstarted.popleft())
+        for held, completer in jobs:
+            completer.give_back(held)
+
+    def stop(self, seconds: float) -> bool:
+        """End the threads, each after its task; return False if that takes longer than `seconds`."""
+        with self._lock:
+            numbers = range(len(self._threads))
+        for _ in numbers:
+            self._calls.put(False)
+        deadline = time.monotonic() + seconds
+        for number in numbers:
+            # A thread may be replaced while it is waited for.
+            while (thread := self._threads[number]).is_alive() or thread is not self._threads[number]:
+                if (left := deadline - time.monotonic()) <= 0:
+                    return False
+                thread.join(left)
+        return True
+
+    def _start(self, number: int, slot: _Slot | None = None, first: _Job | None = None) -> threading.Thread:
+        thread = threading.Thread(
+            target=self._work, args=[number, slot, first], name=f"tenantfair-task-{number + 1}", daemon=True
+        )
+        thread.start()
+        return thread
+
+    def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
+        watch = ThreadLocalWatch()
+        slot = slot or _Slot(number)
+        job = first or self._next()
+        while job is not None:
+            with self._config.naming_database(job.using):
+                self._run(job, slot)
+            previous, job = job, self._next()
+            if job is not None and not job.has_tenant_of(previous) and not watch.is_clean():
+                if self._hand_over(slot, job):
+                    return
+                break
+        slot.connections.close()
+
+    def _hand_over(self, slot: _Slot, job: _Job) -> bool:
+        """Start a new thread for `slot` and `job`. If the system has none, give the lease back."""
+        try:
+            # Under the lock, or the new thread could be replaced in turn before it is listed.
+            with self._lock:
+                self._threads[slot.number] = self._start(slot.number, slot, job)
+        except RuntimeError:
+            # The job stays counted, because its slot has no thread from now on.
+            lease = job.held.lease
+            message = "Run %s could not be started: the system has no thread for it"
+            self.log.error("launch_failed", message, lease.run_id, **run_facts(lease))
+            job.completer.give_back(job.held)
+            return False
+        return True
+
+    def _call(self) -> None:
+        """Wake a waiting thread, unless one has been woken already. Call it after adding a job."""
+        if not self._is_called:
+            self._is_called = True
+            self._calls.put(True)
+
+    def _next(self) -> _Job | None:
+        """Wait for a job and take it; return None once the executor stops."""
+        while True:
+            try:
+                job = self._unstarted.popleft()
+            except IndexError:
+                if not self._calls.get():
+                    return None
+                self._is_called = False
+            else:
+                if self._unstarted:
+                    self._call()
+                return job
+
+    def _run(self, job: _Job, slot: _Slot) -> None:
+        held, started = job.held, time.monotonic()
+        outcome: Outcome = Retry(held.lease, _LOST)
+        try:
+            try:
+                if slot.generation != (generation := self._generation):
+                    slot.generation = generation
+                    slot.connections.close()
+                slot.connections.before_task()
+                outcome = execute(
+                    held.lease,
+                    using=job.using,
+                    worker_id=self._config.worker_id,
+                    monitor=held.monitor,
+                    caches=slot.caches,
+                )
+            finally:
+                slot.connections.after_task()
+                if held.monitor.control.is_asked:
+                    # The cancellation of a query may still be on its way to one of these sessions.
+                    slot.connections.close()
+        except BaseException as error:  # the last resort: the lease must get an outcome
+            report_failure(
+                logger,
+                "Run %s: the worker failed around the task",
+                held.lease.run_id,
+                error=bounded(error),
+                extra=about("executor_failed", held.lease, self._config.worker_id),
+                tenant_id=held.lease.tenant_id,
+                level=logging.CRITICAL,
+            )
+        finally:
+            with self._lock:
+                self._jobs -= 1
+            job.completer.conclude(held, outcome, time.monotonic() - started)

@@ -1,0 +1,384 @@
+"""The worker's main thread: starts a runtime for each database, supervises them, and drains."""
+
+from __future__ import annotations
+
+import math
+import os
+import secrets
+import socket
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+from django.db import connections
+
+from tenantfair import databases, metrics
+from tenantfair.claim.claiming import validate_queues, validate_reserve
+from tenantfair.conf import get_settings
+from tenantfair.db import Database
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution import pools
+from tenantfair.metrics.exposition import LocalCollector
+from tenantfair.worker import preflight
+from tenantfair.worker.config import WorkerConfig, worker_log
+from tenantfair.worker.databases import Databases
+from tenantfair.worker.process.memory import resident_bytes
+from tenantfair.worker.process.metrics_server import MetricsServer, open_server
+from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.runtime import Runtime
+from tenantfair.worker.services.executor import Executor
+
+EXIT_DRAINED: Final = 0
+EXIT_FORCED: Final = 1
+EXIT_UNDRAINED: Final = 75
+EXIT_UNFIT: Final = 78
+
+_SUPERVISE_SECONDS: Final = 1.0
+_DRAIN_STEP_SECONDS: Final = 0.05
+# How long the threads of a drained worker get to end: the rest of the drain timeout, within these bounds.
+_SHORTEST_CLOSING: Final = 1.0
+_LONGEST_CLOSING: Final = 5.0
+# How long a retiring worker waits for the outcomes of the tasks that it cuts off to be stored.
+_CUT_OFF_SECONDS: Final = 4.0
+
+
+def default_worker_id() -> str:
+    """Return `host:pid:random`, at most the 63 bytes that PostgreSQL keeps of an application's name."""
+    host = socket.gethostname().encode("ascii", "replace").decode()
+    tail = f":{os.getpid()}:{secrets.token_hex(2)}"
+    return host[: 63 - len(tail)] + tail
+
+
+class Worker:
+    """One worker process's work, from start to drained.
+
+    It serves the database `using`, or several, or by default all of tenantfair's, with `concurrency` threads
+    in all. Raises `UnknownDatabase` for an alias outside `TENANTFAIR["DATABASES"]`.
+
+    `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
+    `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
+    above its share. Raises `ValueError` for bad `queues` or `reserve`.
+
+    It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
+    left to its thread, unless the worker `owns_process`: then `run()` returns, and the caller must end the
+    process. `owns_process` and `supervisor_pid` are for the command.
+
+    `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. Times are seconds; None means what
+    the settings say.
+    """
+
+    def __init__(
+        self,
+        *,
+        using: str | Iterable[str] | None = None,
+        concurrency: int | None = None,
+        interval: float | None = None,
+        drain_timeout: float | None = None,
+        worker_id: str | None = None,
+        until_idle: bool = False,
+        max_tasks: int | None = None,
+        listen: bool | None = None,
+        health_file: Path | None = None,
+        metrics_address: tuple[str, int] | None = None,
+        on_event: Callable[..., None] | None = None,
+        queues: Iterable[str] | None = None,
+        reserve: int = 0,
+        max_rss: int | None = None,
+        owns_process: bool = False,
+        supervisor_pid: int | None = None,
+    ) -> None:
+        settings = get_settings()
+        names = validate_queues(queues)
+        given = [using] if isinstance(using, str) else list(using or ())
+        aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
+        config = WorkerConfig(
+            settings=settings,
+            using=aliases[0],
+            aliases=aliases,
+            concurrency=concurrency or settings.concurrency,
+            interval=settings.poll_interval if interval is None else interval,
+            drain_timeout=settings.drain_timeout if drain_timeout is None else drain_timeout,
+            worker_id=worker_id or default_worker_id(),
+            until_idle=until_idle,
+            max_tasks=max_tasks,
+            listen=settings.listen if listen is None else listen,
+            health_file=health_file,
+            metrics_address=metrics_address,
+            on_event=on_event,
+            queues=None if names is None else tuple(sorted(set(names))),
+            reserve=validate_reserve(reserve),
+            max_rss=max_rss,
+            owns_process=owns_process,
+            supervisor_pid=supervisor_pid,
+        )
+        self.config = preflight.limit_to_pools(config)
+        # Set once `run()` has ended.
+        self.finished = threading.Event()
+        # For the command: when a drain has to end by `time.monotonic()`, and what to call as it begins.
+        self.drain_deadline: float | None = None
+        self.on_drain: Callable[[], None] = lambda: None
+        # Whether tasks were cut off: their outcomes are stored, but they run until the process ends.
+        self.has_cut_off = False
+        self._log = worker_log(self.config.worker_id)
+        self._is_too_large = False
+        self._is_draining = False
+        self._requests = StopRequests()
+        self._databases = Databases(self.config, self._requests)
+        self._executor = Executor(self.config)
+        # One for each database that is served. The list is replaced whole, because other threads read it.
+        self._runtimes: list[Runtime] = []
+        self._metrics_server: MetricsServer | None = None
+        has_watchdogs = self.config.has_several and owns_process
+        self._ending_file = tempfile.TemporaryFile() if has_watchdogs else None  # noqa: SIM115 - see _finish()
+
+    @property
+    def plan(self) -> WorkerConfig:
+        """The earlier name of `config`."""
+        return self.config
+
+    def run(self) -> int:
+        """Work until stopped, and return the exit code.
+
+        0 drained, 1 forced or one of the worker's own threads has died, 75 not drained in time, 78 the same
+        after settings or schema have ceased to fit. Raises `ConfigurationError`, `SchemaMismatch` or
+        `InactiveEngine`, at the start or once all running tasks have ended, if no database fits. With
+        `until_idle` it raises them, or `DatabasesUnavailable`, for any database that it could not serve.
+        After a code other than 0 there are threads that still run: leave the process by `os._exit`.
+        """
+        try:
+            for alias in self.config.aliases:
+                _refuse_open_transaction(alias)
+                # Before anything is connected: another driver would reject our connection options.
+                Database(alias).require_postgresql()
+            preflight.check_pools(self.config)
+            preflight.check_queues(self.config)
+            preflight.check_reserve(self.config)
+            with self._requests, pools.fitted_to(self.config.concurrency):
+                return self._work()
+        finally:
+            self._requests.close()
+            self.finished.set()
+
+    def stop(self) -> None:
+        """Drain and end, as after a first signal; a second call ends at once."""
+        self._requests.add()
+
+    def pass_on_signals(self, count: int) -> None:
+        """Act as after `count` signals, which a supervisor has received."""
+        self._requests.pass_on(count)
+
+    def retire(self) -> None:
+        """End soon: running tasks get `STOP_GRACE`, and then their runs are given back."""
+        if self._runtimes:
+            self._databases.retire()
+        else:
+            self._requests.pass_on(1)
+
+    @property
+    def is_asked_to_stop(self) -> bool:
+        """Whether a signal or `stop()` has asked the worker to end."""
+        return self._requests.count > 0
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether the worker has started, and at least one database answers it and takes writes."""
+        # One is enough, because a restart would not bring the others back.
+        return not self._databases.has_failed and any(runtime.is_healthy for runtime in self._runtimes)
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether `until_idle` has ended the worker although it could not serve one of its databases."""
+        return self._databases.incomplete is not None
+
+    @property
+    def tasks_left(self) -> int | None:
+        """How many more tasks `max_tasks` allows."""
+        return self._databases.pool.tasks_left
+
+    @property
+    def wants_successor(self) -> bool:
+        """Whether the worker claims no more because of a stuck task, its memory or `max_tasks`."""
+        if not self._runtimes or self.is_asked_to_stop:
+            return False
+        return self._databases.retiring_since is not None or self._is_too_large or self.tasks_left == 0
+
+    def _work(self) -> int:
+        code = EXIT_FORCED
+        try:
+            self._databases.boot()
+            self._serve()
+            code = self._drain() if self._runtimes else EXIT_DRAINED
+        finally:
+            self._finish(is_clean=code == EXIT_DRAINED or self.has_cut_off)
+        fatal = self._databases.fatal
+        if code == EXIT_DRAINED and (error := fatal or self._databases.incomplete) is not None:
+            raise error
+        if not self._runtimes:
+            self._log.info("worker_stopped", "Worker %s stopped before it had started", self.config.worker_id)
+        return EXIT_UNFIT if code == EXIT_UNDRAINED and fatal is not None else code
+
+    # Serving
+
+    def _serve(self) -> None:
+        """Return when the worker is asked to stop, it claims no more or a thread has died."""
+        while not (
+            self.is_asked_to_stop
+            or self._databases.is_stopped
+            or self._databases.has_failed
+            or (self._runtimes and self.tasks_left == 0)
+        ):
+            self._databases.stop_if_all_unfit()
+            self._start_ready()
+            self._supervise()
+            self._requests.wait(_SUPERVISE_SECONDS)
+            self._check_memory()
+
+    def _start_ready(self) -> None:
+        """Start to serve the databases that have become ready."""
+        config = self.config
+        ready = [state for state in self._databases.states.values() if state.is_ready and not state.is_served]
+        if ready and not self._runtimes:
+            self._metrics_server = open_server(config.metrics_address, LocalCollector(), config.aliases)
+            metrics.connect()
+            metrics.increment("tenantfair_worker_events_total", event="started")
+        for state in ready:
+            runtime = Runtime(self._databases, state, self._executor, self._ending_file)
+            self._runtimes = [*self._runtimes, runtime]
+            runtime.start()
+            queues = f" for the queues {', '.join(config.queues)}" if config.queues else ""
+            message, alias = "Worker %s started on %r with %d threads%s", state.config.using
+            with config.naming_database(alias):
+                self._log.info("worker_started", message, config.worker_id, alias, config.concurrency, queues)
+
+    def _supervise(self) -> None:
+        config = self.config
+        for runtime in self._runtimes:
+            runtime.supervise()
+        if config.until_idle and config.has_several:
+            # No dispatcher notices when the last database to wait for begins to count as away.
+            self._databases.stop_if_all_idle()
+        if config.health_file is not None and self.is_healthy:
+            try:
+                config.health_file.touch()
+            except OSError as error:
+                self._log.error("health_file_failed", "The health file cannot be touched: %s", error)
+
+    def _check_memory(self) -> None:
+        # Not before the first task: a limit below the size of a new process would restart it for ever.
+        has_started_tasks = any(runtime.dispatcher.has_started_tasks for runtime in self._runtimes)
+        if self.config.max_rss is None or not has_started_tasks:
+            return
+        if (size := resident_bytes()) > self.config.max_rss:
+            self._is_too_large = True
+            self._databases.stop_claiming()
+            message = "Worker %s uses %d MiB, more than its limit, and claims no more"
+            self._log.info("worker_too_large", message, self.config.worker_id, size >> 20)
+
+    # Draining
+
+    def _drain(self) -> int:
+        """Stop claiming and wait for the running tasks: after a request to stop, for the drain timeout."""
+        self._databases.stop_claiming()
+        deadline: float | None = None
+        while True:
+            if deadline is None and (self.is_asked_to_stop or self._databases.fatal is not None):
+                deadline = self.drain_deadline = time.monotonic() + self.config.drain_timeout
+                self.on_drain()
+                self._ask_tasks_to_yield()
+                self._log.info("worker_draining", "Worker %s drains", self.config.worker_id)
+            if self._wait_until_drained(_DRAIN_STEP_SECONDS) and not self._databases.has_failed:
+                break
+            self._supervise()
+            if self._requests.count > 1 or self._databases.has_failed:
+                return self._abandon(EXIT_FORCED)
+            if (retiring_since := self._databases.retiring_since) is not None:
+                self._ask_tasks_to_yield()
+                end = deadline or retiring_since + self.config.settings.stop_grace
+                are_all_stuck = all(runtime.timeouts.are_all_stuck for runtime in self._runtimes)
+                if time.monotonic() > end or are_all_stuck:
+                    return self._cut_off()
+            if self._is_held_up() if deadline is None else time.monotonic() > deadline:
+                return self._abandon(EXIT_UNDRAINED)
+        left = math.inf if deadline is None else deadline - time.monotonic()
+        has_ended = self._close(min(max(left, _SHORTEST_CLOSING), _LONGEST_CLOSING))
+        self._log.info("worker_stopped", "Worker %s stopped", self.config.worker_id)
+        return EXIT_DRAINED if has_ended else EXIT_UNDRAINED
+
+    def _ask_tasks_to_yield(self) -> None:
+        """Tell the running tasks that the worker drains, and give back those that have not begun."""
+        if self._is_draining:
+            return
+        self._is_draining = True
+        metrics.increment("tenantfair_worker_events_total", event="draining")
+        for runtime in self._runtimes:
+            runtime.drain()
+        self._executor.give_back_unstarted()
+
+    def _wait_until_drained(self, seconds: float) -> bool:
+        """Wait for the claims in flight and the last lease; return False if that takes over `seconds`."""
+        deadline = time.monotonic() + seconds
+        return all(runtime.wait_until_drained(_until(deadline)) for runtime in self._runtimes)
+
+    def _is_held_up(self) -> bool:
+        """Return whether all tasks ended long ago, and the drain waits only for databases that are away."""
+        return (
+            self._databases.tasks_ended_long_ago
+            and all(
+                runtime.context.state.is_away or runtime.wait_until_drained(0) for runtime in self._runtimes
+            )
+            and not self._wait_until_drained(0)
+        )
+
+    def _cut_off(self) -> int:
+        """Store outcomes for the tasks that still run, so that their runs lose nothing with the process."""
+        for runtime in self._runtimes:
+            runtime.timeouts.cut_off()
+        if not self._wait_until_drained(_CUT_OFF_SECONDS):
+            return self._abandon(EXIT_UNDRAINED)
+        self.has_cut_off = True
+        message = "Worker %s ends its process to stop the tasks that still run"
+        self._log.warning("worker_retired", message, self.config.worker_id)
+        return EXIT_UNDRAINED
+
+    def _abandon(self, code: int) -> int:
+        left = sum(len(runtime.context.leases) for runtime in self._runtimes)
+        message = "Worker %s leaves %d runs to the end of their leases"
+        self._log.warning("worker_abandoned", message, self.config.worker_id, left)
+        return code
+
+    def _close(self, seconds: float) -> bool:
+        """End the threads of a drained worker; return False if one that matters takes over `seconds`."""
+        for runtime in self._runtimes:
+            runtime.stop()
+        if self._metrics_server:
+            self._metrics_server.stop()
+        deadline = time.monotonic() + seconds
+        have_ended = [self._executor.stop(_until(deadline))]
+        have_ended += [runtime.join(_until(deadline)) for runtime in self._runtimes]
+        metrics.increment("tenantfair_worker_events_total", event="stopped")
+        return all(have_ended)
+
+    def _finish(self, *, is_clean: bool) -> None:
+        """End the watchdogs and write the last reports, however the worker has ended."""
+        self._databases.abandon_boots()
+        for runtime in self._runtimes:
+            runtime.finish(is_clean=is_clean)
+        for runtime in self._runtimes:
+            runtime.reporter.wait_until_finished()
+        if self._ending_file:
+            self._ending_file.close()
+
+
+def _until(deadline: float) -> float:
+    return max(0.0, deadline - time.monotonic())
+
+
+def _refuse_open_transaction(alias: str) -> None:
+    if connections[alias].in_atomic_block:
+        raise ConfigurationError(
+            "a worker cannot run inside a transaction, as in a TestCase: its own connections would not"
+            " see what that has enqueued. Use tenantfair.testing.drain() there"
+        )

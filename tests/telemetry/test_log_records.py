@@ -20,8 +20,10 @@ from tenantfair.core.task_options import TaskOptions
 from tenantfair.execution import execute
 from tenantfair.models import Run
 from tenantfair.worker.services import executor
+from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
+from tenantfair.worker.services.timeouts import Timeouts
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import hold, run_until_idle, store, worker_context
 
@@ -122,6 +124,16 @@ def fence_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     Heartbeat(context).renew()
 
 
+def run_timed_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = worker_context(worker_id=WORKER)
+    Timeouts(context, Completer(context))._ask(hold(context, claimed_lease(tenant_id=TENANT)), 0.0)
+
+
+def task_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = worker_context(worker_id=WORKER, owns_process=True)
+    Timeouts(context, Completer(context))._on_stuck(hold(context, claimed_lease(tenant_id=TENANT)))
+
+
 OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     occasion.__name__: occasion
     for occasion in (
@@ -139,6 +151,8 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         executor_failed,
         run_settled,
         fence_lost,
+        run_timed_out,
+        task_stuck,
     )
 }
 

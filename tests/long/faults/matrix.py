@@ -61,7 +61,7 @@ FAULTS: dict[str, Fault] = {
     "terminated_session": Fault(
         "sessions terminated in claim, heartbeat, finish, on the listener",
         (
-            "tests/worker/test_listener.py::test_a_lost_listener_comes_back_and_wakes_for_what_it_may_have_missed",
+            "tests/worker/services/test_listener.py::test_a_lost_listener_comes_back_and_wakes_for_what_it_may_have_missed",
         ),
     ),
     "cancelled_statement": Fault("statements cancelled"),

@@ -11,7 +11,7 @@ from tenantfair.worker.process.watchdog import Watchdog
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force
 from tests.support.worker_parts import until
-from tests.worker.test_listener import listening
+from tests.worker.services.test_listener import listening
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -7,7 +7,7 @@ MUTANTS = (
         "heartbeat-renews",
         "A heartbeat extends the lease.",
         SqlStatement("heartbeat_leases", "greatest(run.claimed_at, clock_timestamp())", "run.claimed_at"),
-        "worker/test_heartbeat.py::test_every_lease_held_is_renewed_and_no_other",
+        "worker/services/test_heartbeat.py::test_every_lease_held_is_renewed_and_no_other",
     ),
     Mutant(
         "heartbeat-loss",
@@ -15,7 +15,7 @@ MUTANTS = (
         PythonFunction(
             "tenantfair.worker.services.heartbeat.Heartbeat._extend", "self._leases.lose(held)", "False"
         ),
-        "worker/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
+        "worker/services/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
     ),
     Mutant(
         "outage-renews",
@@ -109,19 +109,19 @@ MUTANTS = (
         PythonFunction(
             "tenantfair.worker.pool.ThreadPool._serve_line", "self._line.popleft()", "self._line.pop()"
         ),
-        "worker/test_threads.py::test_busy_databases_get_equal_starts_whichever_asks_first[1]",
+        "worker/test_pool.py::test_busy_databases_get_equal_starts_whichever_asks_first[1]",
     ),
     Mutant(
         "threads-lapse",
         "A claim that hangs keeps no thread from other databases.",
         PythonFunction("tenantfair.worker.pool.ThreadShare.reserve", "pool._drop_lapsed()", "pass"),
-        "worker/test_threads.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
+        "worker/test_pool.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
     ),
     Mutant(
         "threads-late-grant",
         "A late grant starts no more tasks than there are free threads.",
         PythonFunction("tenantfair.worker.pool.ThreadShare.take", "min(count, pool._unreserved())", "count"),
-        "worker/test_threads.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
+        "worker/test_pool.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
     ),
     Mutant(
         "batch-all-databases",

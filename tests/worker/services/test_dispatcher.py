@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -16,10 +17,16 @@ from tenantfair.claim.base import Answer, ClaimBatch
 from tenantfair.claim.engines import TenantFair
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
+from tenantfair.worker.services.dispatcher import _turns
 from tests.support.db.rows import Session, sessions
 from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force, run_in
-from tests.support.worker_parts import NEVER, DispatcherRig, logging_that_raises, until
+from tests.support.worker_parts import (
+    NEVER,
+    DispatcherRig,
+    logging_that_raises,
+    until,
+)
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -488,3 +495,114 @@ def test_a_refusal_is_an_answer() -> None:
     dispatcher._on_refusal(ClaimUnavailable("lock_contention", "policy_cursor"))
 
     assert dispatcher.answered_at > 0.0
+
+
+class Asking:
+    """Counts the questions whether anything is due."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.times = 0
+        ask = claim.next_claim_in
+
+        def counted(**options: Any) -> float | None:
+            self.times += 1
+            return ask(**options)
+
+        monkeypatch.setattr(claim, "next_claim_in", counted)
+
+
+def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    asking = Asking(monkeypatch)
+    for _ in range(4):
+        run_in("queued")
+
+    with DispatcherRig(threads=2) as rig:
+        rig.until_launched(2)
+        rig.exit_one()
+        rig.until_launched(3)
+        rig.exit_one()
+        rig.until_launched(4)
+
+    assert rig.demands == [2, 1, 1]
+    assert asking.times == 1
+
+
+def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    asking = Asking(monkeypatch)
+    run_in("queued")
+
+    with DispatcherRig(threads=2) as rig:
+        rig.until_launched(1)
+        rig.until_polled()
+        called = len(rig.demands)
+        rig.dispatcher.wake()
+        until(lambda: asking.times == 2, "a further poll asks")
+
+    assert len(rig.demands) == called
+
+
+def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", 0.0)
+    asking = Asking(monkeypatch)
+    for _ in range(2):
+        run_in("queued")
+
+    with DispatcherRig(threads=1) as rig:
+        rig.until_polled()
+        rig.exit_one()
+        rig.until_launched(2)
+
+    assert asking.times == 2
+
+
+def test_threads_whose_outcome_is_being_stored_are_claimed_for_together(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._GATHER_SECONDS", NEVER)
+    for _ in range(4):
+        run_in("queued")
+
+    with DispatcherRig(threads=2) as rig:
+        rig.until_polled()
+        first, second = rig.end_tasks(2)
+        rig.context.leases.drop(first)
+        until(lambda: not rig.context.threads.wakeup.is_requested, "the next poll has begun")
+        rig.context.leases.drop(second)
+        rig.until_launched(4)
+
+    assert rig.demands == [2, 2]
+
+
+def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    monkeypatch.setattr("tenantfair.worker.services.dispatcher._GATHER_SECONDS", NEVER)
+    for _ in range(3):
+        run_in("queued")
+
+    with DispatcherRig(threads=2) as rig:
+        rig.until_polled()
+        rig.end_tasks(1)
+        rig.exit_one()
+
+    assert rig.demands == [2]
+
+
+def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    asking = Asking(monkeypatch)
+    run_in("queued")
+    metrics.reset()
+
+    with ExitStack() as somebody_elses_turn:
+        somebody_elses_turn.enter_context(_turns["default"])
+        with DispatcherRig(threads=1) as rig:
+            until(metrics.snapshot, "a poll begins")
+            assert (asking.times, rig.demands) == (0, [])
+            somebody_elses_turn.close()
+            rig.until_launched(1)
+
+    assert (asking.times, rig.demands) == (1, [1])

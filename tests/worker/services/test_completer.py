@@ -1,9 +1,10 @@
-"""Storing outcomes beside what goes wrong: held counts, refusals, sessions and backends that fail."""
+"""Storing outcomes: in batches, and beside held counts, refusals, and sessions and backends that fail."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 from uuid import uuid4
 
@@ -12,13 +13,24 @@ from django.db import OperationalError, connection
 
 from tenantfair import runs
 from tenantfair.models import Run
-from tenantfair.runs import Completed, Settlement
+from tenantfair.runs import Completed, Outcome, Settlement
 from tenantfair.worker import EXIT_DRAINED, Worker
+from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services import completer
+from tenantfair.worker.services.completer import Completer
 from tests.support.db.rows import sessions
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import GATES, NEVER, hold, logging_that_raises, running, store, until
-from tests.worker.test_batches import Storing
+from tests.support.worker_parts import (
+    GATES,
+    NEVER,
+    hold,
+    logging_that_raises,
+    running,
+    store,
+    until,
+    worker_context,
+)
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -26,6 +38,39 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture(autouse=True)
 def default_policy() -> None:
     policy_in_force()
+
+
+class Storing:
+    """A completer in a thread of its own, and the sizes of the batches that it stores."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, threads: int) -> None:
+        self.sizes: list[int] = []
+        self.context = worker_context(threads=threads, worker_id="stores")
+        self.context.connections.probe()
+        self.leases, self.threads = self.context.leases, self.context.threads
+        self.completer = Completer(self.context)
+        settle = runs.settle
+
+        def counted(outcomes: Any, **options: Any) -> Settlement:
+            self.sizes.append(len(outcomes))
+            return settle(outcomes, **options)
+
+        monkeypatch.setattr(runs, "settle", counted)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        ended = in_django_thread(self.completer.run)
+        try:
+            yield
+        finally:
+            self.completer.stop()
+            ended.result(timeout=LONGEST_WAIT_SECONDS)
+
+    def take(self, number: int) -> list[HeldLease]:
+        return [hold(self.context, claimed_lease()) for _ in range(number)]
+
+    def end(self, holding: HeldLease) -> None:
+        self.completer.put(holding, Completed(holding.lease, None), 0.0)
 
 
 @pytest.fixture
@@ -306,3 +351,109 @@ def test_nothing_that_logging_raises_ends_the_completer_or_keeps_a_lease(
         monkeypatch.setattr(runs, "settle", fail_once)
     with logging_that_raises("tenantfair.worker"):
         store(Completed(lease, 1))
+
+
+def test_the_outcome_of_the_only_task_is_stored_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
+    monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
+    storing = Storing(monkeypatch, threads=1)
+    (only,) = storing.take(1)
+
+    with storing.running():
+        storing.end(only)
+        until(lambda: len(storing.leases) == 0, "the outcome is stored")
+
+    assert Run.objects.get().status == "completed"
+
+
+def test_outcomes_that_come_together_share_a_statement(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With as much patience as can be: what ends the wait is the end of the last running task."""
+    monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
+    monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
+    storing = Storing(monkeypatch, threads=8)
+    held = storing.take(8)
+
+    with storing.running():
+        for holding in held:
+            storing.end(holding)
+        until(lambda: len(storing.leases) == 0, "all outcomes are stored")
+
+    assert storing.sizes == [8]
+
+
+def test_no_outcome_waits_for_a_task_that_runs_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    storing = Storing(monkeypatch, threads=2)
+    ended, runs_on = storing.take(2)
+
+    with storing.running():
+        storing.end(ended)
+        until(lambda: storing.threads.free == 1, "the first outcome is stored")
+        assert not runs_on.ended
+
+        storing.end(runs_on)
+        until(lambda: len(storing.leases) == 0, "the second one too")
+
+
+def test_a_lost_run_does_not_keep_the_outcomes_of_others_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its end is an end like any other for those that wait for the last running task."""
+    monkeypatch.setattr(completer, "_GATHER_SECONDS", NEVER)
+    monkeypatch.setattr(completer, "_SUCCESSION_SECONDS", NEVER)
+    storing = Storing(monkeypatch, threads=2)
+    kept, lost = storing.take(2)
+    lost.monitor.lost.set()
+
+    with storing.running():
+        storing.end(kept)
+        storing.end(lost)
+        until(lambda: len(storing.leases) == 0, "both are gone")
+
+    assert storing.sizes == [1]
+
+
+def test_a_session_that_loses_its_statements_is_replaced_and_prepares_no_more(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """As when a pooler comes in between after the worker's start."""
+    storing = Storing(monkeypatch, threads=2)
+    first, second = storing.take(2)
+    settle = runs.settle
+    thresholds: list[int | None] = []
+
+    def forget(outcomes: Any, **options: Any) -> Settlement:
+        connection.ensure_connection()
+        # Behind the driver's back, which would take notice of it.
+        connection.connection.pgconn.exec_(b"DEALLOCATE ALL")
+        thresholds.append(connection.connection.prepare_threshold)
+        return settle(outcomes, **options)
+
+    monkeypatch.setattr(runs, "settle", forget)
+    with storing.running():
+        storing.end(first)
+        until(lambda: storing.threads.free == 1, "the first outcome is stored")
+        storing.end(second)
+        until(lambda: len(storing.leases) == 0, "the second one too")
+
+    assert set(Run.objects.values_list("status", flat=True)) == {"completed"}
+    assert thresholds == [5, 5, None]
+
+
+def test_mixed_batches_and_batches_of_completed_runs_are_stored_alike() -> None:
+    """The statement for completed runs writes what the one for all outcomes writes."""
+    leases = [claimed_lease(args=[number]) for number in range(4)]
+    kinds: list[Outcome] = [Completed(lease, {"n": number}) for number, lease in enumerate(leases)]
+
+    assert runs.finish(kinds[:2]) == {lease.run_id for lease in leases[:2]}
+    mixed = [kinds[2], kinds[3], runs.Failed(claimed_lease(), {"exception_class_path": "x", "traceback": ""})]
+    assert len(runs.finish(mixed)) == 3
+
+    columns = [field.name for field in Run._meta.fields if field.name not in {"id", "run_id", "args"}]
+    times = {"enqueued_at", "started_at", "last_attempted_at", "finished_at", "updated_at", "result"}
+    rows = [
+        {name: getattr(row, name) for name in columns if name not in times}
+        for row in Run.objects.filter(status="completed").order_by("id")
+    ]
+    assert len(rows) == 4
+    assert all(row == rows[0] for row in rows)
+    assert [row.result for row in Run.objects.filter(status="completed").order_by("id")] == [
+        {"n": number} for number in range(4)
+    ]

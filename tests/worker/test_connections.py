@@ -6,7 +6,8 @@ from typing import Any
 
 import psycopg
 import pytest
-from django.db import connections
+from django.db import connection, connections, transaction
+from psycopg import IsolationLevel
 
 from tenantfair import runs
 from tenantfair.claim import claim_due, due_work_exists
@@ -114,3 +115,56 @@ def test_the_options_of_a_service_file_are_kept_beside_ours(named_by, monkeypatc
     with connections_of.own() as own, own.cursor() as cursor:
         cursor.execute("SELECT current_setting('search_path'), current_setting('enable_seqscan')")
         assert cursor.fetchone() == ("queue", "off")
+
+
+def test_the_workers_own_session_is_named_direct_and_read_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+    options = connections.settings["default"]["OPTIONS"]
+    monkeypatch.setitem(options, "application_name", "the host")
+    monkeypatch.setitem(options, "pool", {"min_size": 1})
+    given = f"{options.get('options', '')} -c default_transaction_isolation=serializable".strip()
+    monkeypatch.setitem(options, "options", given)
+    with WorkerConnections("default", "worker nine").own() as own, own.cursor() as cursor:
+        assert connections["default"] is own
+        assert own.pool is None
+        cursor.execute(
+            "SELECT current_setting('application_name'), current_setting('transaction_isolation'),"
+            " current_setting('idle_in_transaction_session_timeout'),"
+            " current_setting('transaction_read_only')"
+        )
+        assert cursor.fetchone() == ("worker nine", "read committed", "30s", "off")
+
+    assert connections["default"] is not own
+    assert own.connection is None
+
+
+def test_transactions_of_the_workers_own_session_are_read_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(
+        connections.settings["default"]["OPTIONS"], "isolation_level", IsolationLevel.SERIALIZABLE
+    )
+    sessions_of_ours = WorkerConnections("default", "worker nine")
+    with sessions_of_ours.own() as own, transaction.atomic(), own.cursor() as cursor:
+        cursor.execute("SHOW transaction_isolation")
+        assert cursor.fetchone() == ("read committed",)
+
+
+def test_a_server_that_refuses_session_options_is_connected_to_without(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", logger="tenantfair")
+    monkeypatch.setattr("tenantfair.worker.connections._SERVER_OPTIONS", "-c no_such_setting=1")
+    connections_of = WorkerConnections("default", "behind a pooler")
+
+    connections_of.probe()
+
+    with connections_of.own() as own, own.cursor() as cursor:
+        cursor.execute("SELECT current_setting('application_name')")
+        assert cursor.fetchone() == ("behind a pooler",)
+    assert [getattr(record, "event", None) for record in caplog.records] == ["options_refused"]
+
+
+def test_this_thread_has_its_own_connection_back_afterwards() -> None:
+    before = connection.connection
+    with WorkerConnections("default", "beats").own() as own:
+        own.ensure_connection()
+
+    assert connections["default"].connection is before

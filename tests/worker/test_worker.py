@@ -21,7 +21,6 @@ from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id
 from tenantfair.worker.runtime import Runtime
-from tenantfair.worker.services import executor
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
@@ -33,8 +32,6 @@ from tests.support.factories import claimed_lease, policy_in_force, run_in, snap
 from tests.support.worker_parts import (
     GATES,
     NEVER,
-    ExecutorRig,
-    logging_that_raises,
     run_until_idle,
     running,
     until,
@@ -64,8 +61,8 @@ def observer() -> Iterator[Session]:
         yield another()
 
 
-def queue(name: str, *args: Any, module: str = "worker_tasks", **columns: Any) -> Run:
-    return run_in("queued", task_path=f"tests.support.{module}.{name}", **{"args": list(args), **columns})
+def queue(name: str, *args: Any, module: str = "worker.worker_tasks", **columns: Any) -> Run:
+    return run_in("queued", task_path=f"tests.{module}.{name}", **{"args": list(args), **columns})
 
 
 def count(name: str, **labels: str) -> float:
@@ -73,7 +70,11 @@ def count(name: str, **labels: str) -> float:
 
 
 def test_a_batch_worker_runs_everything_due_and_ends() -> None:
-    due = [queue("add", 1, module="tasks", tenant_id=tenant) for tenant in ("a", "b", "c") for _ in range(9)]
+    due = [
+        queue("add", 1, module="support.tasks", tenant_id=tenant)
+        for tenant in ("a", "b", "c")
+        for _ in range(9)
+    ]
     later = run_in("scheduled")
 
     assert run_until_idle(concurrency=4) == EXIT_DRAINED
@@ -85,7 +86,7 @@ def test_a_batch_worker_runs_everything_due_and_ends() -> None:
 
 
 def test_what_a_task_enqueues_is_still_run_by_a_batch() -> None:
-    queue("enqueue_another", "globex", module="tasks", tenant_id="acme")
+    queue("enqueue_another", "globex", module="support.tasks", tenant_id="acme")
 
     run_until_idle()
 
@@ -117,13 +118,13 @@ def test_idle_threads_are_used_again() -> None:
 def test_bad_runs_get_outcomes_of_their_own_and_strand_no_neighbour(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(random, "uniform", lambda low, high: high)  # else a retry may be due at once
     bad = {
-        "unknown": queue("no_such_task", module="tasks"),
-        "no task": queue("not_a_task", module="tasks"),
-        "unbindable": queue("add", 1, 2, 3, 4, module="tasks"),
-        "shape": queue("add", module="tasks", args={"not": "a list"}),
-        "exit": queue("raise_named", "SystemExit", module="tasks"),
-        "nan": queue("return_unstorable", "nan", module="tasks"),
-        "NUL": queue("return_unstorable", "NUL", module="tasks"),
+        "unknown": queue("no_such_task", module="support.tasks"),
+        "no task": queue("not_a_task", module="support.tasks"),
+        "unbindable": queue("add", 1, 2, 3, 4, module="support.tasks"),
+        "shape": queue("add", module="support.tasks", args={"not": "a list"}),
+        "exit": queue("raise_named", "SystemExit", module="support.tasks"),
+        "nan": queue("return_unstorable", "nan", module="support.tasks"),
+        "NUL": queue("return_unstorable", "NUL", module="support.tasks"),
         "session": queue("kill_own_session"),
     }
     good = [queue("thread_name") for _ in range(5)]
@@ -326,44 +327,6 @@ def test_a_lease_that_cannot_be_started_is_released_and_claimed_again(
     assert runs.get(poisoned.run_id).state == "poisoned"
     assert "run_poisoned" in reported
     assert count("tenantfair_worker_events_total", event="launch_error") == 1
-
-
-def test_an_attempt_that_leaves_no_outcome_is_one_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As when tidying up after a task fails in a way that nobody thought of."""
-    rig = ExecutorRig()
-
-    def fail(lease: Any, **options: Any) -> None:
-        raise SystemExit("around the task")
-
-    with monkeypatch.context() as patch:
-        patch.setattr(executor, "execute", fail)
-        rig.launch(claimed_lease())
-        lost = rig.next_outcome()
-    rig.launch(claimed_lease(task_path="tests.worker.worker_tasks.thread_name", args=[]))
-    after = rig.next_outcome()
-
-    assert isinstance(lost, runs.Retry)
-    assert "without an outcome" in lost.error["traceback"]
-    assert isinstance(after, runs.Completed)
-    assert rig.executor.stop(5)
-
-
-def test_nothing_that_logging_raises_keeps_an_outcome_or_a_thread_back(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    rig = ExecutorRig()
-
-    def fail(lease: Any, **options: Any) -> None:
-        raise SystemExit("around the task")
-
-    with monkeypatch.context() as patch, logging_that_raises("tenantfair.worker"):
-        patch.setattr(executor, "execute", fail)
-        for _ in range(2):
-            rig.launch(claimed_lease())
-            assert isinstance(rig.next_outcome(), runs.Retry)
-
-    assert rig.executor.stop(5)
-    assert len(rig.executor._threads) == 1
 
 
 @pytest.mark.parametrize("service", [Heartbeat, Completer, Dispatcher, Listener])

@@ -22,8 +22,8 @@ from django.db.models import F
 from psycopg.pq import TransactionStatus
 
 from tenantfair import claim, databases, periodic, policy, runs
-from tenantfair.claim.base import Lease
 from tenantfair.claim.claiming import validate_queues
+from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.core import payloads, values
 from tenantfair.db.tenant_schemas import schema_restored

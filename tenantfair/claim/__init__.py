@@ -1,9 +1,9 @@
 """Claims runs. `claim_due()` is the entry point for both engines."""
 
-from tenantfair.claim.base import Call, ClaimBatch, Engine, Lease, Poisoned
 from tenantfair.claim.claiming import claim_due
 from tenantfair.claim.engines import get_engine
 from tenantfair.claim.parking import due_work_exists, next_claim_in, sweep
+from tenantfair.claim.records import Call, ClaimBatch, Engine, Lease, Poisoned
 
 __all__ = [
     "Call",

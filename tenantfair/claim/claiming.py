@@ -11,10 +11,10 @@ from typing import Any, Final
 from django.db import DatabaseError
 
 from tenantfair import databases
-from tenantfair.claim.base import Answer, Call, ClaimBatch, Engine, Plan, Preference
 from tenantfair.claim.decode import another_shape, was_contended, without_zones
 from tenantfair.claim.engines import TenantFair, get_engine
 from tenantfair.claim.observe import Observation, Summary, summarize
+from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError

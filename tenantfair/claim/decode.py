@@ -10,7 +10,7 @@ from functools import lru_cache, wraps
 from operator import itemgetter
 from typing import Any, Final, ParamSpec, TypeVar
 
-from tenantfair.claim.base import Answer, Lease, Poisoned
+from tenantfair.claim.records import Answer, Lease, Poisoned
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch
 
 P = ParamSpec("P")

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
 
-from tenantfair.claim.base import Answer, Call, ClaimBatch, Engine, Plan, Preference
 from tenantfair.claim.decode import decode_outcomes, known_shape, refuse_error_row, rows_of_kind
+from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db.prepared import text_array
 from tenantfair.sql import load

@@ -8,7 +8,7 @@ from operator import attrgetter
 from types import TracebackType
 from typing import Final, Self, TypedDict
 
-from tenantfair.claim.base import Call, ClaimBatch, Engine
+from tenantfair.claim.records import Call, ClaimBatch, Engine
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.signals import claim_observed
 

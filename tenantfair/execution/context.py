@@ -21,7 +21,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from tenantfair import metrics, runs
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.compat import (
     AnyTask,
     AnyTaskContext,

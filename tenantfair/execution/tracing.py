@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
 from tenantfair.runs import Failed, Outcome, Retry
 from tenantfair.runs.outcomes import outcome_name

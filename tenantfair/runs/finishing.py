@@ -13,7 +13,7 @@ from uuid import UUID
 
 from django.db import DatabaseError, DataError, Error
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.core import errors, payloads, values
 from tenantfair.db import Database, prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload

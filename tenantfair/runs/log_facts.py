@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from tenantfair.claim.base import Lease, Poisoned
+from tenantfair.claim.records import Lease, Poisoned
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import RunPoisoned
 from tenantfair.telemetry.failures import report_failure

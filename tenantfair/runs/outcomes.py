@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from enum import Enum
 from typing import Any, Final
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.core import values
 from tenantfair.exceptions import InvalidRun
 

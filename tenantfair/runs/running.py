@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from tenantfair import databases
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.core import payloads
 from tenantfair.db import Database
 from tenantfair.exceptions import StaleClaim

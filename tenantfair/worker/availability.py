@@ -19,7 +19,7 @@ from django.db import Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from tenantfair import metrics
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.db import internals, sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.db.prepared import uuid_array

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from tenantfair.claim.base import Lease, Poisoned
+from tenantfair.claim.records import Lease, Poisoned
 from tenantfair.monitoring.activity import POISONED, Tally
 from tenantfair.runs import Failed, Outcome, Retry
 from tenantfair.worker.availability import Availability

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from uuid import UUID
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.execution import LeaseMonitor
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import WorkerConfig

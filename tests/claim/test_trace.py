@@ -10,8 +10,8 @@ import pytest
 from django.db import connection
 
 from tenantfair.claim import Lease, Poisoned, claim_due
-from tenantfair.claim.base import Answer
 from tenantfair.claim.engines import TenantFair
+from tenantfair.claim.records import Answer
 from tenantfair.exceptions import ClaimUnavailable, SchemaMismatch, TenantFairError
 from tenantfair.models import Run
 from tenantfair.sql import load

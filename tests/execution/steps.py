@@ -10,7 +10,7 @@ from typing import Any
 
 from asgiref.sync import sync_to_async
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.compat import task
 from tenantfair.runs import Completed, Outcome
 from tests.support.db.threads import LONGEST_WAIT_SECONDS

@@ -18,7 +18,7 @@ import pytest
 from django.db import transaction
 
 from tenantfair import claim, metrics, policy, runs
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTaskResult, TaskContext, signals
 from tenantfair.exceptions import InvalidPayload, StaleClaim
 from tenantfair.execution import LeaseMonitor, RunContext, UnknownTask, execute, resolve

@@ -12,7 +12,7 @@ from django.db import connections, transaction
 from psycopg import IsolationLevel
 
 from tenantfair import runs
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.exceptions import InvalidRun, RunBusy, RunExists
 from tenantfair.models import Run
 from tenantfair.runs import NewRun

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tenantfair import runs
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.exceptions import StaleClaim
 from tenantfair.models import Run
 from tests.support.factories import LONG_AGO, claim, claimed_lease, policy_in_force, snapshot

@@ -13,7 +13,7 @@ import pytest
 from django.db import OperationalError, connection, connections, transaction
 
 from tenantfair import runs
-from tenantfair.claim.base import ClaimBatch, Lease
+from tenantfair.claim.records import ClaimBatch, Lease
 from tenantfair.core import payloads
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import RunBusy, RunExists, RunNotActive, StaleClaim

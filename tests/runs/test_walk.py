@@ -11,7 +11,7 @@ from django.db import connection
 from django.db.models import Count, Q
 
 from tenantfair import runs
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.exceptions import RunNotActive, StaleClaim
 from tenantfair.models import Partition, Run
 from tests.support.factories import LONG_AGO, claim, policy_in_force

@@ -12,7 +12,7 @@ from django.db import connection
 from django.utils import timezone
 
 from tenantfair.claim import claim_due
-from tenantfair.claim.base import ClaimBatch, Lease
+from tenantfair.claim.records import ClaimBatch, Lease
 from tenantfair.models import Policy, Run, WorkerStatus
 from tenantfair.runs.states import DatabaseClock
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 from queue import SimpleQueue
 from typing import Any
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
 from tenantfair.runs import Outcome
 from tenantfair.signals import claim_observed

@@ -11,7 +11,7 @@ import sentry_sdk
 from sentry_sdk.integrations.dedupe import DedupeIntegration
 from sentry_sdk.transport import Transport
 
-from tenantfair.claim.base import Poisoned
+from tenantfair.claim.records import Poisoned
 from tenantfair.contrib.sentry import TenantFairIntegration
 from tenantfair.execution import execute
 from tenantfair.runs import Retry

@@ -10,7 +10,7 @@ from typing import Final
 from uuid import UUID
 
 from tenantfair import runs
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.models import Run

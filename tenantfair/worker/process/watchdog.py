@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.process import watchdog_process

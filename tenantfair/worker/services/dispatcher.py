@@ -22,7 +22,7 @@ from typing import Final
 from django.db import Error
 
 from tenantfair import claim, metrics
-from tenantfair.claim.base import ClaimBatch, Lease, Preference
+from tenantfair.claim.records import ClaimBatch, Lease, Preference
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import (
     ClaimUnavailable,

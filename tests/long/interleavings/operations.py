@@ -10,7 +10,7 @@ from typing import Any
 from django.db import connection
 
 from tenantfair import claim, policy, runs
-from tenantfair.claim.base import Call, Lease
+from tenantfair.claim.records import Call, Lease
 from tenantfair.exceptions import ClaimUnavailable, TenantFairError
 from tenantfair.models import Partition
 from tests.long.interleavings.actors import stop_here

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tenantfair.claim.base import Call
+from tenantfair.claim.records import Call
 from tests.long.interleavings import gates
 from tests.long.interleavings.bed import connect
 from tests.long.interleavings.case import Case

@@ -13,8 +13,8 @@ from django.db import OperationalError
 
 from tenantfair import claim, metrics
 from tenantfair.claim import due_work_exists
-from tenantfair.claim.base import Answer, ClaimBatch
 from tenantfair.claim.engines import TenantFair
+from tenantfair.claim.records import Answer, ClaimBatch
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
 from tenantfair.worker.services.dispatcher import _turns

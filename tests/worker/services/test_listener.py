@@ -22,7 +22,7 @@ from psycopg.pq import TransactionStatus
 
 from tenantfair import runs
 from tenantfair.backend import for_tenant
-from tenantfair.claim.base import Lease
+from tenantfair.claim.records import Lease
 from tenantfair.db import wakeups
 from tenantfair.models import Run
 from tenantfair.runs import NewRun

@@ -366,7 +366,7 @@ def _add_actions(parser: CommandParser) -> None:
 def _add_option_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
     for option in CONFIGURABLE:
-        read = integer() if option.kind == "integer" else None
+        read = integer() if option.kind == "integer" else str
         parser.add_argument(
             f"--{option.name}", type=read, metavar=_METAVARS[option.kind], help=option.flag_help
         )

@@ -49,7 +49,7 @@ def cancel_abort() -> None:
     faulthandler.cancel_dump_traceback_later()
 
 
-def exit_now(code: int, last: Callable[[], None] | None = None) -> NoReturn:
+def exit_now(code: int, last: Callable[[], object] | None = None) -> NoReturn:
     """End the process and its `multiprocessing` children without exit hooks, after calling `last`."""
     try:
         # A task's thread may hold the lock of a log handler or of a stream for ever.

@@ -34,7 +34,6 @@ __all__ = [
     "prepare_unmigrated",
     "problems",
     "remedy",
-    "require_postgresql",
     "shipped_migrations",
     "verify",
 ]
@@ -118,11 +117,6 @@ def verify(using: str | None = None) -> None:
     alias = databases.default(using).alias
     if texts := problems(alias):
         raise SchemaMismatch(texts, remedy(alias))
-
-
-def require_postgresql(using: str) -> None:
-    """Raise `SchemaMismatch` if the alias `using` has another vendor. It does not connect."""
-    Database(using).require_postgresql()
 
 
 def problems(using: str | None = None) -> list[str]:

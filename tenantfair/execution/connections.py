@@ -67,20 +67,22 @@ class TaskConnections:
 
     def before_task(self) -> None:
         """Prepare this thread's connections to take an idle or a pooled session at their first query."""
-        _opened[threading.get_ident()] = []
+        thread = threading.get_ident()
+        _opened[thread] = []
         for alias, idle in list(self._idle.items()):
             if _is_obsolete(idle.close_at) or alias not in connections.settings:
                 self._idle.pop(alias).session.close()
             else:
                 connection = connections[alias]
                 vars(connection)["get_new_connection"] = partial(self._resume, connection)
-        for alias in pools.aliases_with_timeout():
+        for alias in pools.pooled_aliases():
             connection = connections[alias]
-            vars(connection)["get_new_connection"] = partial(pools.get_patiently, connection)
+            vars(connection)["get_new_connection"] = partial(pools.get_patiently, thread, connection)
 
     def after_task(self) -> None:
         """Discard this thread's connections. Reset and keep the sessions that Django would keep."""
-        opened = _opened.get(threading.get_ident(), [])
+        thread = threading.get_ident()
+        opened = _opened.get(thread, [])
         for connection in dict.fromkeys([*connections.all(initialized_only=True), *opened]):
             with suppress(AttributeError):  # a connection that the task has made itself is not listed there
                 del connections[connection.alias]
@@ -88,11 +90,11 @@ class TaskConnections:
             try:
                 self._release(connection)
             except Error:
-                log_safely(
-                    logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True
-                )
+                message = "A connection of a task could not be closed"
+                log_safely(logger, logging.WARNING, message, exc_info=True)
         # Removed last, so that `disconnect_waiting()` can also cut a reset that waits for the server.
-        _opened.pop(threading.get_ident(), None)
+        _opened.pop(thread, None)
+        pools.end_turn(thread)
 
     def close(self) -> None:
         """Close the idle sessions, so that the next task connects anew."""

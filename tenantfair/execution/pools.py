@@ -1,8 +1,8 @@
 """Fits Django's connection pools to a worker, so that no task times out waiting for a connection.
 
 A running task holds at most one connection of each alias. So a pool whose size the project has not stated
-may grow to one connection for each thread. A stated size is kept, and the worker runs no more tasks at once
-than that (`worker.preflight`).
+may grow to one connection for each thread. A stated size is kept. If it is too small, the worker runs fewer
+tasks at once (`worker.preflight`), or the tasks that use that alias take turns.
 """
 
 from __future__ import annotations
@@ -23,27 +23,18 @@ from tenantfair.db import internals
 _DEFAULT_SIZE: Final = 4
 # How long each thread of a discarded pool gets to end. psycopg logs a warning for one that is late.
 _CLOSING_SECONDS: Final = 0.2
+# A thread that waits for its turn wakes this often, so that a time limit can interrupt it.
+_TURN_SECONDS: Final = 0.1
 
 
 def pooled_aliases() -> list[str]:
     """Return the PostgreSQL aliases that have a pool."""
-    return [alias for alias, _ in _pool_options() if connections[alias].vendor == "postgresql"]
-
-
-def aliases_with_timeout() -> list[str]:
-    """Return the PostgreSQL aliases whose pool has a timeout other than psycopg's generous default."""
+    # A copy, because a task in another thread may add an alias.
     return [
         alias
-        for alias, pool in _pool_options()
-        if isinstance(pool, Mapping) and "timeout" in pool and connections[alias].vendor == "postgresql"
+        for alias, database in list(connections.settings.items())
+        if database.get("OPTIONS", {}).get("pool") and connections[alias].vendor == "postgresql"
     ]
-
-
-def _pool_options() -> Iterator[tuple[str, Any]]:
-    # A copy, because a task in another thread may add an alias.
-    for alias, database in list(connections.settings.items()):
-        if pool := database.get("OPTIONS", {}).get("pool"):
-            yield alias, pool
 
 
 def stated_sizes() -> dict[str, int]:
@@ -58,13 +49,15 @@ def fitted_to(threads: int) -> Iterator[None]:
     """Let the pools serve `threads` more tasks during the block, and restore their settings afterwards."""
     try:
         _fitter.add(threads)
+        _turns.fit(_fitter.threads)
         yield
     finally:
         _fitter.add(-threads)
+        _turns.fit(_fitter.threads)
 
 
-def get_patiently(connection: Any, params: dict[str, Any]) -> Any:
-    """Take a session from the pool of `connection`, and keep waiting while the pool is opening sessions.
+def get_patiently(thread: int, connection: Any, params: dict[str, Any]) -> Any:
+    """Take a session from the pool for the task in `thread`, once it is that task's turn.
 
     A pool grows by one session at a time, so the last of many tasks can wait longer than the pool's timeout
     although the server answers. The timeout still ends a wait during which the pool got no further.
@@ -72,6 +65,7 @@ def get_patiently(connection: Any, params: dict[str, Any]) -> Any:
     connect = partial(type(connection).get_new_connection, connection, params)
     if (pool := connection.pool) is None:  # the task has changed the settings
         return connect()
+    _turns.take(thread, connection.alias)
     while True:
         before = _sessions_begun(pool)
         try:
@@ -79,6 +73,11 @@ def get_patiently(connection: Any, params: dict[str, Any]) -> Any:
         except psycopg.OperationalError:
             if pool.closed or _sessions_begun(pool) <= before:
                 raise
+
+
+def end_turn(thread: int) -> None:
+    """Let another task use the small pools, after the task in `thread` has returned its sessions."""
+    _turns.end(thread)
 
 
 def _sessions_begun(pool: Any) -> int:
@@ -95,7 +94,7 @@ class _Fitter:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._threads = 0
+        self.threads = 0
         # By alias: its OPTIONS, and what the project has given as their "pool".
         self._originals: dict[str, tuple[dict[str, Any], Any]] = {}
 
@@ -108,27 +107,60 @@ class _Fitter:
     def add(self, threads: int) -> None:
         """Fit the pools to `threads` more tasks, or to fewer if it is negative."""
         with self._lock:
-            is_first = self._threads == 0
-            self._threads += threads
+            is_first = self.threads == 0
+            self.threads += threads
             if is_first:
                 # All are read before one is changed, because aliases may share their OPTIONS.
                 by_alias = {alias: connections.settings[alias]["OPTIONS"] for alias in pooled_aliases()}
                 self._originals = {alias: (options, options["pool"]) for alias, options in by_alias.items()}
             for alias, (options, stated) in self._originals.items():
-                options["pool"] = _fitted(stated, self._threads) if self._threads else stated
+                options["pool"] = _fitted(stated, self.threads) if self.threads else stated
                 connection: Any = connections[alias]
-                if is_first or not self._threads:
+                if is_first or not self.threads:
                     # A connection that the host has taken, as in a system check, stays usable. It belongs to
                     # the old pool, so no task misses it.
                     internals.discard_pool(connection, _CLOSING_SECONDS)
                 elif _stated_size(stated) is None:
                     with suppress(ImproperlyConfigured, TypeError, ValueError):  # it cannot be created
                         connection.pool.resize(_DEFAULT_SIZE, options["pool"]["max_size"])
-            if not self._threads:
+            if not self.threads:
                 self._originals = {}
 
 
+class _Turns:
+    """Lets no more tasks use the pools that are too small than the smallest of them can serve.
+
+    One turn covers all these pools, so tasks that use two of them cannot wait for each other.
+    """
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._sizes: dict[str, int] = {}
+        self._users: set[int] = set()
+
+    def fit(self, threads: int) -> None:
+        """Note which pools are too small for `threads` tasks."""
+        self._sizes = {alias: size for alias, size in stated_sizes().items() if size < threads}
+
+    def take(self, thread: int, alias: str) -> None:
+        """Wait until the task in `thread` may use the pool of `alias`."""
+        if alias not in (sizes := self._sizes) or thread in self._users:
+            return
+        with self._changed:
+            while len(self._users) >= min(sizes.values()):
+                self._changed.wait(_TURN_SECONDS)
+            self._users.add(thread)
+
+    def end(self, thread: int) -> None:
+        """End the turn of the task in `thread`, if it has one."""
+        if thread in self._users:
+            with self._changed:
+                self._users.discard(thread)
+                self._changed.notify()
+
+
 _fitter: Final = _Fitter()
+_turns: Final = _Turns()
 
 
 def _stated_size(stated: Any) -> object:

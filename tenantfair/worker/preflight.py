@@ -23,21 +23,25 @@ _OWN_CONNECTIONS: Final = 7
 
 
 def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
-    """Return `config` with no more threads than the smallest pool of a stated size has connections.
+    """Warn of pools whose stated size is too small, and return `config` with the threads that they can serve.
 
-    Further tasks would wait for a connection and time out. Their runs wait in the queue instead.
+    Only the pools of the default alias and of the runs' aliases lower the concurrency. Few tasks may use
+    another alias, so those take turns instead.
     """
-    sizes = pools.stated_sizes()
-    if (threads := min(sizes.values(), default=config.concurrency)) >= config.concurrency:
-        return config
-    alias = min(sizes, key=sizes.__getitem__)
-    _warn(
-        config,
-        f"the connection pool of database {alias!r} holds at most {threads} connections, so this worker runs"
-        f" {threads} tasks at once and not {config.concurrency}. Set 'max_size' in"
-        f" DATABASES[{alias!r}]['OPTIONS']['pool'] to {config.concurrency},"
-        f" or start the worker with --concurrency {threads}",
-    )
+    threads = config.concurrency
+    for alias, size in pools.stated_sizes().items():
+        if size >= config.concurrency:
+            continue
+        effect = f"only {size} tasks can use it at once"
+        if _is_main(alias, config):
+            threads = min(threads, size)
+            effect = f"this worker runs at most {size} tasks at once"
+        _warn(
+            config,
+            f"the connection pool of database {alias!r} holds at most {size} connections, so {effect} and not"
+            f" {config.concurrency}. Set 'max_size' in DATABASES[{alias!r}]['OPTIONS']['pool'] to"
+            f" {config.concurrency}, or start the worker with --concurrency {size}",
+        )
     # A reserve that was too large before stays so, and `check_reserve()` refuses it.
     reserve = min(config.reserve, threads - 1) if config.reserve < config.concurrency else config.reserve
     return replace(config, concurrency=threads, reserve=reserve)
@@ -53,9 +57,13 @@ def check_pools(config: WorkerConfig) -> None:
             getattr(connections[alias], "pool", None)
         except (ImproperlyConfigured, TypeError, ValueError) as error:
             problem = f"the connection pool of database {alias!r} cannot be created: {error}"
-            if alias in (*config.aliases, DEFAULT_DB_ALIAS):
+            if _is_main(alias, config):
                 raise ConfigurationError(problem) from error
             _warn(config, problem)
+
+
+def _is_main(alias: str, config: WorkerConfig) -> bool:
+    return alias in (*config.aliases, DEFAULT_DB_ALIAS)
 
 
 def check_queues(config: WorkerConfig) -> None:

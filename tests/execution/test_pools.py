@@ -111,21 +111,48 @@ def test_a_stated_size_that_is_too_small_limits_the_tasks_at_once(pooled, pool, 
 
     assert worker.run() == 0
 
-    assert worker.config.concurrency == 2
+    assert worker.config.concurrency == (2 if alias == "default" else THREADS)
     assert outcomes() == {("completed", 0, 1)}
     assert set(Run.objects.values_list("result", flat=True)) == {2}
     (warning,) = [record for record in caplog.records if getattr(record, "event", "") == "settings_doubtful"]
-    assert f"{alias!r} holds at most 2 connections, so this worker runs 2 tasks" in warning.getMessage()
+    assert f"{alias!r} holds at most 2 connections" in warning.getMessage()
 
 
-def test_the_smallest_pool_counts_and_the_reserve_leaves_a_thread_to_lend(pooled, caplog):
-    pooled({"max_size": 5})
-    pooled({"min_size": 3}, "other")
+def test_a_lower_concurrency_lowers_the_reserve_to_leave_a_thread_to_lend(pooled):
+    pooled({"min_size": 3})
 
     config = Worker(concurrency=10, reserve=4).config
 
     assert (config.concurrency, config.reserve) == (3, 2)
-    assert [record.event for record in caplog.records] == ["settings_doubtful"]
+
+
+def test_a_small_pool_of_another_alias_does_not_hold_back_tasks_that_never_use_it(pooled):
+    pooled(True)
+    pooled({"min_size": 1}, "other")
+    queue_meetings(THREADS, at_once=THREADS)
+
+    assert run_until_idle(concurrency=THREADS) == 0
+
+    assert outcomes() == {("completed", 0, 1)}
+
+
+@task
+def use_in_order(first: str, second: str) -> None:
+    """Hold a connection for longer than the pools' timeout, and then take one of the other alias."""
+    with connections[first].cursor() as cursor:
+        cursor.execute("SELECT pg_sleep(1.2)")
+    connections[second].ensure_connection()
+
+
+def test_tasks_that_use_small_pools_in_opposite_orders_take_turns_and_never_time_out(pooled):
+    for alias in ("other", "third"):
+        pooled({"min_size": 1, "timeout": 1}, alias)
+    for aliases in (["other", "third"], ["third", "other"]):
+        run_in("queued", task_path=use_in_order.module_path, args=aliases, retry_limit=0)
+
+    assert run_until_idle(concurrency=2) == 0
+
+    assert outcomes() == {("completed", 0, 1)}
 
 
 def test_a_stated_size_that_suffices_changes_nothing(pooled, caplog):

@@ -49,6 +49,8 @@ def delay(value: object, *, what: str) -> timedelta:
 
 def seconds(value: object, *, what: str) -> float:
     """Return a timedelta or a number of zero to 36,525 days as seconds; else `InvalidRun`."""
+    if isinstance(value, timedelta):
+        value = value.total_seconds()  # the error shows the seconds too
     if (checked := as_seconds(value, 0, MAX_DELAY.total_seconds())) is None:
         raise InvalidRun(f"{what} is a timedelta or seconds, zero or more, not {value!r:.80}")
     return checked

@@ -6,6 +6,7 @@ import math
 import uuid
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from enum import Enum
 from typing import Any
 
 import pytest
@@ -218,6 +219,7 @@ class TestOptions:
             ({"tenant": 7}, "tenant"),
             ({"retry_limit": -1}, "retry_limit"),
             ({"retry_limit": True}, "retry_limit"),
+            ({"retry_limit": Enum("Limit", {"FEW": 3}, type=int).FEW}, "retry_limit"),
             ({"retry_limit": "3"}, "retry_limit"),
             ({"retry_limit": 32_768}, "retry_limit"),
             ({"database": "no_such_alias"}, "database"),

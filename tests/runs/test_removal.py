@@ -170,3 +170,8 @@ def test_an_unknown_tenant_is_removed_already():
 def test_bad_arguments_are_refused(wrong):
     with pytest.raises((InvalidRun, InvalidTenant)):
         runs.remove_tenant(**{"tenant_id": "acme", **wrong})
+
+
+def test_a_negative_timeout_is_reported_in_seconds():
+    with pytest.raises(InvalidRun, match=r"zero or more, not -5\.0$"):
+        runs.remove_tenant("acme", timeout=timedelta(seconds=-5))

@@ -1,5 +1,6 @@
 """A worker serves the queues that it is given, and lends no thread of its reserve."""
 
+from enum import Enum
 from itertools import pairwise
 
 import pytest
@@ -108,7 +109,16 @@ def test_a_bad_flag_is_wrong_usage(flag):
         call_command("tenantfair_worker", "--batch", flag)
 
 
-@pytest.mark.parametrize("options", [{"queues": "mail"}, {"queues": []}, {"reserve": -1}, {"reserve": True}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"queues": "mail"},
+        {"queues": []},
+        {"reserve": -1},
+        {"reserve": True},
+        {"reserve": Enum("Reserve", {"ONE": 1}, type=int).ONE},
+    ],
+)
 def test_a_bad_argument_is_a_value_error(options):
     with pytest.raises(ValueError, match=next(iter(options))):
         Worker(**options)

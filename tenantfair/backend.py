@@ -90,7 +90,7 @@ class Options:
 
     @classmethod
     def of(cls, raw: Mapping[str, Any], alias: str) -> Options:
-        """Read OPTIONS; `InvalidTaskBackend` names what cannot work."""
+        """Validate OPTIONS. Raises `InvalidTaskBackend`, which names the invalid one."""
         where = f"TASKS[{alias!r}]['OPTIONS']"
         if not isinstance(raw, Mapping):
             raise InvalidTaskBackend(f"{where} must be a mapping, not {raw!r}")
@@ -144,8 +144,8 @@ class TenantFairBackend(BaseTaskBackend):
     def enqueue(self, task: Task[P, R], args: Iterable[Any], kwargs: Mapping[str, Any]) -> TaskResult[P, R]:
         """Create a run of `task`; others see it if and only if the caller's transaction commits.
 
-        `InvalidTask`: no tenant, a bad tenant id, or a task that no worker could find. `TypeError` and
-        `InvalidPayload`: arguments that cannot be stored or do not fit the function. Nothing is written then.
+        Raises `InvalidTask` for a missing or bad tenant, or a task that no worker could find, and `TypeError`
+        or `InvalidPayload` for arguments that cannot be stored or do not fit. Nothing is written then.
         `task_enqueued` is sent at once, in the caller's transaction. If the task's unique key is taken, the
         result is that of the run which has it, and no signal is sent.
         """
@@ -172,7 +172,7 @@ class TenantFairBackend(BaseTaskBackend):
             raise InvalidTask(str(error)) from error
         change(result, id=str(run_id), enqueued_at=enqueued_at)
         if not is_new:
-            with suppress(RunNotFound):  # finished and pruned in this moment
+            with suppress(RunNotFound):  # the run may have finished and been pruned meanwhile
                 view = runs.get(run_id, using=self._checked.database)
                 return cast("TaskResult[P, R]", _result(task, view))
             return result
@@ -182,7 +182,7 @@ class TenantFairBackend(BaseTaskBackend):
     def get_result(self, result_id: str) -> AnyTaskResult:
         """Return the result of a run of any alias of this backend's database.
 
-        `TaskResultDoesNotExist`: there is no such run. `TaskResultMismatch`: its task cannot be found.
+        Raises `TaskResultDoesNotExist` for an unknown run, and `TaskResultMismatch` for an unknown task.
         """
         from tenantfair import runs
         from tenantfair.execution import UnknownTask, resolve

@@ -17,7 +17,6 @@ from datetime import datetime, timedelta
 from itertools import chain
 from typing import Any
 
-from django.db import connections
 from django.db.models import F
 from psycopg.pq import TransactionStatus
 
@@ -26,6 +25,7 @@ from tenantfair.claim.claiming import validate_queues
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.core import payloads, values
+from tenantfair.db import Database
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.execution import execute
 from tenantfair.execution.isolation import SharedCaches
@@ -67,11 +67,11 @@ def drain(
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
     many starts as it would until `now`. Runs of a tenant that has moved are forwarded, as by a worker.
 
-    Tasks share the test's thread, database sessions and cache backends; a worker's resets are not made. Under
-    django-tenants the test's schema is restored after each task.
+    Tasks share the test's thread, database sessions and cache backends; unlike a worker, it does not reset
+    them between tasks. Under django-tenants the test's schema is restored after each task.
     """
     aliases, names = databases.aliases(using), validate_queues(queues)
-    until = _moment(now, aliases[0])
+    until = _moment(now, Database(aliases[0]))
     for alias in aliases:
         policy.synchronize(using=alias)
         if until is not None:
@@ -81,15 +81,16 @@ def drain(
     pending = list(aliases)
     while pending:
         alias, before = pending.pop(0), len(outcomes)
-        for lease in chain.from_iterable(_batches(alias, names, until)):
+        database = Database(alias)
+        for lease in chain.from_iterable(_batches(database, names, until)):
             if len(outcomes) == limit:
                 raise RuntimeError(
                     f"drain() has run {limit} attempts and is not done; {lease.task_path} is due again"
                 )
-            outcomes.append(_run(lease, alias))
+            outcomes.append(_run(lease, database))
             runs.finish([_backed_off(outcomes[-1])], using=alias)
             if until is not None:
-                _count_delay_from_due_time(outcomes[-1], alias)
+                _count_delay_from_due_time(outcomes[-1], database)
         if len(outcomes) > before:
             pending += [other for other in aliases if other != alias and other not in pending]
         if forwarding.forward(forwarding.pending(alias)):
@@ -147,22 +148,18 @@ def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
     assert_enqueued(task, count=0, **filters)
 
 
-def _moment(now: datetime | timedelta | None, alias: str) -> datetime | None:
-    """Return drain's `now` in UTC; `InvalidRun` if it is no time or delay."""
+def _moment(now: datetime | timedelta | None, database: Database) -> datetime | None:
+    """Return drain's `now` in UTC. Raises `InvalidRun` unless it is a time or a delay."""
     moment, delay = values.due(now, what="now")
-    return moment if delay is None else _clock(alias) + delay
+    return moment if delay is None else database.now() + delay
 
 
-def _clock(alias: str) -> datetime:
-    return databases.default(alias).now()
-
-
-def _count_delay_from_due_time(outcome: Outcome, alias: str) -> None:
+def _count_delay_from_due_time(outcome: Outcome, database: Database) -> None:
     """Delay a run by as much as it started early. Otherwise it would be due again at once, for ever."""
     if isinstance(outcome, (Retry, Abandoned)) or (isinstance(outcome, Snoozed) and outcome.until is None):
-        ahead = values.moment(outcome.lease.eligible_at, what="now") - _clock(alias)
+        ahead = values.moment(outcome.lease.eligible_at, what="now") - database.now()
         if ahead > timedelta(0):
-            due = Run.objects.using(alias).filter(run_id=outcome.lease.run_id, wake_at__isnull=False)
+            due = Run.objects.using(database.alias).filter(run_id=outcome.lease.run_id, wake_at__isnull=False)
             due.update(wake_at=F("wake_at") + ahead)
 
 
@@ -173,17 +170,19 @@ def _backed_off(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def _batches(alias: str, queues: list[str] | None, until: datetime | None) -> Iterator[Sequence[Lease]]:
+def _batches(
+    database: Database, queues: list[str] | None, until: datetime | None
+) -> Iterator[Sequence[Lease]]:
     """Claim at present, and then at each time up to `until` at which a run or a rate's token is due."""
     if until is None:
-        yield from _batches_at(alias, queues, None)
+        yield from _batches_at(database, queues, None)
         return
-    moment = _clock(alias)
+    moment = database.now()
     while True:
-        next_in = yield from _batches_at(alias, queues, moment)
+        next_in = yield from _batches_at(database, queues, moment)
         if moment >= until:
             return
-        moment = max(moment, _clock(alias))
+        moment = max(moment, database.now())
         if next_in is not None and 0 < next_in < (until - moment).total_seconds():
             moment += timedelta(seconds=next_in)
         else:
@@ -191,14 +190,16 @@ def _batches(alias: str, queues: list[str] | None, until: datetime | None) -> It
 
 
 def _batches_at(
-    alias: str, queues: list[str] | None, moment: datetime | None
+    database: Database, queues: list[str] | None, moment: datetime | None
 ) -> Generator[Sequence[Lease], None, float | None]:
     """Claim until nothing is left or locks block a whole lap; return the seconds until more is due."""
     since: tuple[int, int] | None = None
     while True:
         # Never before the real clock, by which the runs that tasks enqueue are due.
-        now = moment if moment is not None and moment > _clock(alias) else None
-        batch = claim.claim_due(_BATCH, using=alias, now=now, allow_in_transaction=True, queues=queues)
+        now = moment if moment is not None and moment > database.now() else None
+        batch = claim.claim_due(
+            _BATCH, using=database.alias, now=now, allow_in_transaction=True, queues=queues
+        )
         for run in batch.poisoned:
             report_poisoned(logger, run, "drain")
         yield batch.leases
@@ -210,13 +211,13 @@ def _batches_at(
             return batch.call.next_in
 
 
-def _run(lease: Lease, alias: str) -> Outcome:
+def _run(lease: Lease, database: Database) -> Outcome:
     """Run one attempt. In a transaction it gets a savepoint, so that its errors leave the test usable."""
-    connection = connections[alias]
+    connection = database.connection
     # Not an atomic block: a task may open a durable one, which must not be nested.
     savepoint = connection.savepoint()
     with schema_restored():
-        outcome = execute(lease, using=alias, worker_id="drain", caches=SharedCaches())
+        outcome = execute(lease, using=database.alias, worker_id="drain", caches=SharedCaches())
     if savepoint is None:
         return outcome
     status = connection.connection.info.transaction_status

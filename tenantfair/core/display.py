@@ -1,4 +1,4 @@
-"""Show text that users supplied, so that what differs also looks different."""
+"""Formats text that users supplied, so that different strings never look the same."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _BLANK: Final = re.compile(
 
 
 def is_visible(character: str) -> bool:
-    """Return whether `character` is drawn as itself; of white space only the plain space is."""
+    """Return whether `character` has a visible glyph or is the plain space."""
     return character.isprintable() and not _BLANK.match(character)
 
 
@@ -27,7 +27,7 @@ def printable(text: str) -> str:
 def scope_label(scope_key: str, tenantless: str = TENANTLESS_LABEL) -> str:
     """Return a label for a scope that no other scope has.
 
-    Labels of our own, such as `tenantless` (pass its translation), stand in parentheses. A tenant id that
+    Labels of our own, such as `tenantless` (pass its translation), are in parentheses. A tenant id that
     could be mistaken for one, or that needs escapes, is quoted.
     """
     if not scope_key:

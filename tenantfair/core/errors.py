@@ -79,7 +79,7 @@ class _Inspection:
     def _formats(self) -> bool:
         for member in self.members:
             repr(member)
-        # Deep tracebacks would be too slow under the trace function, and the exception's code has ended once.
+        # Not traced: that is too slow for deep tracebacks, and the exception's code is known to return.
         sys.settrace(None)
         text = "".join(traceback.format_exception(self.members[0]))
         return len(text) <= _TRACEBACK_CHARACTERS and text == _encodable(text)
@@ -161,7 +161,7 @@ def _encodable(text: str) -> str:
 def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
     """Return `text` without U+0000 and lone surrogates, at most `limit_bytes` of UTF-8 long.
 
-    Longer text keeps its beginning and its end, where the message of a traceback stands.
+    Longer text keeps its beginning and its end, because a traceback ends with its message.
     """
     cut = len(text) > limit_bytes
     if cut:
@@ -182,7 +182,7 @@ def error_record(exc: BaseException) -> dict[str, str]:
     try:
         summary = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)
         text = "".join(summary.format())
-    except Exception:  # the exception's own code runs here; its record must exist all the same
+    except Exception:  # the exception's own code may raise, and the run still needs a record
         text = f"{kind.__name__} (its traceback cannot be formatted)"
     return {
         "exception_class_path": safe_error_text(f"{kind.__module__}.{kind.__qualname__}", _PATH_BYTES),

@@ -22,9 +22,9 @@ _FLAT_ITEMS: Final = 64
 
 
 def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
-    """Return `value` as JSON text; `InvalidPayload`, naming `what`, when it cannot be stored unchanged.
+    """Return `value` as JSON text. Raises `InvalidPayload`, naming `what`, if it cannot be stored unchanged.
 
-    Refused are NaN and infinities, U+0000, lone surrogates, types JSON does not know, nesting beyond the
+    It refuses NaN and infinities, U+0000, lone surrogates, types JSON does not know, nesting beyond the
     depth limit and text beyond the size limit. Tuples become lists, as in `django.tasks`. `limits` saves
     reading the settings again for each of many values.
     """
@@ -104,7 +104,7 @@ def _name(key: object, max_bytes: int) -> str:
 
 
 def _scalar(value: object, max_bytes: int) -> str:
-    """Return the text of a string, a number, a boolean or None; `ValueError` for what only looks like one."""
+    """Return the text of a plain string, number, boolean or None. Raises `ValueError` if it is in doubt."""
     if type(value) is str and len(value) <= max_bytes:
         return encode_basestring(value)
     if type(value) is int:
@@ -204,7 +204,7 @@ class _Writer:
         if not math.isfinite(value):
             raise InvalidPayload(f"{self.what} holds {value}, which JSON does not know")
         text = float.__repr__(value)
-        # jsonb spells 1e+16 as an integer, and what is read back would no longer be a float, nor equal.
+        # jsonb prints 1e+16 as an integer, so the value read back would be an int, and possibly unequal.
         return f"{Decimal(text):f}.0" if "e+" in text else text
 
     def _decoded(self, value: bytes) -> str:

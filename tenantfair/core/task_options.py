@@ -1,4 +1,4 @@
-"""What a task's definition says about its runs: its options, and the arguments that it takes."""
+"""Validates a task's options, and checks arguments against its signature."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class TaskOptions:
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
-        """Validate the options as a user writes them; `InvalidRun` names the one that cannot work."""
+        """Validate the options as a user writes them. Raises `InvalidRun`, which names the invalid one."""
         return cls(**{name: _CHECKS[name](value) for name, value in given.items() if value is not None})
 
     def allows_retry(self, error: BaseException) -> bool:

@@ -27,7 +27,7 @@ _HIGHEST_PRIORITY: Final = 100
 
 
 def run_id(value: object) -> UUID:
-    """Return `value` as a UUID; strings are read, anything else is `InvalidRun`."""
+    """Return a UUID, or parse its text. Raises `InvalidRun` for anything else."""
     if isinstance(value, UUID):
         return value
     if isinstance(value, str):
@@ -39,7 +39,7 @@ def run_id(value: object) -> UUID:
 
 
 def delay(value: object, *, what: str) -> timedelta:
-    """Return `value` when it is a timedelta of zero to 36,525 days; else `InvalidRun`."""
+    """Return `value`. Raises `InvalidRun` unless it is a timedelta of zero to 36,525 days."""
     if not isinstance(value, timedelta):
         raise InvalidRun(f"{what} is a timedelta, not {type(value).__name__}")
     if not timedelta(0) <= value <= MAX_DELAY:
@@ -48,7 +48,7 @@ def delay(value: object, *, what: str) -> timedelta:
 
 
 def seconds(value: object, *, what: str) -> float:
-    """Return a timedelta or a number of zero to 36,525 days as seconds; else `InvalidRun`."""
+    """Return a timedelta or a number as seconds. Raises `InvalidRun` unless it is zero to 36,525 days."""
     if isinstance(value, timedelta):
         value = value.total_seconds()  # the error shows the seconds too
     if (checked := as_seconds(value, 0, MAX_DELAY.total_seconds())) is None:
@@ -57,7 +57,7 @@ def seconds(value: object, *, what: str) -> float:
 
 
 def moment(value: object, *, what: str) -> datetime:
-    """Return `value` as a datetime in UTC; `InvalidRun` when it is naive under USE_TZ or not storable."""
+    """Return a datetime in UTC. Raises `InvalidRun` if it is naive under USE_TZ or out of range."""
     if not isinstance(value, datetime):
         raise InvalidRun(f"{what} is a datetime, not {type(value).__name__}")
     if timezone.is_naive(value):
@@ -66,7 +66,7 @@ def moment(value: object, *, what: str) -> datetime:
         value = timezone.make_aware(value)
     try:
         if not settings.USE_TZ:
-            # Sessions show times in the zone of the project then, and none outside these years can be read.
+            # The time will be read back in the project's zone, so it must be in years 1..9999 there too.
             value = value.astimezone(timezone.get_default_timezone())
         return value.astimezone(UTC)
     except OverflowError as error:
@@ -86,14 +86,14 @@ def due(value: object, *, what: str) -> tuple[datetime | None, timedelta | None]
 
 
 def count(value: object, *, what: str, low: int, high: int) -> int:
-    """Return `value` as a plain integer when it is one in `low`..`high`; booleans are not integers here."""
+    """Return `value` as a plain integer. Raises `InvalidRun` unless it is an integer in `low`..`high`."""
     if not is_integer(value, low, high):
         raise InvalidRun(f"{what} is an integer in {low}..{high}, not {value!r:.80}")
     return int(value)
 
 
 def label(value: object, *, what: str) -> str:
-    """Return `value` as a plain string when it is a printable one of 1..255 bytes; else `InvalidRun`."""
+    """Return `value` as a plain string. Raises `InvalidRun` unless it is printable text of 1..255 bytes."""
     if isinstance(value, str) and value.isprintable() and 1 <= len(value.encode()) <= _LABEL_BYTES:
         # As with a tenant id, an Enum's member is its value.
         return str.__str__(value)
@@ -101,7 +101,7 @@ def label(value: object, *, what: str) -> str:
 
 
 def callback(value: T, *, what: str) -> T:
-    """Return `value` when it is None or callable; else `InvalidRun`."""
+    """Return `value`. Raises `InvalidRun` unless it is None or callable."""
     if value is not None and not callable(value):
         raise InvalidRun(f"{what} is a callable, not {type(value).__name__}")
     return value

@@ -46,7 +46,7 @@ def installed(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 
 def open_session(connection: BaseDatabaseWrapper) -> Any:
-    """Connect, and return the driver's connection as the host's backend and receivers have set it up."""
+    """Connect, and return the driver's connection as the project's backend and receivers have set it up."""
     # Some backends set the search path only when they make a cursor.
     with installed(connection), connection.cursor():
         return connection.connection

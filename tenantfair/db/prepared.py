@@ -94,16 +94,16 @@ def _run(
             _wrapped(connection, cursor).execute(sql, params)
         else:
             cursor.execute(sql, params)
-        # They are written out in the statement, and asking the driver each time is slow.
+        # The statement fixes the columns, and asking the driver each time is slow.
         if (columns := _columns.get(sql)) is None:
             columns = _columns[sql] = [column.name for column in cursor.description or ()]
         return columns, cursor.fetchall()
 
 
 def _session(connection: BaseDatabaseWrapper) -> Any:
-    """Return the driver's connection, made or checked as Django does before it uses one.
+    """Return the driver's connection, opened or checked as Django does before it uses one.
 
-    Any, because the type stubs take the driver's connections for wrappers.
+    The type is Any, because the type stubs confuse the driver's connections with Django's wrappers.
     """
     connection.validate_thread_sharing()
     connection.validate_no_broken_transaction()
@@ -120,7 +120,7 @@ def _wrapped(connection: BaseDatabaseWrapper, cursor: Any) -> CursorWrapper:
 
 
 def uuid_array(values: Sequence[UUID]) -> str:
-    """Return the text of a `uuid[]`: several times cheaper than to have a list adapted element by element."""
+    """Return the text of a `uuid[]`. psycopg takes several times as long to adapt a list."""
     return "{" + ",".join([value.hex for value in values]) + "}"
 
 

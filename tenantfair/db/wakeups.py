@@ -170,7 +170,7 @@ class _Sender:
             if not self._changed.wait_for(lambda: self._wanted or self._sending, timeout=_LINGER_SECONDS):
                 self._thread = None
             self._lent = {}
-            # A wake-up that was begun does not serve what was committed after it.
+            # A wake-up that is already in flight does not cover later commits.
             self._sending, self._wanted = self._sending | self._wanted, self._sending & self._wanted
             return set(self._sending)
 

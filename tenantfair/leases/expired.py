@@ -12,7 +12,6 @@ from django.db.models.functions import Now
 
 from tenantfair import databases
 from tenantfair.conf import MAX_CAP
-from tenantfair.databases import on_each
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only, pk_in
 from tenantfair.exceptions import InvalidOption
@@ -64,20 +63,16 @@ def stale(
 def count_stale(limit: int = WINDOW, *, among: QuerySet[Any] | None = None, using: str | None = None) -> int:
     """Return how many leases have expired. The count stops at `limit`."""
     validate_selection(limit, among)
-    counts = on_each(lambda alias: len(_expired_keys(limit, among, databases.get(alias))), using)
+    counts = databases.on_each(lambda alias: len(_expired_keys(databases.get(alias), limit, among)), using)
     return min(sum(counts.values()), limit)
 
 
 def oldest(limit: int, among: QuerySet[Any] | None, using: str | None) -> list[tuple[str, StaleLease]]:
     """Return the leases that are the most overdue on any database, each with its alias."""
-
-    def find_on(alias: str) -> dict[int, StaleLease]:
-        database = databases.get(alias)
-        return find(database, limit, among, get_default(using=alias))
-
-    merged = [
-        (alias, lease) for alias, by_key in on_each(find_on, using).items() for lease in by_key.values()
-    ]
+    by_alias = databases.on_each(
+        lambda alias: find(databases.get(alias), limit, among, get_default(using=alias)), using
+    )
+    merged = [(alias, lease) for alias, by_key in by_alias.items() for lease in by_key.values()]
     return sorted(merged, key=lambda pair: -pair[1].overdue)[:limit]
 
 
@@ -98,7 +93,7 @@ def find(
 
     With `lock`, their rows are locked, and those that another session has locked are skipped.
     """
-    window = _expired_keys(max(limit, WINDOW), among, database)
+    window = _expired_keys(database, max(limit, WINDOW), among)
     # The rule is checked again, on the locked version of each row: a heartbeat, an outcome or a claim that
     # committed in the meantime has changed claimed_at. Naming the token too could let the planner read the
     # whole index of claimed runs.
@@ -139,7 +134,7 @@ def find(
     }
 
 
-def _expired_keys(limit: int, among: QuerySet[Any] | None, database: Database) -> list[int]:
+def _expired_keys(database: Database, limit: int, among: QuerySet[Any] | None) -> list[int]:
     """Return runs with an expired lease in the order of their index, so that `limit` ends the scan."""
     runs = Run.objects.all() if among is None else among
     ordered = runs.using(database.alias).filter(lease_has_expired()).order_by(*SLICES["claimed"].order)

@@ -22,7 +22,7 @@ _NO_LIMITS: Final[dict[str, Any]] = NO_LIMITS | {"own_pause": False}
 
 
 def check(route: Route, source: Partition | None, target: Partition | None) -> None:
-    """Raise `MoveRefused` if a group or another move stands in the way."""
+    """Raise `MoveRefused` if the tenant is in a group or in another move."""
     if source is not None and source.moved_to == route.target:
         return
     if source is not None and source.moved_to is not None:
@@ -91,7 +91,7 @@ def release(route: Route) -> bool:
 
 @contextmanager
 def _both_locked(route: Route) -> Iterator[tuple[Partition, Partition]]:
-    """Lock both partitions, in one order for all movers. The target commits first."""
+    """Lock both partitions, in the same order in every process. The target commits first."""
     with transaction_on(route.source), transaction_on(route.target):
         locked = {alias: route.lock(alias) for alias in sorted((route.source, route.target))}
         yield locked[route.source], locked[route.target]

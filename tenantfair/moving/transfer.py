@@ -55,12 +55,9 @@ def send_periodic_tasks(route: Route) -> Iterator[Counts]:
 
 def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
     """Return those of the source's runs whose unique key another unfinished run has on the target."""
-    keyed = (
-        _runs(route, ids)
-        .filter(unique_key__isnull=False)
-        .values_list("pk", "run_id", *unique_keys.Key._fields)
-    )
-    wanted = {unique_keys.Key(*key): (pk, run_id) for pk, run_id, *key in keyed}
+    keyed = _runs(route, ids).filter(unique_key__isnull=False)
+    rows = keyed.values_list("pk", "run_id", *unique_keys.Key._fields)
+    wanted = {unique_keys.Key(*key): (pk, run_id) for pk, run_id, *key in rows}
     on_target = unique_keys.find_runs(route.target_database, list(wanted))
     return {wanted[key][0] for key, run in on_target.items() if run.run_id != wanted[key][1]}
 

@@ -166,16 +166,14 @@ def change_all(
     runs = runs.using(database.alias)
     ids = [pk for pk in ids_in_states(runs, transition.states) if pk > after]
     chosen = ids[:limit]
-    action = _Action(transition, runs, len(chosen), progress)
+    action = _Action(transition, database, runs, len(chosen), progress)
     if dry_run:
         action.rehearse(chosen)
     elif record is not None:
         action.perform(chosen, record)
     else:
-        history = History(
-            f"{transition.name}_many", database, scope_key, filters or {}, asdict(action.result)
-        )
-        action.perform(chosen, lambda result, tenants: history.write(asdict(result), tenants))
+        history = History(database, f"{transition.name}_many", scope_key, filters or {}, action.result)
+        action.perform(chosen, history.write)
     if len(ids) > len(chosen):
         return PartialResult(**asdict(action.result), last_id=chosen[-1])
     return action.result
@@ -200,10 +198,15 @@ class _Action:
     """One bulk action in progress. Its counts are those of the batches that have committed."""
 
     def __init__(
-        self, transition: Transition, runs: QuerySet[Run], matched: int, progress: Progress | None
+        self,
+        transition: Transition,
+        database: Database,
+        runs: QuerySet[Run],
+        matched: int,
+        progress: Progress | None,
     ) -> None:
         self.transition = transition
-        self.database = Database(runs.db)
+        self.database = database
         self.runs = plans.without_indexes(runs.filter(in_states(transition.states)).order_by())
         self.progress = progress
         self.result = BulkResult(matched=matched)
@@ -263,17 +266,16 @@ class _Action:
         return self._try(sorted(first), record) + self._try(second, record)
 
     def _commit(self, ids: Sequence[int], record: Record) -> list[int]:
+        alias = self.database.alias
         with self.database.short_transaction():
             rows = self._matching(ids, lock=True)
             skipped = self._matching(sorted(set(ids).difference(row.pk for row in rows)))
             free = self._with_free_keys(rows, set())
             if free:
-                with plans.index_scans_only(self.database.alias):
-                    batch = Run.objects.using(self.database.alias).filter(
-                        plans.pk_in([row.pk for row in free])
-                    )
+                with plans.index_scans_only(alias):
+                    batch = Run.objects.using(alias).filter(plans.pk_in(row.pk for row in free))
                     batch.update(**self.transition.columns, updated_at=Now())
-                wakeups.request(self.database.alias)
+                wakeups.request(alias)
             result = replace(
                 self.result,
                 changed=self.result.changed + len(free),
@@ -322,21 +324,21 @@ class History:
 
     def __init__(
         self,
-        action: str,
         database: Database,
+        action: str,
         scope_key: str | None,
         filters: Mapping[str, Any],
-        counts: Mapping[str, int],
+        result: BulkResult,
     ) -> None:
-        alias = database.alias
+        alias, counts = database.alias, asdict(result)
         self._entry = audit.record(action, using=alias, scope_key=scope_key, before=filters, after=counts)
         self._entries = AuditEntry.objects.using(alias)
         self._part_ids: dict[str, UUID] = {}
 
-    def write(self, counts: Mapping[str, int], tenants: Counter[str]) -> None:
+    def write(self, result: BulkResult, tenants: Counter[str]) -> None:
         """Store the totals of the action and of `tenants`. Call it in the transaction that changes them."""
         entry = self._entry
-        self._entries.filter(pk=entry.pk).update(after=dict(counts))
+        self._entries.filter(pk=entry.pk).update(after=asdict(result))
         if entry.scope_key is not None:
             return
         filters = {name: entry.before[name] for name in _FILTERS_FOR_TENANTS if name in entry.before}

@@ -131,12 +131,8 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
         raise RunNotFound(run_id)
     queue, moving_to = run
     capacity = read_capacity(database.alias)
-    params = {
-        "run_id": run_id,
-        "now": now,
-        "queues": _competing_queues(capacity, queue),
-        "limit": AHEAD_LIMIT,
-    }
+    queues = _competing_queues(capacity, queue)
+    params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT}
     if not (rows := database.dicts("explain_run", params)):
         raise RunNotFound(run_id)
     (explanation,) = _with_moves([_explanation(rows[0], "run", capacity)], database)
@@ -222,7 +218,7 @@ def _with_bound(
     return replace(explanation, max_other_starts=database.value("explain_starts_before", params))
 
 
-# The words. A number that the admin has withheld is None, and is left out.
+# The sentences of an explanation. A number that the admin has withheld is None, and is left out.
 
 
 def _sentences(why: Explanation) -> Iterator[str]:
@@ -285,9 +281,8 @@ def _turn(why: Explanation) -> Iterator[str]:
     if why.reason == "workers_full":
         yield _("All workers of the queue %s are busy.") % _queue(why)
         if why.threads is not None:
-            yield ngettext("They have %s thread.", "They have %s threads.", why.threads) % _number(
-                why.threads
-            )
+            text = ngettext("They have %s thread.", "They have %s threads.", why.threads)
+            yield text % _number(why.threads)
     elif why.is_legacy:
         yield _("A worker has a free thread. The legacy engine starts the oldest run of any tenant first.")
     else:

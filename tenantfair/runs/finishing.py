@@ -99,11 +99,11 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
     first: dict[UUID, Outcome] = {}
     for outcome in outcomes:
         first.setdefault(outcome.lease.run_id, outcome)
-    kept = _withheld(first.values(), database)
-    writes = [write(outcome) for run_id, outcome in first.items() if run_id not in kept]
+    withheld = _withheld(first.values(), database)
+    writes = [write(outcome) for run_id, outcome in first.items() if run_id not in withheld]
     leases = {run_id: outcome.lease for run_id, outcome in first.items()}
     settled = _settle(database, writes, leases) if writes else _together([])
-    return replace(settled, accepted=settled.accepted | kept) if kept else settled
+    return replace(settled, accepted=settled.accepted | withheld) if withheld else settled
 
 
 def _withheld(outcomes: Iterable[Outcome], database: Database) -> frozenset[UUID]:
@@ -136,7 +136,7 @@ def _withheld(outcomes: Iterable[Outcome], database: Database) -> frozenset[UUID
 def _settle(database: Database, batch: Sequence[Write], leases: Mapping[UUID, Lease]) -> Settlement:
     """Store `batch`, and split it if some of its rows block or fail the rest."""
     try:
-        return _store(database, *_statement(batch, bounded=not database.in_transaction))
+        return _store(database, *_statement(batch))
     except (DatabaseError, UnicodeError) as error:
         if _is_lock(error):
             parts: dict[object, list[Write]] = {}
@@ -176,13 +176,8 @@ def _last_resort(
 ) -> Settlement:
     """Fail the run without the refused values. If that is refused too, log it and continue."""
     if row.carries_payload:
-        params = {
-            "run_id": row.run_id,
-            "claim_token": row.claim_token,
-            "bounded": not database.in_transaction,
-        }
         try:
-            settled = _store(database, "fail_run", params)
+            settled = _store(database, "fail_run", {"run_id": row.run_id, "claim_token": row.claim_token})
         except DatabaseError as error:
             if _is_lock(error):
                 return _blocked([row])
@@ -222,6 +217,9 @@ def _without_values(refusal: DatabaseError | UnicodeError) -> InvalidPayload:
 
 
 def _store(database: Database, name: str, params: Mapping[str, Any]) -> Settlement:
+    """Run a statement that stores outcomes. It bounds the commit's wait unless the caller commits."""
+    params = {**params, "bounded": not database.in_transaction}
+
     def attempt() -> Sequence[tuple[Any, ...]]:
         with database.savepoint():
             return database.prepared_rows(name, params)
@@ -233,16 +231,14 @@ def _store(database: Database, name: str, params: Mapping[str, Any]) -> Settleme
     return Settlement(accepted, frozenset(run_id for run_id, _, _ in rows) - accepted)
 
 
-def _statement(batch: Sequence[Write], *, bounded: bool) -> tuple[str, Mapping[str, Any]]:
+def _statement(batch: Sequence[Write]) -> tuple[str, Mapping[str, Any]]:
     """Return the name and the parameters of the statement that stores `batch`."""
     if any(row.kind != "completed" for row in batch):
-        columns = {name: [getattr(row, name) for row in batch] for name in Write._fields}
-        return "finish_runs", {**columns, "bounded": bounded}
+        return "finish_runs", {name: [getattr(row, name) for row in batch] for name in Write._fields}
     return "complete_runs", {
         "run_id": prepared.uuid_array([row.run_id for row in batch]),
         "claim_token": prepared.uuid_array([row.claim_token for row in batch]),
         "result": prepared.text_array([row.result or "null" for row in batch]),
-        "bounded": bounded,
     }
 
 

@@ -33,7 +33,7 @@ _WHOLE_RUNS: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class PruneResult:
-    """How many runs were deleted, and how many stayed because the host's rows refer to them."""
+    """How many runs were deleted, and how many stayed because the project's rows refer to them."""
 
     deleted: int
     protected: int
@@ -128,18 +128,17 @@ class Deletion:
 
     def _remove(self, keys: Sequence[int]) -> None:
         """Delete runs, and keep Django from loading a batch of payloads for relations and signals."""
-        runs = self.runs
         documents = [field.name for field in Run._meta.fields if isinstance(field, JSONField)]
         if self.dry_run:
             trial = _Trial(using=self.database.alias)
-            trial.collect(runs.filter(pk__in=keys).defer(*documents))
+            trial.collect(self.runs.filter(pk__in=keys).defer(*documents))
             trial.delete_without_signals()
         elif post_delete.has_listeners(Run):
             # A receiver may read the payloads, and a deleted row can no longer supply deferred ones.
             for start in range(0, len(keys), _WHOLE_RUNS):
-                runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]).delete()
+                self.runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]).delete()
         else:
-            runs.filter(pk__in=keys).defer(*documents).delete()
+            self.runs.filter(pk__in=keys).defer(*documents).delete()
 
 
 class _Pruning(Deletion):

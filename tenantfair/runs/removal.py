@@ -30,7 +30,9 @@ from tenantfair.runs.states import CANCEL, IS_CLAIMED, IS_FINISHED, UNFINISHED, 
 from tenantfair.tenants import TenantKey, Tenantless
 
 _POLL_SECONDS: Final = 0.25
+# The audit entry has these limits of the tenant as `before`, and these counts as `after`.
 _LIMITS: Final = [option.column for option in (CAP, *CONFIGURABLE)]
+_RECORDED: Final = ("cancelled", "deleted", "periodic_tasks", "removed")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -288,16 +290,11 @@ class _Removal:
         """Write the audit entry. A call that changes nothing has none, and a rollback may have undone it."""
         if not (result.removed or result.cancelled or result.deleted):
             return
-        counts = {
-            name: getattr(result, name) for name in ("cancelled", "deleted", "periodic_tasks", "removed")
-        }
-        entries = AuditEntry.objects.using(self.database.alias)
+        alias = self.database.alias
+        counts = {name: getattr(result, name) for name in _RECORDED}
+        entries = AuditEntry.objects.using(alias)
         if self._entry is None or not entries.filter(pk=self._entry.pk).update(after=counts):
             limits = {name: value for name, value in self._limits.items() if value is not None}
             self._entry = audit.record(
-                "remove_tenant",
-                using=self.database.alias,
-                scope_key=self.scope_key,
-                before=limits,
-                after=counts,
+                "remove_tenant", using=alias, scope_key=self.scope_key, before=limits, after=counts
             )

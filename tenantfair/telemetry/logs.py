@@ -44,7 +44,7 @@ def log_safely(
     options.setdefault("stacklevel", 2)
     try:
         logger.log(level, message, *arguments, exc_info=exc_info, **options)
-    except BaseException:  # code of the host or of a task's exception, which may raise anything
+    except BaseException:  # code of the project or of a task's exception, which may raise anything
         with suppress(BaseException):
             logger.log(level, message, *arguments, **options)
 

@@ -230,9 +230,9 @@ def test_a_failure_in_a_batch_keeps_the_earlier_batches_and_a_true_count(other, 
     some(7)
     write = bulk.History.write
 
-    def interrupted(history, counts, tenants):
-        write(history, counts, tenants)
-        if counts["changed"] > 3:
+    def interrupted(history, totals, tenants):
+        write(history, totals, tenants)
+        if totals.changed > 3:
             raise KeyboardInterrupt
 
     monkeypatch.setattr(bulk.History, "write", interrupted)
@@ -312,8 +312,8 @@ def test_other_tenants_are_served_in_the_middle_of_every_batch(other, monkeypatc
         leases = [lease for lease in claim(2).leases if lease.tenant_id == "quiet"]
         return len(runs.finish([runs.Completed(lease, None) for lease in leases]))
 
-    def with_the_batch_open(history, counts, tenants):
-        write(history, counts, tenants)
+    def with_the_batch_open(history, totals, tenants):
+        write(history, totals, tenants)
         served.append(result(in_django_thread(serve)))
 
     monkeypatch.setattr(bulk.History, "write", with_the_batch_open)

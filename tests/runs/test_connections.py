@@ -171,3 +171,25 @@ def test_without_time_zones_naive_times_are_local(settings: Any) -> None:
 def test_with_time_zones_naive_times_are_refused() -> None:
     with pytest.raises(InvalidRun, match="aware"):
         runs.enqueue(add, tenant_id="acme", run_after=datetime(2030, 1, 1))
+
+
+def test_keyed_runs_keep_their_order_and_their_own_values(alias: str) -> None:
+    moment = datetime(2030, 1, 1, tzinfo=UTC)
+    new = [
+        NewRun(task=add, args=["100%s"], tenant_id="acme", unique_key="%(now)s", run_after=moment),
+        NewRun(task=add, args=[2], tenant_id=runs.TENANTLESS, unique_key="b", priority=7),
+        NewRun(task=add, args=[3], tenant_id="acme", run_after=timedelta(days=1)),
+    ]
+
+    ids = runs.enqueue_many(new, using=alias)
+
+    first, second, third = stored = list(Run.objects.using(alias).order_by("pk"))
+    assert [(run.run_id, run.args, run.tenant_id, run.unique_key, run.priority) for run in stored] == [
+        (ids[0], ["100%s"], "acme", "%(now)s", 0),
+        (ids[1], [2], None, "b", 7),
+        (ids[2], [3], "acme", None, 0),
+    ]
+    assert (first.wake_at, second.wake_at) == (moment, second.enqueued_at)
+    assert third.wake_at == third.enqueued_at + timedelta(days=1)
+    # Alone, this run's arrays of tenants, times and delays hold only NULL.
+    assert runs.enqueue(add, tenant_id=runs.TENANTLESS, unique_key="b", using=alias) == ids[1]

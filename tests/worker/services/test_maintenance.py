@@ -75,7 +75,7 @@ def test_ticks_go_on_after_the_connection_is_lost():
             )
             return cursor.fetchall()
 
-        until(cut, "the timekeeper's session is ended")
+        until(cut, "the maintenance session is ended")
         before = Run.objects.count()
         until(lambda: Run.objects.count() > before, "the next tick fires")
 
@@ -96,7 +96,7 @@ def test_a_session_from_a_read_only_time_is_replaced(settings, caplog):
                 lambda: any(
                     "eriodic task" in text and "read-only" in text.lower() for text in caplog.messages
                 ),
-                "the timekeeper has a read-only session",
+                "the maintenance thread has a read-only session",
             )
         finally:
             session.execute(f"ALTER DATABASE {database} RESET default_transaction_read_only")

@@ -13,7 +13,7 @@ from importlib import import_module
 from typing import Any, Final, NamedTuple
 
 from django.apps import apps
-from django.db import migrations, router
+from django.db import connections, migrations, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
@@ -23,20 +23,6 @@ from tenantfair import databases
 from tenantfair.db import Database
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.sql import manifest
-
-__all__ = [
-    "function_sources",
-    "has_tables",
-    "install_unmigrated",
-    "is_installed",
-    "object_problems",
-    "pending_migrations",
-    "prepare_unmigrated",
-    "problems",
-    "remedy",
-    "shipped_migrations",
-    "verify",
-]
 
 APP: Final = "tenantfair"
 MIN_SERVER_VERSION: Final = 150_000
@@ -114,9 +100,8 @@ class _Object(NamedTuple):
 
 def verify(using: str | None = None) -> None:
     """Raise `SchemaMismatch`, with every problem and the remedy, unless the schema fits this version."""
-    alias = databases.default(using).alias
-    if texts := problems(alias):
-        raise SchemaMismatch(texts, remedy(alias))
+    if texts := problems(using):
+        raise SchemaMismatch(texts, remedy(databases.default(using).alias))
 
 
 def problems(using: str | None = None) -> list[str]:
@@ -135,16 +120,16 @@ def diagnose(database: Database) -> list[Problem]:
         database.require_postgresql()
     except SchemaMismatch as mismatch:
         return [Problem("server", "vendor", text, blocks_queries=True) for text in mismatch.problems]
-    return [*_server_problems(database), *_migration_problems(database), *_object_problems(database)]
+    return [*_server_problems(database), *_migration_problems(database.alias), *_object_problems(database)]
 
 
 def remedy(alias: str) -> str:
     """Return the command that brings the database on `alias` to the schema this version needs."""
     try:
-        database = Database(alias).require_postgresql()
+        Database(alias).require_postgresql()
     except SchemaMismatch as mismatch:
         return mismatch.remedy
-    if _unknown_migrations(database):
+    if _unknown_migrations(alias):
         return "Install the version of tenantfair that this database was migrated with."
     if pending_migrations(alias):
         return f"Run `manage.py migrate tenantfair --database={alias}`."
@@ -161,11 +146,11 @@ def _server_problems(database: Database) -> Iterator[Problem]:
         yield Problem("server", "encoding", text, blocks_queries=True)
 
 
-def _migration_problems(database: Database) -> Iterator[Problem]:
-    for name in _unknown_migrations(database):
+def _migration_problems(alias: str) -> Iterator[Problem]:
+    for name in _unknown_migrations(alias):
         text = f"found migration {name} applied, which this version does not have"
         yield Problem("migration", name, text, blocks_queries=True)
-    for name in pending_migrations(database.alias):
+    for name in pending_migrations(alias):
         yield Problem("migration", name, f"migration {name} is not applied")
 
 
@@ -230,9 +215,9 @@ def _functions_with(clause: str) -> list[str]:
     return [name for name, function in manifest.functions().items() if clause in function.header]
 
 
-def function_sources(using: str | None = None) -> dict[str, str]:
+def function_sources(database: Database) -> dict[str, str]:
     """Return the installed body of each of our functions by name, as PostgreSQL keeps it."""
-    return dict(databases.default(using).rows("function_sources"))
+    return dict(database.rows("function_sources"))
 
 
 def has_tables(using: str) -> bool:
@@ -251,24 +236,24 @@ def shipped_migrations() -> list[str]:
     return sorted(module.name for module in pkgutil.iter_modules(package.__path__) if module.name[0] != "_")
 
 
-def _applied_migrations(database: Database) -> set[str] | None:
+def _applied_migrations(alias: str) -> set[str] | None:
     """Return the applied migrations, or None if the app's tables were created without migrations."""
     if MigrationLoader.migrations_module(APP)[1]:
         return None  # MIGRATION_MODULES turns our migrations off, or replaces them
-    recorded = MigrationRecorder(database.connection).applied_migrations()
+    recorded = MigrationRecorder(connections[alias]).applied_migrations()
     applied = {name for label, name in recorded if label == APP}
     # TEST["MIGRATE"] = False turns migrations off only while the test database is created.
-    return None if not applied and has_tables(database.alias) else applied
+    return None if not applied and has_tables(alias) else applied
 
 
 def pending_migrations(using: str) -> list[str]:
     """Return which of this version's migrations have not run on the alias `using`."""
-    applied = _applied_migrations(Database(using))
+    applied = _applied_migrations(using)
     return [] if applied is None else [name for name in shipped_migrations() if name not in applied]
 
 
-def _unknown_migrations(database: Database) -> list[str]:
-    applied = _applied_migrations(database)
+def _unknown_migrations(alias: str) -> list[str]:
+    applied = _applied_migrations(alias)
     return [] if applied is None else sorted(applied.difference(shipped_migrations()))
 
 
@@ -280,7 +265,7 @@ def prepare_unmigrated(using: str, **_: Any) -> None:
     """
     if (
         _migrations_are_off()
-        and Database(using).connection.vendor == "postgresql"
+        and connections[using].vendor == "postgresql"
         and router.allow_migrate_model(using, apps.get_model(APP, "Run"))
         and not has_tables(using)
     ):
@@ -303,7 +288,7 @@ def _migrations_are_off() -> bool:
 
 def _install(using: str, names: list[str]) -> None:
     state = ProjectState()
-    with Database(using).connection.schema_editor(atomic=True) as editor:
+    with connections[using].schema_editor(atomic=True) as editor:
         for name in names:
             for operation in import_module(f"{APP}.migrations.{name}").Migration.operations:
                 if isinstance(operation, migrations.RunSQL):

@@ -238,7 +238,7 @@ def test_the_shape_is_that_of_the_schema_that_the_search_path_finds_first(alias:
 def test_the_installed_bodies_are_those_of_the_shipped_files(alias: str) -> None:
     shipped = {name: function.body for name, function in manifest.functions().items()}
 
-    assert schema.function_sources(alias) == shipped
+    assert schema.function_sources(Database(alias)) == shipped
 
 
 @pytest.mark.parametrize("how", ["migrations are off", "migrations ran"])

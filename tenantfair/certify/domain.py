@@ -138,6 +138,7 @@ class Domain:
         return [self[scope] for scope in self._groups[root]]
 
     def is_awake(self, root: str, claim: Claim) -> bool:
+        """Return whether a root has a nudge for one of the call's queues, which puts it on the walk."""
         return any(not queue or claim.serves(queue) for queue in self._walk.get(self[root].position, ()))
 
     def awake_since(self, tick: int) -> int:
@@ -148,6 +149,7 @@ class Domain:
         return tenant.options.cap or self.policy.cap
 
     def micros(self, tenant: Tenant) -> int | None:
+        """Return the microseconds between two of the tenant's tokens, or None if it has no rate."""
         return tenant.options.micros or self.policy.micros
 
     def is_paused(self, tenant: Tenant, queue: str) -> bool:
@@ -177,11 +179,11 @@ class Domain:
                 return set(), min(live)[0] + lease
         members = self.members(root)
         group = self[root].options
-        opens = -NEVER
+        admits_at = -NEVER
         if group.group is not None:
-            opens = _opens(group.cap, members, group.micros, group.bucket)
+            admits_at = _admits_at(group.cap, members, group.micros, group.bucket)
         ready = {
-            member.options.scope: min(self._ready_at(member, claim, opens, lease), default=NEVER)
+            member.options.scope: min(self._ready_at(member, claim, admits_at, lease), default=NEVER)
             for member in members
         }
         return (
@@ -189,15 +191,16 @@ class Domain:
             min((at for at in ready.values() if at > claim.now), default=NEVER),
         )
 
-    def _ready_at(self, tenant: Tenant, claim: Claim, group_opens: int, lease: int) -> Iterator[int]:
+    def _ready_at(self, tenant: Tenant, claim: Claim, group_admits_at: int, lease: int) -> Iterator[int]:
+        """Yield, for each state and queue of the tenant, when the call could first start a run of it."""
         for (state, queue), times in tenant.runs.items():
             if not claim.serves(queue) or self.is_paused(tenant, queue):
                 continue
             if state != "queued":
                 yield times.first + (lease if state == "claimed" else 0)
             elif tenant.admitted(queue) < self.policy.queue_caps.get(queue, NEVER):
-                opens = _opens(self.cap(tenant), [tenant], self.micros(tenant), tenant.options.bucket)
-                yield max(times.first, opens, group_opens)
+                admits_at = _admits_at(self.cap(tenant), [tenant], self.micros(tenant), tenant.options.bucket)
+                yield max(times.first, admits_at, group_admits_at)
 
     def _configure(self, options: Options) -> set[str]:
         tenant = self[options.scope]
@@ -220,7 +223,7 @@ class Domain:
             self._parked.see(nudges.position, self.tick())
 
 
-def _opens(cap: int | None, tenants: Iterable[Tenant], micros: int | None, bucket: int) -> int:
+def _admits_at(cap: int | None, tenants: Iterable[Tenant], micros: int | None, bucket: int) -> int:
     """Return when a cap and a token bucket have room for one more run."""
     if cap is not None and sum(tenant.admitted() for tenant in tenants) >= cap:
         return NEVER

@@ -54,7 +54,7 @@ class Limits:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Recording:
-    """A record, with its times and its end. `ended_by` is one of `seconds`, `calls`, `rows`, `signal`."""
+    """A record, with its start and duration. `ended_by` is `seconds`, `calls`, `rows` or `signal`."""
 
     record: Record
     started_at: datetime
@@ -81,7 +81,6 @@ class Unstoppable:
     count = 0
 
     def wait(self, seconds: float) -> None:
-        """Sleep."""
         time.sleep(seconds)
 
 
@@ -110,7 +109,7 @@ def record_claims(database: Database, limits: Limits, stop: Stop) -> Recording:
     until = database.now() + timedelta(seconds=PATIENCE_SECONDS + limits.seconds + _GRACE_SECONDS)
     create_journal(database, until)
     try:
-        add_triggers(database, stop, until=until, most=2 * limits.rows)
+        add_triggers(database, stop, until=until, max_rows=2 * limits.rows)
         return _read_recording(database, limits, stop, until)
     except ProgrammingError as error:
         if isinstance(error.__cause__, (UndefinedTable, UndefinedFunction)):
@@ -220,15 +219,15 @@ def create_journal(database: Database, until: datetime) -> None:
         raise
 
 
-def add_triggers(database: Database, stop: Stop, *, until: datetime, most: int) -> None:
-    """Put the triggers on all tables; they write nothing after `until`, nor after `most` rows.
+def add_triggers(database: Database, stop: Stop, *, until: datetime, max_rows: int) -> None:
+    """Put the triggers on all tables; they write nothing after `until`, nor after `max_rows` rows.
 
     Raises `RecordingFailed` when a table stays locked.
     """
-    settings = {"certify_until": until.isoformat(), "certify_most": str(most)}
-    give_up = time.monotonic() + PATIENCE_SECONDS
+    settings = {"certify_until": until.isoformat(), "certify_most": str(max_rows)}
+    give_up_at = time.monotonic() + PATIENCE_SECONDS
     for table in TABLES:
-        if not _retry_locked(database, "certify_trigger", stop, give_up, certify_table=table, **settings):
+        if not _retry_locked(database, "certify_trigger", stop, give_up_at, certify_table=table, **settings):
             raise RecordingFailed(
                 f"{table} stays locked, by a transaction that has written to it or a vacuum, so no trigger"
                 " can be put on it; try again later"
@@ -240,13 +239,13 @@ def remove_recording(database: Database, stop: Stop) -> None:
 
     The journal is emptied even then, except for the rows of transactions that are still open.
     """
-    give_up = time.monotonic() + PATIENCE_AT_THE_END_SECONDS
+    give_up_at = time.monotonic() + PATIENCE_AT_THE_END_SECONDS
     stuck = [
         table
         for table in TABLES
-        if not _retry_locked(database, "certify_untrigger", stop, give_up, certify_table=table)
+        if not _retry_locked(database, "certify_untrigger", stop, give_up_at, certify_table=table)
     ]
-    if not stuck and not _retry_locked(database, "certify_drop", stop, give_up):
+    if not stuck and not _retry_locked(database, "certify_drop", stop, give_up_at):
         stuck = ["tenantfair_certify_journal"]
     if stuck:
         database.execute("certify_clear")
@@ -266,8 +265,8 @@ def _transaction(database: Database, **settings: str) -> Iterator[None]:
         yield
 
 
-def _retry_locked(database: Database, name: str, stop: Stop, give_up: float, **settings: str) -> bool:
-    """Retry a statement until it gets its lock; return False on a timeout or a request to stop."""
+def _retry_locked(database: Database, name: str, stop: Stop, give_up_at: float, **settings: str) -> bool:
+    """Retry a statement until it gets its lock; return False on a timeout or a second request to stop."""
     while True:
         try:
             with _transaction(database, **settings):
@@ -275,7 +274,7 @@ def _retry_locked(database: Database, name: str, stop: Stop, give_up: float, **s
         except OperationalError as error:
             if not isinstance(error.__cause__, (LockNotAvailable, DeadlockDetected)):
                 raise
-            if stop.count > 1 or time.monotonic() > give_up:
+            if stop.count > 1 or time.monotonic() > give_up_at:
                 return False
             stop.wait(_PAUSE_SECONDS)
         else:

@@ -42,6 +42,8 @@ def replay(record: Record, *, failures: int = 0) -> Verdict:
 
 
 class _Judge:
+    """Keeps the domain, a rotation for each set of queues, and the verdict during a replay."""
+
     def __init__(self, opening: Iterable[Change], failures: int) -> None:
         self.verdict = Verdict()
         self.rotations: dict[frozenset[str] | None, Rotation] = {}
@@ -197,6 +199,7 @@ class Walk:
         self._waits.finished_calls += 1
 
     def _turn(self, root: str, grants: Sequence[Grant], moved: Set[str]) -> None:
+        """Advance to a root's position, and count its grants as a new turn or as the rest of the open one."""
         before, position = self._claim.before, self._domain[root].position
         is_new = (
             not before.turn_used or self._at != (before.laps, position - 1) or position != before.position
@@ -232,6 +235,7 @@ class Walk:
             self._verdict.broken(Rule.QUANTUM, f"{in_turn} runs in a turn at weight {weight}", root)
 
     def _lend(self, batch: Batch) -> None:
+        """Check a batch of loans. They need the share "slots", and no waiting tenant below its share."""
         self._pass_to(self._claim.after.laps, self._claim.after.position)
         unvisited = self._unvisited()
         if unvisited is None and not self._failures:

@@ -134,8 +134,10 @@ class Rotation:
         self._domain, self._busy_at_start = domain, busy_at_start
         self._cursor: Cursor | None = None
         self._lease = 0
+        # A heap of the times at which a root gets a run that could start.
         self._timers: list[tuple[int, str]] = []
-        self._looked_at: list[tuple[int, set[str]]] = []
+        # The time of each earlier call, with the roots that it reviewed.
+        self._reviews: list[tuple[int, set[str]]] = []
 
     def begin(self, call: Call) -> None:
         """Open and end waits according to the call's first snapshot."""
@@ -200,7 +202,7 @@ class Rotation:
         while self._timers and self._timers[0][0] <= claim.now:
             roots.add(heappop(self._timers)[1])
         # A call reads the clock before it waits for the lock, so its time can be before the last call's.
-        while self._looked_at and self._looked_at[-1][0] > claim.now:
-            roots |= self._looked_at.pop()[1]
-        self._looked_at.append((claim.now, roots))
+        while self._reviews and self._reviews[-1][0] > claim.now:
+            roots |= self._reviews.pop()[1]
+        self._reviews.append((claim.now, roots))
         return roots

@@ -1,7 +1,7 @@
 """System checks. Ids are stable; `CHECKS` lists each with what it means and what to do.
 
 Checks that ask the database run only for the aliases they are given, as `check --database` and `migrate` do.
-Unapplied migrations are no finding: Django reports them, and `migrate` must pass the checks to apply them.
+No check reports unapplied migrations: Django does, and `migrate` must pass the checks to apply them.
 """
 
 from __future__ import annotations
@@ -34,8 +34,6 @@ from tenantfair.periodic.entries import InvalidEntry, read_named
 
 __all__ = ["CHECKS", "Check", "register_checks"]
 
-Databases = Sequence[str] | None
-
 
 def register_checks() -> None:
     """Register all checks with Django; calling it again changes nothing."""
@@ -56,7 +54,7 @@ def _warning(check_id: str, detail: str) -> Warning:
 
 
 def _settings() -> Settings | None:
-    """Return the settings, or None where `check_settings` has reported them."""
+    """Return the settings, or None if they are invalid, which `check_settings()` reports."""
     try:
         return get_settings()
     except ConfigurationError:
@@ -64,7 +62,7 @@ def _settings() -> Settings | None:
 
 
 def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """E001, E002, E004: the settings can work, a default cap is there for the engine that needs one."""
+    """Check the settings, the default cap and the tenant middleware (E001, E002, E004)."""
     try:
         settings = get_settings()
         if settings.database_for_tenant is not None:
@@ -92,59 +90,54 @@ def _middleware_problem(path: str | None) -> str | None:
         if "tenantfair.middleware.TenantMiddleware" in django_settings.MIDDLEWARE:
             return "MIDDLEWARE has TenantMiddleware, but TENANT_FROM_REQUEST is not set"
         return None
-    function = _imported(path)
+    try:
+        function = import_string(path)
+    except ImportError:
+        function = None
     if not callable(function):
         return f"there is no callable at {path!r}"
     return f"the callable at {path!r} is asynchronous" if iscoroutinefunction(function) else None
 
 
-def _imported(path: str) -> object:
-    try:
-        return import_string(path)
-    except ImportError:
-        return None
-
-
 def _our_entries() -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the alias and the parameters of each entry of TASKS that leads to tenantfair."""
+    """Yield the alias and the parameters of each entry of TASKS that uses tenantfair's backend."""
     for alias, params in getattr(django_settings, "TASKS", {}).items():
         try:
             backend = import_string(params["BACKEND"])
         except (ImportError, KeyError):
-            continue  # Django's own check names it.
+            continue  # Django's own check reports it.
         if isinstance(backend, type) and issubclass(backend, TenantFairBackend):
             yield alias, params
 
 
 def _aliases(settings: Settings) -> list[str]:
-    """Return the aliases that hold runs: the one of the settings, then those that entries of TASKS name."""
+    """Return the aliases that hold runs: those of the settings, then those that entries of TASKS name."""
     aliases = dict.fromkeys(settings.aliases)
     for alias, params in _our_entries():
         try:
             database = Options.of(params.get("OPTIONS", {}), alias).database
         except InvalidTaskBackend:
-            continue  # E101 names it.
+            continue  # E101 reports it.
         if database is not None:
             aliases[database] = None
     return list(aliases)
 
 
 def check_connection(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """E003, E005, E006, W002, W003: tenantfair can work on the aliases, without asking the databases."""
+    """Check each alias's vendor, driver and routing without connecting (E003, E005, E006, W002, W003)."""
     settings = _settings()
     if settings is None or _is_dormant(settings):
         return []
     messages = [message for alias in _aliases(settings) for message in _alias_messages(alias, settings)]
     listening = settings.listen_database
-    if listening is not None and listening not in _aliases(settings):
-        messages += _vendor_messages(listening)
+    if listening is not None and listening not in _aliases(settings) and _is_foreign(listening):
+        messages.append(_vendor_error(listening))
     return messages
 
 
 def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
-    other_vendor = list(_vendor_messages(alias))
-    if other_vendor:
-        yield from other_vendor
+    if _is_foreign(alias):
+        yield _vendor_error(alias)
         return
     yield from _driver_messages(connections[alias])
     # migrate_schemas runs the checks in each tenant's schema, where shared apps have no tables.
@@ -157,9 +150,8 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
         yield from _router_messages(alias)
 
 
-def _vendor_messages(alias: str) -> Iterator[CheckMessage]:
-    if _is_foreign(alias):
-        yield _error("tenantfair.E003", f"the alias {alias!r} is {connections[alias].display_name}")
+def _vendor_error(alias: str) -> Error:
+    return _error("tenantfair.E003", f"the alias {alias!r} is {connections[alias].display_name}")
 
 
 def _driver_messages(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
@@ -182,7 +174,7 @@ def _router_messages(alias: str) -> Iterator[CheckMessage]:
 
 
 def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """W001, W006: an entry of TASKS uses tenantfair, and the entries have the queues that are capped."""
+    """Check that an entry of TASKS uses tenantfair, and that the capped queues exist (W001, W006)."""
     if not any(_our_entries()):
         return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
     settings = _settings()
@@ -191,7 +183,7 @@ def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
 
 
 def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """E011: each entry of PERIODIC has a schedule, a task, tenants and arguments that can work."""
+    """Check the schedule, task, tenants and arguments of each entry of PERIODIC (E011)."""
     settings = _settings()
     messages: list[CheckMessage] = []
     for name, raw in ({} if settings is None else settings.periodic).items():
@@ -203,7 +195,7 @@ def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
 
 
 def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """E010, W004: the other installed apps fit."""
+    """Check that cacheops leaves our models alone, and that django_tasks is installed (E010, W004)."""
     messages: list[CheckMessage] = []
     if cached := cached_by_cacheops():
         messages.append(_error("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
@@ -213,9 +205,9 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
 
 
 def check_database(
-    app_configs: Sequence[AppConfig] | None, databases: Databases = None, **_: Any
+    app_configs: Sequence[AppConfig] | None, databases: Sequence[str] | None = None, **_: Any
 ) -> list[CheckMessage]:
-    """E007 to E009, W003, W005: the servers and the installed objects, asked of the databases themselves."""
+    """Connect to the databases, and check their servers and installed objects (E007 to E009, W003, W005)."""
     settings = _settings()
     if settings is None:
         return []

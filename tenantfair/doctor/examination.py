@@ -112,7 +112,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
 
 def changed_functions(database: Database) -> list[str]:
     """Return the names of the installed functions whose body is not the shipped one."""
-    installed = schema.function_sources(database.alias)
+    installed = schema.function_sources(database)
     shipped = manifest.functions()
     return sorted(name for name, body in installed.items() if name in shipped and body != shipped[name].body)
 
@@ -161,9 +161,9 @@ def _report(database: Database, taken_at: datetime | None, observations: Iterabl
     """Merge the observations into one finding per kind, the gravest first."""
     numbers: dict[str, int] = {}
     examples: dict[str, list[str]] = {}
-    for kind, number, some in observations:
+    for kind, number, new_examples in observations:
         numbers[kind] = numbers.get(kind, 0) + number
-        examples.setdefault(kind, []).extend(some)
+        examples.setdefault(kind, []).extend(new_examples)
     findings = [
         Finding(id=kind, number=number, examples=tuple(examples[kind][:EXAMPLES]))
         for kind, number in numbers.items()

@@ -33,7 +33,7 @@ _ROW: Final = 'See "Rows that break a rule" in the repair guide.'
 KINDS: Final = {
     kind.id: kind
     for kind in (
-        # The gravest first: a report is in this order within each severity.
+        # Within each severity, a report lists its findings in this order.
         Kind(
             "count_too_low",
             Severity.GRAVE,
@@ -338,7 +338,7 @@ KINDS: Final = {
     )
 }
 
-# With any of these findings, rows are not repaired.
+# The findings about the schema itself. With any of them, `repair()` refuses to work.
 MISFITS: Final = frozenset({"schema", "function_body"})
 # With any of these the claim's own functions may fail, so the doctor does not call them.
 UNCLAIMABLE: Final = MISFITS | {"policy_extra", "policy_shape", "partition_shape", "ring_position_wrong"}

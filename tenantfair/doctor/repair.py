@@ -20,7 +20,7 @@ from tenantfair.sql import manifest
 
 LOCK_TIMEOUT_MS: Final = 5_000
 
-_WORDS: Final = {
+_MESSAGES: Final = {
     "identity_moved": "{name}: the last number handed out was {before}, is {after}",
     "policy_restored": "the policy row was put back, as a fresh install has it",
     "count_changed": "count of {name!r}: was {before}, is {after}",
@@ -32,7 +32,7 @@ _WORDS: Final = {
     "reinstalled": "{name}: put right",
 }
 # Changes that name a table; the others name a scope.
-_OF_TABLES: Final = ("identity_moved", "policy_restored")
+_TABLE_CHANGES: Final = ("identity_moved", "policy_restored")
 _FOLD_TRIGGER: Final = "tenantfair_pending_fold"
 
 
@@ -50,7 +50,7 @@ class Change:
     after: int | None = None
 
     def __str__(self) -> str:
-        return _WORDS[self.what].format(name=self.name, before=self.before, after=self.after)
+        return _MESSAGES[self.what].format(name=self.name, before=self.before, after=self.after)
 
 
 def repair(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_MS) -> list[Change]:
@@ -149,7 +149,7 @@ class _Repair:
         self._replace_orphans([scope for scope, is_orphan in drifted if is_orphan])
         self._change("notes_dropped", "doctor_drop_notes")
         # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
-        self._nudge([change.name for change in self._changes if change.what not in _OF_TABLES])
+        self._nudge([change.name for change in self._changes if change.what not in _TABLE_CHANGES])
         if can_claim:
             lost = sorted(scope for (scope,) in self._database.rows("doctor_lost"))
             self._nudge(lost)

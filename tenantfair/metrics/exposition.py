@@ -62,12 +62,12 @@ def _as_integer(value: re.Match[str]) -> str:
 
 
 def _counter(family: Family, values: Mapping[Key, float]) -> Metric:
-    declared = product(*([(label, word) for word in words] for label, words in family.labels.items()))
+    declared = product(*([(label, text) for text in texts] for label, texts in family.labels.items()))
     series: dict[tuple[tuple[str, str], ...], float] = dict.fromkeys(declared, 0)
     series.update({labels: value for (name, labels), value in values.items() if name == family.name})
     metric = CounterMetricFamily(family.name, family.help, labels=list(family.labels))
     for labels, value in sorted(series.items()):
-        metric.add_metric([word for _, word in labels], value)
+        metric.add_metric([text for _, text in labels], value)
     return metric
 
 

@@ -70,7 +70,8 @@ def series(period: Period, *, using: str | None = None) -> list[Point]:
 def corrected_series(period: Period, *, using: str) -> list[Point]:
     """Return `series(period)`, plus those of the latest failed runs that no worker has counted.
 
-    A reap, `testing.drain()` and a killed worker leave such runs.
+    Workers do not count the runs that `leases.reap()` or `testing.drain()` ends, and a killed worker loses
+    its last counts.
     """
     points = series(period, using=using)
     starts = [point.start for point in points]
@@ -142,6 +143,7 @@ def record(tally: Tally, *, age: timedelta = timedelta(0), using: str | None = N
 
 def prune(*, using: str | None = None) -> None:
     """Delete the buckets that are older than their period."""
+    database = databases.get(using)
     for seconds, buckets in BUCKETS.values():
         kept = timedelta(seconds=seconds * buckets)
-        send_report(databases.get(using), "activity_prune", {"seconds": seconds, "kept": kept})
+        send_report(database, "activity_prune", {"seconds": seconds, "kept": kept})

@@ -18,15 +18,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
-from tenantfair.monitoring.loads import (
-    MEASURES,
-    STATES,
-    Count,
-    Measure,
-    TenantLoad,
-    Wait,
-    measure,
-)
+from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, TenantLoad, Wait, measure
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.quantities import is_integer
@@ -40,6 +32,7 @@ _TENANTS_PER_PROBE: Final = 25
 # The totals of an older survey are ignored.
 _SURVEY_LIFETIME: Final = timedelta(minutes=30)
 
+# A tenant with a negative score is left out of the ranking.
 _SCORES: Final[dict[Measure, Callable[[TenantLoad], float]]] = {
     "wait": lambda tenant: -1 if tenant.wait is None else tenant.wait.total_seconds(),
     "backlog": lambda tenant: tenant.backlog.value or -1,
@@ -75,6 +68,8 @@ class Totals:
 
 
 class _Surveyed(NamedTuple):
+    """The leading tenants of the stored survey, its totals unless they are too old, and when it ended."""
+
     leaders: set[str]
     counts: dict[str, int]
     at: datetime | None
@@ -164,16 +159,16 @@ class Figures:
     def _count(self, name: str, row: dict[str, Any]) -> Count:
         """Return a total from the best source: a complete count, the tenants' counters, or the survey."""
         rows_read = row["running"] + row["expired"] if name in {"running", "expired"} else row[name]
-        least = row[name]
+        lower_bound = row[name]
         if rows_read < LIVE_ROWS:
-            return Count(least)
+            return Count(lower_bound)
         if name in STATES:
             parts = [tenant.counts[name] for tenant in self.tenants]
             if self.is_complete and all(part.is_exact for part in parts):
                 return Count(sum(map(int, parts)))
-            least = max(least, sum(map(int, parts)))
+            lower_bound = max(lower_bound, sum(map(int, parts)))
         surveyed = self._surveyed.counts.get(name, -1)
-        return Count(surveyed, "surveyed") if surveyed >= least else Count(least, "at_least")
+        return Count(surveyed, "surveyed") if surveyed >= lower_bound else Count(lower_bound, "at_least")
 
     @cached_property
     def _measured(self) -> tuple[list[TenantLoad], bool]:

@@ -8,8 +8,7 @@ from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from typing import Final
 
-from django.db.models import Count as CountRows
-from django.db.models import F, Max
+from django.db.models import Count, F, Max
 from django.db.models.functions import Now
 
 from tenantfair.core.reasons import LIMIT_CAUSES
@@ -22,9 +21,10 @@ from tenantfair.runs.states import SLICES
 
 TENANTS_PER_STEP: Final = 250
 FAILED_RUNS_PER_STEP: Final = 20_000
-# How many tenants are kept for each measure, and for the wait in each pair of queue and limit.
+# How many tenants are kept for each measure. The ranking of each limit keeps half as many.
 LEADERS: Final = 50
 _LEADERS_PER_QUEUE: Final = 5
+# Bounds the stored survey, however many queues there are. The three measures are always ranked.
 _MOST_RANKINGS: Final = 32
 
 # A step is followed by a rest of this many times its duration, so the survey uses 5 % of one connection.
@@ -64,6 +64,7 @@ class SurveyPass:
 
 
 def _scores(tenant: TenantLoad) -> Iterator[tuple[str, float, int]]:
+    """Yield the name of each ranking that the tenant enters, its score there, and the ranking's size."""
     if tenant.backlog:
         yield "backlog", tenant.backlog.value, LEADERS
     if tenant.running:
@@ -119,7 +120,7 @@ def _add_tenants(progress: SurveyPass, using: str) -> None:
 def _add_failed_runs(progress: SurveyPass, using: str) -> bool:
     """Count the next failed runs, and return whether they were the last."""
     failed = Run.objects.using(using).filter(SLICES["failed"].rows, id__gt=progress.after_failed_run or 0)
-    page = failed.order_by("id")[:FAILED_RUNS_PER_STEP].aggregate(number=CountRows("id"), last=Max("id"))
+    page = failed.order_by("id")[:FAILED_RUNS_PER_STEP].aggregate(number=Count("id"), last=Max("id"))
     progress.count("failed", page["number"])
     progress.after_failed_run = page["last"]
     return bool(page["number"] < FAILED_RUNS_PER_STEP)

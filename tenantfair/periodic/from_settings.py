@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Final
 
 from django.core.exceptions import ObjectDoesNotExist
@@ -93,6 +94,7 @@ class SettingsTicker(Ticker):
         return wait
 
     def _fire_entry(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> float:
+        """Fire the entry's latest due tick, if any, and return the seconds until it should be looked at."""
         if self._using not in entry.aliases():
             return math.inf
         start = self._open_from(name, entry, stored, now)
@@ -106,13 +108,11 @@ class SettingsTicker(Ticker):
         tenants: Tenants | None
         if fan_out is None and entry.skips(tick, now):
             tenants = None
-        elif (tenants_of_entry := entry.tenants) is None:
+        elif entry.tenants is None:
             tenants = [entry.tenant] if entry.database_of(entry.tenant) == self._using else []
         else:
             if fan_out is None:
-                fan_out = _FanOut(
-                    tick, self._start(lambda: self._list_tenants(name, entry, tenants_of_entry))
-                )
+                fan_out = _FanOut(tick, self._start(partial(self._list_tenants, name, entry, entry.tenants)))
                 self._fan_outs[name] = fan_out
             if not fan_out.tenants.done():
                 if time.monotonic() >= fan_out.report_at:
@@ -135,7 +135,10 @@ class SettingsTicker(Ticker):
         return seen if last is None else max(seen, last + INSTANT)
 
     def _record(self, name: str, entry: Entry, tick: datetime, tenants: Tenants | None) -> bool:
-        """Record `tick` and enqueue its runs, or none if `tenants` is None; False if another worker does."""
+        """Record `tick` and enqueue its runs; return False if another worker has taken it.
+
+        `tenants` is None for a tick that is skipped.
+        """
         with transaction.atomic(using=self._using):
             if not self._fetch("periodic_take_tick", name=name, tick=tick):
                 return False

@@ -46,8 +46,7 @@ def synchronize(using: str | None = None) -> SyncResult:
 
 def _synchronize(alias: str) -> SyncResult:
     settings = get_settings()
-    fair = settings.engine == "tenant_fair"
-    cap = require_default_cap(settings) if fair else None
+    cap = require_default_cap(settings) if settings.engine == "tenant_fair" else None
     schema.verify(alias)
     database = Database(alias)
     stored = Policy.objects.using(alias).filter(id=1).first()

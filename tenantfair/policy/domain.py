@@ -206,16 +206,18 @@ def resume_queue(
 
 
 def _write_pause(
-    columns: Callable[[Policy], dict[str, Any]], expected: int | None, using: str | None
+    columns: Callable[[Policy], dict[str, Any]], expected_version: int | None, using: str | None
 ) -> DefaultPolicy:
-    def write(alias: str, version: int | None) -> DefaultPolicy:
+    """Write the values that `columns` computes from the locked policy row, and wake the workers."""
+
+    def write(alias: str, expected: int | None) -> DefaultPolicy:
         require_scheduler(alias)
         row = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
-        written = _write_policy(alias, version, **columns(row))
+        written = _write_policy(alias, expected, **columns(row))
         wakeups.request(alias)
         return written
 
-    return _write_each(write, expected, using)
+    return _write_each(write, expected_version, using)
 
 
 def _write_each(

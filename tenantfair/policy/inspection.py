@@ -78,7 +78,7 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     until it ends.
     """
     scope_key = validate_scope(tenant_id)
-    row = _rows(Database(databases.for_tenant(scope_key, using)), [scope_key])[0]
+    row = _read(Database(databases.for_tenant(scope_key, using)), [scope_key])[0]
     if not row["initialized"]:
         raise NotInitialized
     if row["mode"] != "tenant_fair":
@@ -102,7 +102,7 @@ def inspect_many(
     wanted = dict.fromkeys(map(tenant_text, scope_keys))
     for key in wanted:
         by_alias.setdefault(databases.for_tenant(key, using), []).append(key)
-    rows = [row for alias, keys in by_alias.items() for row in _rows(Database(alias), keys, count_limit)]
+    rows = [row for alias, keys in by_alias.items() for row in _read(Database(alias), keys, count_limit)]
     inspections = {row["scope_key"]: _decode(row) for row in rows}
     return {key: inspections[key] for key in wanted}
 
@@ -123,7 +123,7 @@ def count_own_writes(database: Database) -> None:
         database.execute("fold_own_writes")
 
 
-def _rows(database: Database, scope_keys: list[str], count_limit: int | None = None) -> list[dict[str, Any]]:
+def _read(database: Database, scope_keys: list[str], count_limit: int | None = None) -> list[dict[str, Any]]:
     count_own_writes(database)
     with nullcontext() if count_limit is None else index_scans_only(database.alias):
         return database.dicts("inspect_scopes", {"scope_keys": scope_keys, "count_limit": count_limit})

@@ -41,7 +41,10 @@ UNCHANGED: Final = _Unchanged.UNCHANGED
 
 
 class _Regrouped(Exception):
-    """Another transaction moved the tenant to another group before its row was locked."""
+    """Another transaction moved the tenant to another group before its row was locked.
+
+    The caller rolls back and tries again, so that it takes the locks in key order.
+    """
 
 
 def put_override(
@@ -159,14 +162,11 @@ def _write_options(
         raise InvalidOption("parent", f"{parent!r} is on another database than {scope_key!r}")
     partitions = Partition.objects.using(alias)
     while True:
-        try:
-            with audit.attributed(alias):
-                require_scheduler(alias)
-                written = _lock_and_update(partitions, scope_key, columns, parent, expected)
-                wakeups.request(alias)
-                return written
-        except _Regrouped:
-            continue  # The rollback has released the locks, so the next attempt takes them in order again.
+        with suppress(_Regrouped), audit.attributed(alias):
+            require_scheduler(alias)
+            written = _lock_and_update(partitions, scope_key, columns, parent, expected)
+            wakeups.request(alias)
+            return written
 
 
 def _lock_and_update(

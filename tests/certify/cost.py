@@ -47,7 +47,7 @@ def main() -> None:
                     until = datetime.now(UTC) + timedelta(seconds=600)
                     recorder.create_journal(Database("default"), until)
                     recorder.add_triggers(
-                        Database("default"), recorder.Unstoppable(), until=until, most=10**9
+                        Database("default"), recorder.Unstoppable(), until=until, max_rows=10**9
                     )
                 for name, work in works.items():
                     number = 3 if "1000" in name else BATCH

@@ -64,11 +64,11 @@ def lost(backlogged_domain: ClaimDomain) -> bool:
     return bool(found)
 
 
-def a_recording(seconds: float = 60.0, most: int = 1000) -> None:
+def a_recording(seconds: float = 60.0, max_rows: int = 1000) -> None:
     """Begin one, as a process does that then dies."""
     until = datetime.now(UTC) + timedelta(seconds=seconds)
     recorder.create_journal(Database("default"), until)
-    recorder.add_triggers(Database("default"), Unstoppable(), until=until, most=most)
+    recorder.add_triggers(Database("default"), Unstoppable(), until=until, max_rows=max_rows)
 
 
 def test_nothing_is_left_of_a_recording(backlogged_domain: ClaimDomain) -> None:
@@ -223,7 +223,7 @@ def test_what_a_killed_recorder_leaves_is_removed_by_the_next(backlogged_domain:
 
 
 def test_what_a_killed_recorder_leaves_stops_after_so_many_rows(backlogged_domain: ClaimDomain) -> None:
-    a_recording(most=4)
+    a_recording(max_rows=4)
     for _ in range(6):
         assert len(claim(backlogged_domain).scopes) == 1
     assert lost(backlogged_domain)

@@ -19,7 +19,7 @@ MUTANTS = (
         "reap-slot",
         "A reap frees the run's slot.",
         SqlStatement("reap_leases", "tenant_admitted_at = NULL,", ""),
-        "leases/test_reap.py::test_it_frees_the_slot_and_refuses_the_former_holder",
+        "leases/test_reaping.py::test_it_frees_the_slot_and_refuses_the_former_holder",
     ),
     Mutant(
         "reap-gates",

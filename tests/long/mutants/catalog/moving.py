@@ -7,19 +7,19 @@ MUTANTS = (
         "move-receipt",
         "A batch is delivered once.",
         PythonFunction("tenantfair.moving.transfer._deliver", "receipt.get('batch') == batch['id']", "False"),
-        "moving/test_batches.py::test_a_forwarded_run_that_has_run_and_is_pruned_is_not_delivered_again",
+        "moving/test_transfer.py::test_a_forwarded_run_that_has_run_and_is_pruned_is_not_delivered_again",
     ),
     Mutant(
         "move-own-batch",
         "A receipt closes only its own batch.",
         PythonFunction("tenantfair.moving.transfer._delete", "batch['id'] != receipt['batch']", "False"),
-        "moving/test_batches.py::test_a_mover_that_was_overtaken_does_not_close_a_later_batch",
+        "moving/test_transfer.py::test_a_mover_that_was_overtaken_does_not_close_a_later_batch",
     ),
     Mutant(
         "move-frozen",
         "A copy that is being handed over does not change.",
         PythonFunction("tenantfair.runs.manage._locked", "run.moving_to is not None", "False"),
-        "moving/test_batches.py::test_a_run_on_both_sides_is_changed_and_read_on_the_target",
+        "moving/test_transfer.py::test_a_run_on_both_sides_is_changed_and_read_on_the_target",
     ),
     Mutant(
         "move-release",

@@ -129,6 +129,6 @@ MUTANTS = (
         PythonFunction(
             "tenantfair.worker.databases.Databases.stop_if_all_idle", "self.pool.last_start", "-math.inf"
         ),
-        "worker/test_many_databases.py::test_a_batch_ends_only_when_no_task_has_left_work_on_another_database",
+        "worker/test_databases.py::test_a_batch_ends_only_when_no_task_has_left_work_on_another_database",
     ),
 )

@@ -51,6 +51,7 @@ from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_ar
 from tenantfair.core.values import supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
+from tenantfair.quantities import is_integer
 from tenantfair.tenant_task import TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
@@ -107,14 +108,14 @@ class Options:
             raise InvalidTaskBackend(
                 f"{where}['tenant'] must be a callable or its dotted path, not {tenant!r}"
             )
-        # A subclass is refused, because COPY would get an Enum member's name instead of its digits.
-        if limit is not None and (type(limit) is not int or not 0 <= limit <= MAX_RETRY_LIMIT):
+        if limit is not None and not is_integer(limit, 0, MAX_RETRY_LIMIT):
             raise InvalidTaskBackend(
                 f"{where}['retry_limit'] must be an integer in 0..{MAX_RETRY_LIMIT}, not {limit!r}"
             )
         if database is not None and not (isinstance(database, str) and database in django_settings.DATABASES):
             raise InvalidTaskBackend(f"{where}['database'] must name a key of DATABASES, not {database!r}")
-        return cls(tenant=tenant, retry_limit=limit, database=database)
+        # int(), because the driver would send an Enum member's name.
+        return cls(tenant=tenant, retry_limit=None if limit is None else int(limit), database=database)
 
 
 class TenantFairBackend(BaseTaskBackend):

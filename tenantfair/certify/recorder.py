@@ -113,7 +113,7 @@ def record_claims(database: Database, limits: Limits, stop: Stop) -> Recording:
         return _read_recording(database, limits, stop, until)
     except ProgrammingError as error:
         if isinstance(error.__cause__, (UndefinedTable, UndefinedFunction)):
-            raise RecordingFailed("somebody has removed the recording") from error
+            raise RecordingFailed("another session has removed the recording") from error
         raise
     except BaseException:
         # The connection may be broken, so the cleanup gets a new one.
@@ -215,7 +215,7 @@ def create_journal(database: Database, until: datetime) -> None:
             database.raw(install("certify_install"))
     except ProgrammingError as error:
         if isinstance(error.__cause__, DuplicateTable):
-            raise RecordingFailed("somebody else has just begun a recording") from error
+            raise RecordingFailed("another session has just begun a recording") from error
         raise
 
 

@@ -1,7 +1,7 @@
 """Claims runs. `claim_due()` is the entry point for both engines."""
 
 from tenantfair.claim.claiming import claim_due
-from tenantfair.claim.engines import get_engine
+from tenantfair.claim.engines import Legacy, TenantFair, get_engine
 from tenantfair.claim.parking import due_work_exists, next_claim_in, sweep
 from tenantfair.claim.records import Call, ClaimBatch, Engine, Lease, Poisoned
 
@@ -10,7 +10,9 @@ __all__ = [
     "ClaimBatch",
     "Engine",
     "Lease",
+    "Legacy",
     "Poisoned",
+    "TenantFair",
     "claim_due",
     "due_work_exists",
     "get_engine",

@@ -18,6 +18,7 @@ from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Pre
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError
+from tenantfair.quantities import is_integer
 
 # The refusals that arrive as an error instead of an error row. Nothing was claimed in either case.
 _REFUSALS: Final = {
@@ -59,7 +60,7 @@ def claim_due(
     chosen = engine or get_engine()
     database = databases.default(using)
     options: dict[str, Any] = {"now": now, "until": until}
-    if validate_reserve(reserve) or queues is not None:
+    if (reserve := validate_reserve(reserve)) or queues is not None:
         if not isinstance(chosen, TenantFair):
             raise ConfigurationError('queues and a reserve need TENANTFAIR["ENGINE"] = "tenant_fair"')
         options |= {"queues": validate_queues(queues), "reserve": reserve}
@@ -140,7 +141,7 @@ def validate_queues(queues: Iterable[str] | None) -> list[str] | None:
 
 
 def validate_reserve(reserve: int) -> int:
-    """Return `reserve`; raise `ValueError` unless it is a plain `int` in 0..2147483647."""
-    if type(reserve) is not int or not 0 <= reserve < 2**31:
+    """Return `reserve` as a plain `int`; raise `ValueError` unless it is an integer in 0..2147483647."""
+    if not is_integer(reserve, 0, 2**31 - 1):
         raise ValueError(f"reserve is an integer of 0 or more, not {reserve!r}")
-    return reserve
+    return int(reserve)

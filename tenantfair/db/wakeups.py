@@ -29,19 +29,11 @@ from psycopg.pq import ExecStatus, TransactionStatus
 from tenantfair.conf import get_settings
 from tenantfair.db import dedicated, internals
 from tenantfair.db.deadlines import Deadline
+from tenantfair.sql import statement
 from tenantfair.telemetry.logs import EventLog
 
 log = EventLog(logging.getLogger("tenantfair.wakeups"))
 
-# NULL where the search path leads to no run table.
-CHANNEL_SQL: Final = "SELECT 'tenantfair_' || to_regclass('tenantfair_run')::oid::text"
-
-# Nothing is stored, so the commit need not wait for the disk.
-_NOTIFY_SQL: Final = (
-    "SELECT set_config('synchronous_commit', 'off', true),"
-    " pg_notify('tenantfair_' || to_regclass('tenantfair_run')::oid::text, '')"
-    " WHERE to_regclass('tenantfair_run') IS NOT NULL"
-)
 _SPACING_SECONDS: Final = 0.05
 _AFTER_FAILURE_SECONDS: Final = 1.0
 # Short, so that an idle process holds no connection; a test database can then be dropped at once.
@@ -68,7 +60,7 @@ class _Line:
     def begin(self) -> None:
         """Write a wake-up to the socket without blocking. Without libpq's API, leave it to `send()`."""
         if self._uses_libpq:
-            self.session.pgconn.send_query(_NOTIFY_SQL.encode())
+            self.session.pgconn.send_query(statement("wakeup_send").encode())
 
     def send(self) -> None:
         """Wait for the answer to a wake-up: the one that was begun, else a new one."""
@@ -76,7 +68,7 @@ class _Line:
             if self._uses_libpq:
                 self._finish()
             else:
-                self.session.execute(_NOTIFY_SQL)
+                self.session.execute(statement("wakeup_send"))
 
     def close(self) -> None:
         """Close the connection."""

@@ -126,7 +126,9 @@ def count_own_writes(database: Database) -> None:
 def _read(database: Database, scope_keys: list[str], count_limit: int | None = None) -> list[dict[str, Any]]:
     count_own_writes(database)
     with nullcontext() if count_limit is None else index_scans_only(database.alias):
-        return database.dicts("inspect_scopes", {"scope_keys": scope_keys, "count_limit": count_limit})
+        return database.dicts(
+            "inspect_scopes", {"scope_keys": scope_keys, "count_limit": count_limit and int(count_limit)}
+        )
 
 
 def _decode(row: dict[str, Any]) -> Inspection:

@@ -59,7 +59,7 @@ def _known(alias: str) -> QuerySet[Partition]:
     first_finished = Subquery(finished.order_by("scope_key", "id").values("id")[:1])
     # A join may be planned as a scan of all tenants.
     unfinished = Subquery(Schedule.objects.filter(pk=key).values("unfinished_count"))
-    # A partition that nobody has edited (version 0) can only have been created by a run.
+    # A partition that was never edited (version 0) can only have been created by a run.
     return Partition.objects.using(alias).filter(
         Q(partition_version=0)
         | Q(group_key=F("scope_key"))

@@ -111,7 +111,7 @@ class Databases:
             threading.Thread(target=self._boot, args=[state], name="tenantfair-boot", daemon=True).start()
 
     def abandon_boots(self) -> None:
-        """Stop retrying. Nobody waits for the threads, which may be connecting or waiting for a lock."""
+        """Stop retrying. It does not wait for the threads, which may be connecting or waiting for a lock."""
         self._boots_abandoned.set()
 
     def _boot(self, state: DatabaseState) -> None:

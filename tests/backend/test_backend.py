@@ -16,7 +16,7 @@ from django.test import TestCase, override_settings
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import runs
-from tenantfair.backend import TenantFairBackend, for_tenant
+from tenantfair.backend import Options, TenantFairBackend, for_tenant
 from tenantfair.compat import (
     DEFAULT_TASK_BACKEND_ALIAS,
     AnyTaskResult,
@@ -219,7 +219,6 @@ class TestOptions:
             ({"tenant": 7}, "tenant"),
             ({"retry_limit": -1}, "retry_limit"),
             ({"retry_limit": True}, "retry_limit"),
-            ({"retry_limit": Enum("Limit", {"FEW": 3}, type=int).FEW}, "retry_limit"),
             ({"retry_limit": "3"}, "retry_limit"),
             ({"retry_limit": 32_768}, "retry_limit"),
             ({"database": "no_such_alias"}, "database"),
@@ -462,3 +461,9 @@ class TestEnqueuedSignal:
             assert Run.objects.filter(run_id=tasks.add.enqueue(1).id).exists()
         finally:
             signals.task_enqueued.disconnect(receiver)
+
+
+def test_an_enum_member_as_the_retry_limit_counts_as_its_number():
+    options = Options.of({"retry_limit": Enum("Limit", {"FEW": 3}, type=int).FEW}, "default")
+
+    assert (type(options.retry_limit), options.retry_limit) == (int, 3)

@@ -8,6 +8,7 @@ from psycopg import sql
 
 from tenantfair.db import internals, pipeline, wakeups
 from tenantfair.models import Run
+from tenantfair.sql import statement
 from tests.support.db.rows import connect
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import policy_in_force, run_in
@@ -37,7 +38,7 @@ def test_a_wake_up_is_sent_without_the_calls_of_libpq(monkeypatch):
     monkeypatch.setattr(wakeups, "_LIBPQ_CALLS", ("no_such_call",))
     monkeypatch.setattr(wakeups._Line, "_finish", None)
     with connect() as ear:
-        (channel,) = ear.execute(wakeups.CHANNEL_SQL).fetchone()
+        (channel,) = ear.execute(statement("wakeup_channel")).fetchone()
         ear.execute(sql.SQL("LISTEN {}").format(sql.Identifier(channel)))
         line = wakeups._Line("default")
         line.begin()

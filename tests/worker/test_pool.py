@@ -1,6 +1,6 @@
 """The databases of one worker get its threads in turn, and one that hangs keeps none."""
 
-from collections import Counter
+from collections import Counter, deque
 from types import SimpleNamespace
 
 import pytest
@@ -45,11 +45,13 @@ def test_busy_databases_get_equal_starts_whichever_asks_first(size):
     first, *others = everyone = shares(pool, 3)
     assert [start(share) for share in everyone] == [size, 0, 0]
 
-    starts = Counter()
+    starts, running = Counter(), deque([first] * size)
     for _ in range(300):
-        finish(max(everyone, key=lambda share: share.running))
+        finish(running.popleft())
         for share in (first, *others):
-            starts[share] += start(share)
+            started = start(share)
+            starts[share] += started
+            running += [share] * started
         assert pool.idle == 0
 
     assert list(starts.values()) == [100, 100, 100]

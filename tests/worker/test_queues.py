@@ -116,7 +116,6 @@ def test_a_bad_flag_is_wrong_usage(flag):
         {"queues": []},
         {"reserve": -1},
         {"reserve": True},
-        {"reserve": Enum("Reserve", {"ONE": 1}, type=int).ONE},
     ],
 )
 def test_a_bad_argument_is_a_value_error(options):
@@ -136,3 +135,9 @@ def test_a_queue_that_no_backend_has_is_a_warning(settings, caplog):
         "'mial' is not in the QUEUES of any backend in TASKS, which have: default, imports, mail"
         in record.message
     )
+
+
+def test_an_enum_member_as_the_reserve_counts_as_its_number():
+    reserve = Worker(reserve=Enum("Reserve", {"ONE": 1}, type=int).ONE).config.reserve
+
+    assert (type(reserve), reserve) == (int, 1)

@@ -138,7 +138,7 @@ accepted AS (
     WHERE run.id = held.id
     RETURNING
         run.run_id,
-        -- A run that is given back wakes nobody: the next poll of any worker finds it.
+        -- A run that is given back wakes no worker: the next poll of any worker finds it.
         run.wake_at <= clock.now AND held.step NOT IN ('released', 'returned') AS is_due
 )
 SELECT

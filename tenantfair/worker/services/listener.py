@@ -28,7 +28,7 @@ from psycopg import sql
 
 from tenantfair import metrics
 from tenantfair.db import dedicated
-from tenantfair.db.wakeups import CHANNEL_SQL
+from tenantfair.sql import statement
 from tenantfair.worker.context import Context
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.waiting import backoff
@@ -105,7 +105,7 @@ class Listener(Service):
         with self._connections.own(self.alias) as connection:
             with self._deadline(connection):
                 session = dedicated.open_session(connection)
-                (channel,) = session.execute(CHANNEL_SQL).fetchone()
+                (channel,) = session.execute(statement("wakeup_channel")).fetchone()
             if channel is None:
                 raise psycopg.OperationalError("the search path leads to no run table")
             if not self._passes_trial(connection):

@@ -26,6 +26,7 @@ from tenantfair.claim.records import Lease
 from tenantfair.db import wakeups
 from tenantfair.models import Run
 from tenantfair.runs import NewRun
+from tenantfair.sql import statement
 from tenantfair.worker import Worker
 from tenantfair.worker.services.listener import Listener
 from tests.support import tasks
@@ -45,7 +46,7 @@ class Ear:
 
     def __init__(self, session: Session) -> None:
         self.session = session
-        self.channel = session.execute(wakeups.CHANNEL_SQL).fetchone()[0]
+        self.channel = session.execute(statement("wakeup_channel")).fetchone()[0]
         session.execute(sql.SQL("LISTEN {}").format(sql.Identifier(self.channel)))
 
     def heard(self) -> list[str]:

@@ -78,7 +78,7 @@ snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/sch
 test-matrix: $(VENV)/.stamp ## Run the tests on every Python, Django and PostgreSQL at hand
 	@$(PY) -m tests.long.matrix $(ARGS)
 
-bench: $(VENV)/.stamp ## Measure speed beside the last release (QUICK=1: a one-minute trial)
+bench: $(VENV)/.stamp ## Measure speed beside the last release (15 minutes; QUICK=1: a short trial)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)
 
 bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues

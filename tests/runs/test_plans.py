@@ -34,13 +34,13 @@ def test_holders_never_scan_the_table(number: int) -> None:
     with connection.cursor() as cursor:
         cursor.execute("ANALYZE tenantfair_run")
     row = write(runs.Completed(lease, 1))
-    _, finish = _statement([write(runs.Yielded(lease))] * number, bounded=True)
-    _, complete = _statement([row] * number, bounded=True)
+    _, finish = _statement([write(runs.Yielded(lease))] * number)
+    _, complete = _statement([row] * number)
     heartbeat = {name: [getattr(lease, name)] * number for name in ("run_id", "claim_token")}
     checkpoint = {"run_id": row.run_id, "claim_token": row.claim_token, "checkpoint_seq": 0, "state": "1"}
     for name, params in (
-        ("finish_runs", finish),
-        ("complete_runs", complete),
+        ("finish_runs", finish | {"bounded": True}),
+        ("complete_runs", complete | {"bounded": True}),
         ("heartbeat_leases", heartbeat),
         ("checkpoint_run", checkpoint),
     ):

@@ -31,6 +31,7 @@ from psycopg.rows import tuple_row
 from tenantfair.db import Database, internals
 from tenantfair.db.deadlines import shut_down
 from tenantfair.execution import pools
+from tenantfair.execution.control import CallControl
 from tenantfair.sql import statement
 from tenantfair.telemetry.logs import EventLog, log_safely
 
@@ -65,7 +66,7 @@ class TaskConnections:
         self._idle: dict[str, _Idle] = {}
         connection_created.connect(_on_connect)
 
-    def before_task(self) -> None:
+    def before_task(self, control: CallControl) -> None:
         """Prepare this thread's connections to take an idle or a pooled session at their first query."""
         thread = threading.get_ident()
         _opened[thread] = []
@@ -77,7 +78,7 @@ class TaskConnections:
                 vars(connection)["get_new_connection"] = partial(self._resume, connection)
         for alias in pools.pooled_aliases():
             connection = connections[alias]
-            vars(connection)["get_new_connection"] = partial(pools.get_patiently, thread, connection)
+            vars(connection)["get_new_connection"] = partial(pools.get_patiently, thread, control, connection)
 
     def after_task(self) -> None:
         """Discard this thread's connections. Reset and keep the sessions that Django would keep."""

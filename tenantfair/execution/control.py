@@ -8,8 +8,8 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from types import TracebackType
 from typing import Any
@@ -103,6 +103,24 @@ class CallControl:
             return await function(*args, **kwargs)
 
         return run
+
+    @contextmanager
+    def untimed(self) -> Iterator[None]:
+        """Keep the time of the block from counting towards the limit, while the task waits for others."""
+        if self.timeout is None or self.thread is None or self.is_overdue:
+            yield
+            return
+        left = self.deadline - time.monotonic()
+        try:
+            self._set_deadline(math.inf)
+            yield
+        finally:
+            self._set_deadline(time.monotonic() + left)
+
+    def _set_deadline(self, deadline: float) -> None:
+        self.deadline = deadline
+        if self.on_deadline is not None:
+            self.on_deadline(deadline)
 
     @property
     def is_overdue(self) -> bool:

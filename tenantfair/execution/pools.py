@@ -18,12 +18,13 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from tenantfair.db import internals
+from tenantfair.execution.control import CallControl
 
 # The size of a psycopg pool for which none is given.
 _DEFAULT_SIZE: Final = 4
 # How long each thread of a discarded pool gets to end. psycopg logs a warning for one that is late.
 _CLOSING_SECONDS: Final = 0.2
-# A thread that waits for its turn wakes this often, so that a time limit can interrupt it.
+# A thread that waits for its turn wakes this often, so that it can be interrupted if its run is lost.
 _TURN_SECONDS: Final = 0.1
 
 
@@ -56,7 +57,7 @@ def fitted_to(threads: int) -> Iterator[None]:
         _turns.fit(_fitter.threads)
 
 
-def get_patiently(thread: int, connection: Any, params: dict[str, Any]) -> Any:
+def get_patiently(thread: int, control: CallControl, connection: Any, params: dict[str, Any]) -> Any:
     """Take a session from the pool for the task in `thread`, once it is that task's turn.
 
     A pool grows by one session at a time, so the last of many tasks can wait longer than the pool's timeout
@@ -65,7 +66,7 @@ def get_patiently(thread: int, connection: Any, params: dict[str, Any]) -> Any:
     connect = partial(type(connection).get_new_connection, connection, params)
     if (pool := connection.pool) is None:  # the task has changed the settings
         return connect()
-    _turns.take(thread, connection.alias)
+    _turns.take(thread, control, connection.alias)
     while True:
         before = _sessions_begun(pool)
         try:
@@ -142,11 +143,12 @@ class _Turns:
         """Note which pools are too small for `threads` tasks."""
         self._sizes = {alias: size for alias, size in stated_sizes().items() if size < threads}
 
-    def take(self, thread: int, alias: str) -> None:
+    def take(self, thread: int, control: CallControl, alias: str) -> None:
         """Wait until the task in `thread` may use the pool of `alias`."""
         if alias not in (sizes := self._sizes) or thread in self._users:
             return
-        with self._changed:
+        # Untimed, or one tenant's slow tasks would use up the time limits of other tenants' tasks.
+        with control.untimed(), self._changed:
             while len(self._users) >= min(sizes.values()):
                 self._changed.wait(_TURN_SECONDS)
             self._users.add(thread)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import copy
+import math
 import threading
 import time
 from contextlib import closing
+from types import SimpleNamespace
 
 import psycopg
 import pytest
 from django.db import OperationalError, connections
 
+from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.db import internals
+from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution.control import CallControl
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tests.execution.steps import one_slot
@@ -39,7 +44,7 @@ class SlowConnection(psycopg.Connection):
 
     @classmethod
     def connect(cls, *args, **kwargs):
-        time.sleep(0.4)
+        time.sleep(0.4)  # the latency under test; nothing waits for it to order threads
         return super().connect(*args, **kwargs)
 
 
@@ -153,6 +158,52 @@ def test_tasks_that_use_small_pools_in_opposite_orders_take_turns_and_never_time
     assert run_until_idle(concurrency=2) == 0
 
     assert outcomes() == {("completed", 0, 1)}
+
+
+HAS_TURN = threading.Event()
+
+
+@task
+def hold_other() -> None:
+    """Keep the only connection of the alias for longer than the time limit of `use_other_next`."""
+    with connections["other"].cursor() as cursor:
+        HAS_TURN.set()
+        cursor.execute("SELECT pg_sleep(3)")
+
+
+@task_options(timeout=2)
+@task
+def use_other_next() -> None:
+    assert HAS_TURN.wait(LONGEST_WAIT_SECONDS)
+    connections["other"].ensure_connection()
+
+
+def test_the_wait_for_another_tenants_turn_does_not_count_towards_the_time_limit(pooled):
+    HAS_TURN.clear()
+    pooled({"min_size": 1}, "other")
+    run_in("queued", tenant_id="slow", task_path=hold_other.module_path, args=[], retry_limit=0)
+    run_in("queued", tenant_id="quiet", task_path=use_other_next.module_path, args=[], retry_limit=0)
+
+    assert run_until_idle(concurrency=2) == 0
+
+    assert outcomes() == {("completed", 0, 1)}
+
+
+def test_the_time_limit_goes_on_after_the_wait_with_the_time_that_was_left(monkeypatch):
+    clock, control, deadlines = SimpleNamespace(now=0.0), CallControl(), []
+    monkeypatch.setattr("tenantfair.execution.control.time", SimpleNamespace(monotonic=lambda: clock.now))
+    control.on_deadline = deadlines.append
+
+    def work_wait_work():
+        clock.now += 4
+        with control.untimed():
+            clock.now += 100
+        clock.now += 7
+
+    with pytest.raises(TaskTimeout):
+        control.call(work_wait_work, 10)
+
+    assert deadlines == [10, math.inf, 110, 0]
 
 
 def test_a_stated_size_that_suffices_changes_nothing(pooled, caplog):

@@ -186,7 +186,7 @@ class Executor:
                 if slot.generation != (generation := self._generation):
                     slot.generation = generation
                     slot.connections.close()
-                slot.connections.before_task()
+                slot.connections.before_task(held.monitor.control)
                 outcome = execute(
                     held.lease,
                     using=job.using,

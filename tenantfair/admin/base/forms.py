@@ -150,7 +150,7 @@ def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:
         format_html(
             '{} <a href="">{}</a>',
             _(
-                "Somebody else changed this meanwhile: it is now %(stored)s (version %(version)d), and you"
+                "This was changed in the meantime: it is now %(stored)s (version %(version)d), and you"
                 " asked for %(wanted)s. Nothing was saved."
             )
             % {"stored": stored, "wanted": wanted, "version": version},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -193,7 +194,7 @@ def _parse_moment(text: str) -> datetime:
     return when if settings.USE_TZ else local
 
 
-class _Filter(admin.ListFilter):
+class _Filter(admin.ListFilter, ABC):
     """A side bar filter, whose links each set one parameter. It only builds URLs; `listing` selects runs."""
 
     # Themes expect every filter to have a field path or a parameter name.
@@ -216,9 +217,9 @@ class _Filter(admin.ListFilter):
     def queryset(self, request: HttpRequest, queryset: QuerySet[Run]) -> QuerySet[Run]:
         return queryset
 
+    @abstractmethod
     def labels(self, changelist: Any) -> dict[str, Any]:
         """Return the label of each value that is offered."""
-        raise NotImplementedError
 
     def choices(self, changelist: Any) -> Iterator[Any]:
         own = [self.parameter_name, *self.replaces]

@@ -114,7 +114,7 @@ def kill_first_worker(context):
     if context.attempt > 1:
         return "survived"
     while not (WorkerStatus.objects.exists() and Survey.objects.exclude(finished_at=None).exists()):
-        time.sleep(0.05)
+        time.sleep(0.05)  # polls, because the worker writes these rows on timers and sends no signal
     os._exit(9)
 
 

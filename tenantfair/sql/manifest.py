@@ -3,13 +3,14 @@
 Migrations, the schema check, the doctor, the certificate and the tests all read this list, so none of them
 can work on a superseded function. Files that only create or alter tables are named by their migration alone.
 
-Released migrations read their own entry, `DROPPED` and `functions_of()`. A new migration only adds an entry.
+Released migrations read their own entry, `DROPPED`, `superseded_by()` and `functions_of()`. A new migration only adds an entry.
 """
 
 from __future__ import annotations
 
 import re
 from functools import cache
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from tenantfair.sql import load
@@ -61,7 +62,7 @@ INSTALLED_BY: Final = {
         "tenantfair_expired_before.v1",
         "tenantfair_hold.v1",
     ),
-    "0011_claimed_run": ("tenantfair_claimed_run.v1",),
+    "0013_functions": ("tenantfair_claimed_run.v1",),
 }
 
 # The files whose functions 0006 drops. Its reverse installs them again, so this list never changes either.
@@ -108,6 +109,15 @@ def current_files() -> list[str]:
             stem = name.partition(".")[0]
             newest[stem] = name
     return [name for name in newest.values() if name not in DROPPED]
+
+
+def superseded_by(migration: str) -> list[str]:
+    """Return the files whose next version `migration` installs, in the order of their installation."""
+    newest: dict[str, str] = {}
+    for earlier in takewhile(migration.__ne__, INSTALLED_BY):
+        newest |= {name.partition(".")[0]: name for name in INSTALLED_BY[earlier]}
+    stems = {name.partition(".")[0] for name in INSTALLED_BY[migration]}
+    return [name for stem, name in newest.items() if stem in stems]
 
 
 def functions_of(file: str) -> dict[str, Function]:

@@ -1,0 +1,23 @@
+"""Installs the functions that are new or have changed since 0010."""
+
+from django.db import migrations
+
+from tenantfair.sql import install, load, manifest
+
+FILES = manifest.INSTALLED_BY["0013_functions"]
+SUPERSEDED = manifest.superseded_by("0013_functions")
+REPLACED = {name for file in SUPERSEDED for name in manifest.functions_of(file)}
+ADDED = [name for file in FILES for name in manifest.functions_of(file) if name not in REPLACED]
+
+
+class Migration(migrations.Migration):
+    dependencies = [("tenantfair", "0012_indexes")]
+
+    operations = [
+        migrations.RunSQL(
+            load("lock_domain") + "".join(map(install, FILES)),
+            load("lock_domain")
+            + "".join(map(install, SUPERSEDED))
+            + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",
+        ),
+    ]

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import inspect
+import sys
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, fields
 from datetime import timedelta
 from functools import lru_cache
-from inspect import iscoroutinefunction, signature
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair.exceptions import DoNotRetry, InvalidRun
 from tenantfair.quantities import as_seconds, is_integer
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
 
 Seconds: TypeAlias = float | timedelta
 Backoff: TypeAlias = Seconds | Callable[[int], Seconds]
@@ -102,7 +106,7 @@ def _timeout(value: object) -> float:
 
 
 def _function(value: Any, what: str) -> Callable[..., Any]:
-    if not callable(value) or iscoroutinefunction(value):
+    if not callable(value) or inspect.iscoroutinefunction(value):
         raise InvalidRun(f"{what} on a task is a synchronous function, not {value!r:.80}")
     function: Callable[..., Any] = value
     return function
@@ -117,6 +121,14 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
 }
 
 
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Return the function's own signature, even if its annotations name what only a type checker imports."""
+    options: dict[str, Any] = {"follow_wrapped": False}
+    if sys.version_info >= (3, 14):
+        options["annotation_format"] = Format.FORWARDREF
+    return inspect.signature(function, **options)  # noqa: TID251
+
+
 def require_arguments_fit(function: Callable[..., Any], positional: int, names: tuple[str, ...]) -> None:
     """Raise `TypeError` unless `function` takes that many positional arguments and these keywords.
 
@@ -128,7 +140,7 @@ def require_arguments_fit(function: Callable[..., Any], positional: int, names: 
 
 def _bind(function: Callable[..., Any], positional: int, names: tuple[str, ...]) -> None:
     try:
-        parameters = signature(function, follow_wrapped=False)
+        parameters = signature_of(function)
     except ValueError:
         return
     try:

@@ -158,9 +158,10 @@ def _raise_in(thread: int) -> None:
     """
     with suppress(TaskInterrupted):
         for target in (thread, threading.get_ident()):
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(
+            if not ctypes.pythonapi.PyThreadState_SetAsyncExc(
                 ctypes.c_ulong(target), ctypes.py_object(TaskInterrupted)
-            )
+            ):
+                return  # the interpreter knows no such thread: under gevent it is a greenlet
         while True:
             time.sleep(0)
 

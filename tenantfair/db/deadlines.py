@@ -78,7 +78,11 @@ class Deadline:
 
 def shut_down(session: psycopg.Connection[Any]) -> None:
     """Shut a session's socket down. Unlike `close()`, this is safe while another thread uses the session."""
-    with suppress(OSError, psycopg.Error), socket.socket(fileno=os.dup(session.fileno())) as duplicate:
+    # `os.dup()` takes no socket on Windows. A shutdown does not depend on the family.
+    with (
+        suppress(OSError, psycopg.Error),
+        socket.fromfd(session.fileno(), socket.AF_INET, socket.SOCK_STREAM) as duplicate,
+    ):
         # Raises if the connection was closed meanwhile, when the number may have become another file's.
         session.fileno()
         duplicate.shutdown(socket.SHUT_RDWR)

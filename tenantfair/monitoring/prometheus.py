@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
+from contextvars import ContextVar
 from typing import Final, NamedTuple
 
 from django.contrib.auth.decorators import login_not_required
@@ -24,6 +24,7 @@ from tenantfair.db.dedicated import reading_within
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.exposition import registry_of
+from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.survey import LEADERS
 from tenantfair.quantities import is_integer
@@ -32,6 +33,9 @@ from tenantfair.telemetry.logs import EventLog
 __all__ = ["DomainCollector", "metrics_view"]
 
 log = EventLog(logging.getLogger("tenantfair.monitoring"))
+
+# Set while a worker reads the project's registry, which may hold a `DomainCollector` beside the worker's own.
+gauges_left_out: Final = ContextVar("tenantfair_gauges_left_out", default=False)
 
 _LONGEST_TIMEOUT: Final = 600
 
@@ -138,8 +142,7 @@ class DomainCollector(Collector):
                 raise ConfigurationError(f"using must name keys of DATABASES, not {alias!r}")
         self._top_tenants = top_tenants
         self._timeout = timeout
-        self._lock = threading.Lock()
-        self._readings: dict[str, Future[list[Sample]]] = {}
+        self._readings = Readings(self._read, "tenantfair-gauges")
         self._down: set[str] = set()
 
     def describe(self) -> list[Metric]:
@@ -148,35 +151,14 @@ class DomainCollector(Collector):
 
     def collect(self) -> list[Metric]:
         """Read all databases at once, and return their gauges."""
-        readings = {alias: self._reading(alias) for alias in self._aliases or databases.aliases()}
-        wait(readings.values(), self._timeout)
+        if gauges_left_out.get():
+            return []
+        readings = self._readings.take(self._aliases or databases.aliases(), self._timeout)
         families = {gauge: _family(gauge) for gauge in GAUGES}
         for alias, reading in readings.items():
             for gauge, value, labels in self._samples(alias, reading):
                 families[gauge].add_metric([alias, *labels], float(value))
         return [family for family in families.values() if family.samples]
-
-    def _reading(self, alias: str) -> Future[list[Sample]]:
-        """Return the reading of `alias` that is under way, or start one: scrapes share one connection."""
-        with self._lock:
-            reading = self._readings.get(alias)
-            if reading is None or reading.done():
-                reading = self._readings[alias] = Future()
-                # Use a daemon thread: a ThreadPoolExecutor would delay the exit of the process.
-                thread = threading.Thread(
-                    target=self._fulfil, args=[reading, alias], name="tenantfair-gauges", daemon=True
-                )
-                try:
-                    thread.start()
-                except RuntimeError as error:  # the system cannot start a thread
-                    reading.set_exception(error)
-            return reading
-
-    def _fulfil(self, reading: Future[list[Sample]], alias: str) -> None:
-        try:
-            reading.set_result(self._read(alias))
-        except BaseException as error:  # the project's backend and receivers run here too
-            reading.set_exception(error)
 
     def _read(self, alias: str) -> list[Sample]:
         """Read the gauges. This thread is new, so it connects outside the project's pool and transaction."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from dataclasses import replace
 from typing import Final
 
@@ -20,6 +21,14 @@ log = EventLog(logging.getLogger("tenantfair.worker"))
 
 # Dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
 _OWN_CONNECTIONS: Final = 7
+
+
+def require_posix() -> None:
+    """Raise `ConfigurationError` on a system without the signals and processes that a worker needs."""
+    if os.name != "posix":
+        raise ConfigurationError(
+            "a worker needs a POSIX system, such as Linux or macOS. On Windows, run it in WSL or a container"
+        )
 
 
 def limit_to_pools(config: WorkerConfig) -> WorkerConfig:

@@ -90,6 +90,7 @@ class Worker:
         owns_process: bool = False,
         supervisor_pid: int | None = None,
     ) -> None:
+        preflight.require_posix()
         settings = get_settings()
         names = validate_queues(queues)
         given = [using] if isinstance(using, str) else list(using or ())

@@ -15,10 +15,11 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
-from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
+from tenantfair.management.base import EXIT_CONFIG, command_error, exit_codes, require_alias
 from tenantfair.management.values import DAY, HOUR, duration, integer, size
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
+from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.exit import command_line, is_own_command_line
 from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
@@ -92,9 +93,13 @@ class Command(BaseCommand):
         _add_flags(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
+        with exit_codes():
+            preflight.require_posix()
         process = self._process = WorkerProcess()
         if process.link is not None:
             options |= process.link.options
+            if path := options.get("metrics_socket"):
+                project_metrics.offer(path)
         options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
         if options["reload"] is None:
@@ -173,8 +178,6 @@ def _run_until_changed(process: WorkerProcess, reloader: Reloader, options: dict
 
 
 def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
-    if os.name != "posix":
-        raise CommandError("--processes needs a POSIX system", returncode=EXIT_USAGE)
     _require_settings()
     command, environment = command_line(), dict(os.environ)
     if not repeat_command_line:
@@ -183,16 +186,18 @@ def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
         command = [sys.executable, "-m", "django", "tenantfair_worker"]
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
     drain_timeout = options["drain_timeout"]
-    with exit_codes():
+    measured = options["processes"] if options["metrics_port"] else 0
+    with exit_codes(), project_metrics.socket_paths(measured) as sockets:
         code = Supervisor(
             processes=options["processes"],
             command=command,
             environment=environment,
-            options=lambda number: _child_options(options, number),
+            options=lambda number: _child_options(options, number) | {"metrics_socket": sockets.get(number)},
             drain_timeout=get_settings().drain_timeout if drain_timeout is None else drain_timeout,
             until_idle=options["batch"],
             health_file=options["health_file"],
             metrics_address=options["metrics_port"],
+            metrics_sockets=sockets,
             using=options["database"],
         ).run()
     if code != EXIT_DRAINED:

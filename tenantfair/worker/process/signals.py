@@ -8,8 +8,8 @@ A child that a task forks is not a worker: SIGTERM ends it and SIGINT interrupts
 
 from __future__ import annotations
 
+import multiprocessing.connection
 import os
-import select
 import signal
 import threading
 from collections.abc import Mapping
@@ -74,7 +74,7 @@ class StopRequests:
 
     def wait(self, seconds: float) -> None:
         """Wait for a signal or a poke, at most `seconds`."""
-        select.select([self._reader], [], [], max(0.0, seconds))
+        multiprocessing.connection.wait([self._reader], max(0.0, seconds))
         with suppress(BlockingIOError):
             while os.read(self._reader, 512):
                 pass

@@ -186,6 +186,7 @@ class Supervisor:
         until_idle: bool,
         health_file: Path | None,
         metrics_address: tuple[str, int] | None,
+        metrics_sockets: Mapping[int, str],
         using: Sequence[str] | None,
     ) -> None:
         self._slots = [_Slot(number) for number in range(1, processes + 1)]
@@ -196,6 +197,7 @@ class Supervisor:
         self._until_idle = until_idle
         self._health_file = health_file
         self._metrics_address = metrics_address
+        self._metrics_sockets = metrics_sockets
         self._using = using
         self._requests = StopRequests()
         self._passed_on = 0
@@ -212,7 +214,8 @@ class Supervisor:
 
         Raises `ConfigurationError` when the metrics port cannot be opened.
         """
-        server = open_server(self._metrics_address, LocalCollector(lambda: self._totals), self._using)
+        totals = LocalCollector(lambda: self._totals)
+        server = open_server(self._metrics_address, totals, self._using, self._metrics_sockets)
         try:
             with self._requests:
                 log.info("supervisor_started", "Supervising %d worker processes", len(self._slots))

@@ -15,8 +15,8 @@ A worker has a watchdog for each database. The one that ends it tells the others
 import json
 import math
 import mmap
+import multiprocessing.connection
 import os
-import select
 import signal
 import struct
 import subprocess
@@ -67,7 +67,7 @@ def main() -> None:
 
 
 class _Lines:
-    """Reads the worker's lines without a buffer, so that `select()` sees all unread input."""
+    """Reads the worker's lines without a buffer, so that `wait()` sees all unread input."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -84,7 +84,7 @@ class _Lines:
 
     def wait(self, seconds: float) -> bool:
         """Read what arrives within `seconds`, and return whether the worker's end is still open."""
-        if select.select([self._descriptor], [], [], seconds)[0]:
+        if multiprocessing.connection.wait([self._descriptor], seconds):
             self.read()
         return self.open
 

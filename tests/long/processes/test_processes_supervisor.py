@@ -10,6 +10,7 @@ from urllib.request import urlopen
 import pytest
 
 from tests.long.processes.stage import is_running, until
+from tests.support.monitoring.scrapes import scrape
 
 
 def children_of(pid):
@@ -109,6 +110,32 @@ def test_children_are_recycled_by_max_tasks_and_their_counters_stay(stage):
     assert counter(port, "tenantfair_task_wait_seconds_count") == 5
     assert counter(port, 'tenantfair_task_duration_seconds_bucket{le="+Inf"}') == 5
     assert len({stage.run(run_id)["result"] for run_id in ids}) == 3
+
+
+def test_the_metrics_of_tasks_are_served_for_each_child(stage):
+    port = free_port()
+    until_serving(stage.start_worker("--processes=2", f"--metrics-port={port}"), 2)
+    stage.enqueue("measured_tasks.mail", count=5)
+    stage.until_all("completed")
+
+    found = scrape(port)
+
+    assert sum(found.get(("mails_total", child), 0) for child in "12") == 5
+    assert {key[1:] for key in found if key[0] == "process_start_time_seconds"} == {("1",), ("2",)}
+
+
+@pytest.mark.parametrize(("has_folder", "series"), [(False, {("1",): 1}), (True, {(): 3})])
+def test_a_replaced_childs_metrics_stay_only_in_multiprocess_mode(
+    stage, tmp_path, monkeypatch, has_folder, series
+):
+    if has_folder:
+        monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    port = free_port()
+    stage.enqueue("measured_tasks.mail", count=3)
+    stage.start_worker("--processes=1", "--max-tasks=2", f"--metrics-port={port}")
+    stage.until_all("completed")
+
+    assert {key[1:]: value for key, value in scrape(port).items() if key[0] == "mails_total"} == series
 
 
 def test_a_long_task_in_a_recycled_child_does_not_hold_up_its_successor(stage):

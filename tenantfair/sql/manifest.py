@@ -3,7 +3,8 @@
 Migrations, the schema check, the doctor, the certificate and the tests all read this list, so none of them
 can work on a superseded function. Files that only create or alter tables are named by their migration alone.
 
-Released migrations read their own entry, `DROPPED`, `superseded_by()` and `functions_of()`. A new migration only adds an entry.
+Released migrations read their own entry, `DROPPED`, `superseded_by()` and `functions_of()`.
+A new migration only adds an entry.
 """
 
 from __future__ import annotations

@@ -30,7 +30,6 @@ def execution(context: Any) -> Iterator[None]:
 
 
 def _write(event: str, context: Any, **facts: Any) -> None:
-    """Append one line; a single write to a file opened for appending is never torn."""
     line = {
         "event": event,
         "run": str(context.run_id),
@@ -40,6 +39,11 @@ def _write(event: str, context: Any, **facts: Any) -> None:
         "at": time.monotonic(),
         **facts,
     }
+    append(line)
+
+
+def append(line: dict[str, Any]) -> None:
+    """Append one line; a single write to a file opened for appending is never torn."""
     handle = os.open(os.environ[VARIABLE], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     try:
         os.write(handle, (json.dumps(line) + "\n").encode())

@@ -51,6 +51,7 @@ class Lease(NamedTuple):
     trace_context: str | None = None
     # The alias of the claim, if there are several databases. During a move it may differ from the tenant's.
     database: str | None = None
+    tick: datetime | None = None
 
     @property
     def waited(self) -> float:

@@ -165,6 +165,11 @@ class RunContext(AnyTaskContext):
         return self.running.lease.tenant_id
 
     @property
+    def tick(self) -> datetime | None:
+        """The tick of the periodic task that enqueued the run, None for any other run."""
+        return self.running.lease.tick
+
+    @property
     def state(self) -> Any:
         """The state saved last, None when none has been."""
         return self.running.lease.state

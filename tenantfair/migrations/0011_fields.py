@@ -1,9 +1,13 @@
 """Adds columns and tables. No row is rewritten, and processes of 0.2.0 need not write any of them."""
 
-from django.db import migrations
+from django.db import migrations, models
 
 
 class Migration(migrations.Migration):
     dependencies = [("tenantfair", "0010_failure_indexes")]
 
-    operations = []
+    operations = [
+        migrations.AddField("run", "tick", models.DateTimeField(null=True, verbose_name="tick")),
+        migrations.AddField("periodictick", "progress", models.JSONField(null=True)),
+        migrations.AddField("periodictask", "found_at", models.DateTimeField(editable=False, null=True)),
+    ]

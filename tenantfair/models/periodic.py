@@ -20,6 +20,8 @@ class PeriodicTick(models.Model):
     last_tick_at = models.DateTimeField(null=True)
     # When each schedule of the entry was first seen. A new schedule has not missed any earlier tick.
     schedules = models.JSONField(default=dict)
+    # How far a tick has come that some tenants have not had yet.
+    progress = models.JSONField(null=True)
 
     class Meta:
         default_permissions = ()
@@ -50,6 +52,8 @@ class PeriodicTask(models.Model):
     # Written by workers. Ticks before `open_from` no longer fire. Workers next read the row at `check_at`.
     open_from = models.DateTimeField(db_default=Now(), editable=False)
     check_at = models.DateTimeField(db_default=Now(), editable=False)
+    # When a worker saw that the row was due, and could not fire it at once. That tick was not missed.
+    found_at = models.DateTimeField(null=True, editable=False)
     last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)
     last_error = models.TextField(_("last error"), blank=True, default="", editable=False)
 

@@ -57,6 +57,7 @@ class Run(models.Model):
     last_attempted_at = models.DateTimeField(_("last started at"), null=True)
     poisoned_at = models.DateTimeField(_("poisoned at"), null=True)
     finished_at = models.DateTimeField(_("finished at"), null=True)
+    tick = models.DateTimeField(_("tick"), null=True)
 
     status = models.TextField(_("status"), choices=Status, db_default=Status.RUNNING)
     # NULL and '' differ on purpose: NULL is the tenantless scope, '' is refused.

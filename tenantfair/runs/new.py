@@ -93,6 +93,7 @@ class Columns(NamedTuple):
     delay: timedelta | None
     unique_key: str | None
     trace_context: str | None
+    tick: datetime | None = None
 
 
 class Enqueued(NamedTuple):

@@ -51,6 +51,7 @@ class RunView:
     updated_at: datetime
     priority: int = 0
     unique_key: str | None = field(default=None, repr=False)
+    tick: datetime | None = None
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]

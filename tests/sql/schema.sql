@@ -133,6 +133,7 @@ CREATE TABLE tenantfair_periodictask (
     check_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     last_tick_at timestamp with time zone,
     last_error text NOT NULL,
+    found_at timestamp with time zone,
     CONSTRAINT tenantfair_periodictask_every_check CHECK ((every >= 0)),
     CONSTRAINT tenantfair_periodictask_pkey PRIMARY KEY (id),
     CONSTRAINT tenantfair_periodic_name UNIQUE (tenant, name)
@@ -143,6 +144,7 @@ CREATE TABLE tenantfair_periodictick (
     name text NOT NULL,
     last_tick_at timestamp with time zone,
     schedules jsonb NOT NULL,
+    progress jsonb,
     CONSTRAINT tenantfair_periodictick_pkey PRIMARY KEY (name)
 );
 CREATE INDEX tenantfair_periodictick_name_99e7d74f_like ON tenantfair_periodictick USING btree (name text_pattern_ops);
@@ -216,6 +218,7 @@ CREATE TABLE tenantfair_run (
     trace_context text,
     moving_to text,
     unique_key text COLLATE "C",
+    tick timestamp with time zone,
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)

@@ -198,9 +198,10 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
 
     def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
         errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
+        tick = ("tick_shown",) if obj is not None and obj.tick else ()
         sections = [
             (None, {"fields": _GENERAL}),
-            (_("Times"), {"fields": _TIMES}),
+            (_("Times"), {"fields": (*tick, *_TIMES)}),
             (_("Attempts"), {"fields": (*_ATTEMPTS, errors)}),
         ]
         if payload := self._payload(request):
@@ -260,6 +261,7 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
 
     # Columns and fields
 
+    tick_shown = _to_the_second("tick")
     enqueued_at_shown = _to_the_second("enqueued_at")
     wake_at_shown = _to_the_second("wake_at")
     tenant_admitted_at_shown = _to_the_second("tenant_admitted_at", gettext_lazy("given a slot at"))

@@ -139,6 +139,7 @@ SELECT
     run.errors::text AS errors,
     run.worker_ids::text AS worker_ids,
     run.priority,
+    run.tick,
     run.trace_context,
     run.poisoned_at,
     run.poison_reason

@@ -13,6 +13,7 @@ COPY tenantfair_run (
     backend,
     retry_limit,
     priority,
+    tick,
     trace_context
 )
 FROM STDIN

@@ -15,6 +15,7 @@ INSERT INTO tenantfair_run (
     backend,
     retry_limit,
     priority,
+    tick,
     trace_context
 )
 SELECT
@@ -39,6 +40,7 @@ SELECT
     unnest(%(backend)s::text[]),
     unnest(%(retry_limit)s::smallint[]),
     unnest(%(priority)s::smallint[]),
+    unnest(%(tick)s::timestamptz[]),
     unnest(%(trace_context)s::text[])
 FROM (SELECT coalesce(%(now)s::timestamptz, statement_timestamp()) AS now) AS clock
 ON CONFLICT (unique_key, scope_key, task_path) WHERE finished_at IS NULL AND unique_key IS NOT NULL DO NOTHING

@@ -14,6 +14,7 @@ INSERT INTO tenantfair_run (
     backend,
     retry_limit,
     priority,
+    tick,
     trace_context
 )
 VALUES (
@@ -33,6 +34,7 @@ VALUES (
     %(backend)s::text,
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
+    %(tick)s::timestamptz,
     %(trace_context)s::text
 )
 ON CONFLICT (run_id) DO NOTHING

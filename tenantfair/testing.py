@@ -27,7 +27,7 @@ from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.core import payloads, values
 from tenantfair.db import Database
 from tenantfair.db.tenant_schemas import schema_restored
-from tenantfair.execution import execute
+from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
@@ -58,7 +58,7 @@ def drain(
     Runs that tasks enqueue are run too. Runs that are not due yet stay, and so do retries: they always get
     the longest back-off here, so that no test depends on chance. More than `limit` attempts raise
     `RuntimeError`, because a run probably repeats for ever. Inside `TestCase`, a statement that fails rolls
-    back the writes of its attempt, so that the test can go on.
+    back the writes of its attempt, so that the test can go on. Arguments that do not fit fail a run at once.
 
     `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
     started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
@@ -216,8 +216,11 @@ def _run(lease: Lease, database: Database) -> Outcome:
     connection = database.connection
     # Not an atomic block: a task may open a durable one, which must not be nested.
     savepoint = connection.savepoint()
+    monitor = LeaseMonitor(expects_other_code=False)
     with schema_restored():
-        outcome = execute(lease, using=database.alias, worker_id="drain", caches=SharedCaches())
+        outcome = execute(
+            lease, using=database.alias, worker_id="drain", monitor=monitor, caches=SharedCaches()
+        )
     if savepoint is None:
         return outcome
     status = connection.connection.info.transaction_status

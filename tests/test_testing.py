@@ -34,6 +34,12 @@ class InATestCase(TestCase):
         assert (result.return_value, result.attempts) == (3, 1)
         assert drain() == []
 
+    def test_arguments_that_do_not_fit_fail_at_once(self) -> None:
+        enqueue(tasks.add, 1, kwargs={"language": "en"})
+        enqueue(tasks.decorated, "given", kwargs={"language": "en"})
+
+        assert [type(outcome) for outcome in drain()] == [Failed, Failed]
+
     def test_runs_only_the_queues_that_it_is_given(self) -> None:
         with self.settings(
             TASKS={"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": []}}

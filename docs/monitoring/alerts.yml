@@ -95,7 +95,7 @@ groups:
         for: 90m
         labels: {severity: warning}
         annotations:
-          summary: Workers keep meeting tasks that they cannot import.
+          summary: Workers keep meeting tasks that they cannot import, or arguments that do not fit.
           description: The log event run_abandoned names the task.
 
       - alert: TenantfairClaimsRefused

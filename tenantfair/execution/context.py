@@ -45,13 +45,15 @@ class LeaseMonitor:
 
     `lost` is set once the worker has lost the lease, and `draining` once it has been asked to stop.
     `excuses(error)` tells whether the task raised `error` because of a database outage.
-    `control` lets the worker stop the task.
+    `control` lets the worker stop the task. Without `expects_other_code`, no other version of the task will
+    come, so arguments that do not fit fail the run at once.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
     lost: Event = field(default_factory=Event)
     draining: Event = field(default_factory=Event)
     control: CallControl = field(default_factory=CallControl, repr=False)
+    expects_other_code: bool = True
 
 
 class AttemptEnded(BaseException):

@@ -38,7 +38,7 @@ from tenantfair.execution.context import (
     task_errors,
 )
 from tenantfair.execution.isolation import SharedCaches
-from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.tracing import traced
 from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
@@ -66,7 +66,8 @@ def execute(
     """Run a lease in this thread and return its outcome. No exception of the task is raised.
 
     - A task that this host cannot find: `Abandoned`.
-    - Stored arguments that are not a list and a mapping, or do not fit the task: `Failed`, without a call.
+    - Arguments that do not fit the task: `Abandoned` for one to two hours, and then `Failed`.
+    - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
     - It ends after its time limit, in whatever way: as if it had raised `TaskTimeout`.
@@ -98,15 +99,7 @@ def _execute(
         outcome = partial(_Execution(task, attempt, worker_id).outcome, caches, failure)
         return Context().run(traced(outcome, lease, worker_id))
     except UnknownTask as error:
-        log_safely(
-            logger,
-            logging.WARNING,
-            "Run %s abandoned: %s",
-            lease.run_id,
-            error.reason,
-            extra=about("run_abandoned", lease, worker_id),
-        )
-        return Abandoned(lease, error.reason)
+        return _abandon(Abandoned(lease, error.reason), worker_id)
     except BaseException as error:  # the last resort: no run may crash its worker
         report_failure(
             logger,
@@ -118,6 +111,14 @@ def _execute(
             level=logging.CRITICAL,
         )
         return Retry(attempt.lease, dict(_UNDESCRIBED), None)
+
+
+def _abandon(outcome: Abandoned, worker_id: str | None) -> Abandoned:
+    facts = about("run_abandoned", outcome.lease, worker_id)
+    log_safely(
+        logger, logging.WARNING, "Run %s abandoned: %s", outcome.lease.run_id, outcome.reason, extra=facts
+    )
+    return outcome
 
 
 class _Execution:
@@ -155,7 +156,8 @@ class _Execution:
         try:
             positional, named = self._arguments()
         except TypeError as error:
-            return self._fail(error)
+            is_well_formed = isinstance(self.result.args, list) and isinstance(self.result.kwargs, dict)
+            return self._misfit(error) if is_well_formed else self._fail(error)
         if self.attempt.monitor.lost.is_set():
             return Released(self.attempt.lease, started=False)
         self._send(signals.task_started)
@@ -164,6 +166,8 @@ class _Execution:
         except BaseException as error:  # whatever a task raises is one failed attempt
             if self.attempt.monitor.control.is_abandoned or self._was_stopped_as_lost():
                 return Released(self.attempt.lease, started=True)  # the outcome is dropped
+            if is_refused_call(self.task, error):
+                return self._misfit(error)
             if (ended := _ended_by(error)) is None:
                 return self._retry(error)
             # Use the current lease: this exception may have rolled back a block with checkpoints.
@@ -219,6 +223,16 @@ class _Execution:
             positional = [RunContext(task_result=self.result, running=self.attempt), *positional]
         require_arguments_fit(self.task.func, len(positional), tuple(named))
         return positional, named
+
+    def _misfit(self, error: BaseException) -> Outcome:
+        """Leave the run to a worker with another version of the task, unless it has waited long enough."""
+        lease = self.attempt.lease
+        if lease.abandons >= MOST_MISFITS or not self.attempt.monitor.expects_other_code:
+            return self._fail(error)
+        reason = f"the arguments do not fit this version of {lease.task_path!r}: {error}"
+        return _abandon(
+            Abandoned(lease, errors.safe_error_text(reason, 1024), "builtins.TypeError"), self.worker_id
+        )
 
     def _fail(self, error: BaseException) -> Outcome:
         """End the run as failed; call it while `error` is being handled."""

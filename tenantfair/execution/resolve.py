@@ -1,14 +1,19 @@
-"""Imports the `Task` object that a run's dotted path names."""
+"""Imports the `Task` that a run's dotted path names, and recognises arguments for another version of it."""
 
 from __future__ import annotations
 
 from importlib import import_module
+from inspect import isfunction, unwrap
+from traceback import walk_tb
 from typing import Final
 
 from tenantfair.compat import AnyTask, Task, copy_task, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded, safe_error_text
 from tenantfair.exceptions import TenantFairError
+
+# How often a run is abandoned before arguments that do not fit fail it. The pauses add up to 1 to 2 hours.
+MOST_MISFITS: Final = 8
 
 _REASON_BYTES = 1024
 _MOST_COPIES = 1000
@@ -57,6 +62,21 @@ def find_task(task_path: str) -> AnyTask:
     if not isinstance(task, Task):
         raise UnknownTask(f"{task_path!r} is not a Task but a {type(task).__name__}")
     return task
+
+
+def is_refused_call(task: AnyTask, error: BaseException) -> bool:
+    """Return whether `error` is Python's refusal of the arguments that a decorator passed to the function.
+
+    A decorator may add arguments, so only the call shows whether they fit.
+    """
+    if type(error) is not TypeError or not error.args or not isinstance(message := error.args[0], str):
+        return False
+    function = unwrap(task.func)
+    return (
+        isfunction(function)
+        and message.startswith(f"{function.__qualname__}() ")
+        and all(frame.f_code is not function.__code__ for frame, _ in walk_tb(error.__traceback__))
+    )
 
 
 def _bound(task: AnyTask, task_path: str, backend: str, queue_name: str) -> AnyTask:

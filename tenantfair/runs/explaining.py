@@ -69,6 +69,8 @@ class Explanation:
     # The workers that serve the queue of a due run, and their threads.
     workers: int | None = None
     threads: int | None = None
+    # How often in a row a worker had no code that fits the run. It is not read for a tenant.
+    abandons: int = 0
 
     @property
     def sentence(self) -> str:
@@ -127,15 +129,15 @@ def explain_tenants(
 def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Explanation:
     """Explain a run at `now`; None is the database's clock."""
     runs = Run.objects.using(database.alias).filter(run_id=run_id)
-    if (run := runs.values_list("queue_name", "moving_to").first()) is None:
+    if (run := runs.values_list("queue_name", "moving_to", "claim_abandons").first()) is None:
         raise RunNotFound(run_id)
-    queue, moving_to = run
+    queue, moving_to, abandons = run
     capacity = read_capacity(database.alias)
     queues = _competing_queues(capacity, queue)
     params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT}
     if not (rows := database.dicts("explain_run", params)):
         raise RunNotFound(run_id)
-    (explanation,) = _with_moves([_explanation(rows[0], "run", capacity)], database)
+    (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
     return _with_bound(now, explanation, capacity, database)
@@ -231,6 +233,8 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("The tenant has moved to the database %s, and starts no runs here.") % quoted(why.moved_to)
     elif why.moving_from is not None:
         yield _("The tenant's move from the database %s has not finished.") % quoted(why.moving_from)
+    if why.abandons and why.reason == "scheduled":
+        yield _("It waits for a worker that has its task and accepts its arguments; see its last error.")
     if why.ahead:
         yield _ahead(why.ahead, why.ahead_is_exact)
     if why.parent and why.parent != why.tenant_id:

@@ -43,8 +43,6 @@ logger = logging.getLogger("tenantfair.runs")
 _BUSY_SECONDS: Final = 2.0
 _BUSY_PAUSE: Final = 0.05
 
-# The error class of an abandoned run. django.tasks needs one that it can import.
-_ABANDONED_AS: Final = "builtins.ImportError"
 _PATH_BYTES: Final = 512
 
 
@@ -323,8 +321,8 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)
         case Released(started=started):
             return _row(lease, "released" if started else "returned")
-        case Abandoned(reason=reason):
-            record = {"exception_class_path": _ABANDONED_AS, "traceback": reason}
+        case Abandoned(reason=reason, error_class=error_class):
+            record = {"exception_class_path": error_class, "traceback": reason}
             return _row(lease, "abandoned", error=_error(record), delay=abandon_backoff(lease.abandons))
 
 

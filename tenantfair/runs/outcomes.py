@@ -130,6 +130,8 @@ class Abandoned:
 
     lease: Lease
     reason: str
+    # The class under which the reason is recorded. django.tasks needs one that it can import.
+    error_class: str = "builtins.ImportError"
 
 
 Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned

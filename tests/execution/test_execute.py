@@ -321,13 +321,9 @@ class TestUnrunnable:
             ([1], []),
             ([1], None),
             ([1], "right"),
-            ([], {}),
-            ([1, 2, 3], {}),
-            ([1], {"left": 2}),
-            ([1], {"unknown": 2}),
         ],
     )
-    def test_stored_arguments_that_do_not_fit_fail_the_run_without_a_call(
+    def test_malformed_stored_arguments_fail_the_run_without_a_call(
         self, told: list[Any], args: Any, kwargs: Any
     ) -> None:
         outcome = execute(lease_on(tasks.add)._replace(args=args, kwargs=kwargs))
@@ -336,9 +332,35 @@ class TestUnrunnable:
         assert outcome.error["exception_class_path"] == "builtins.TypeError"
         assert heard(told) == [("finished", "FAILED")]
 
+    @pytest.mark.parametrize(
+        "task", [tasks.add, tasks.add_async, tasks.decorated], ids=lambda task: task.name
+    )
+    @pytest.mark.parametrize(
+        ("args", "kwargs"), [([], {}), ([1, 2, 3], {}), ([1], {"left": 2}), ([1], {"unknown": 2})]
+    )
+    def test_arguments_that_do_not_fit_wait_for_other_code_and_then_fail_the_run(
+        self, told: list[Any], task: Any, args: Any, kwargs: Any
+    ) -> None:
+        lease = lease_on(task, *args, kwargs=kwargs)
+
+        waits = execute(lease._replace(abandons=7))
+
+        assert isinstance(waits, Abandoned)
+        assert f"{task.name}()" in waits.reason
+        assert ("finished", "FAILED") not in heard(told)
+
+        fails = execute(lease._replace(abandons=8))
+
+        assert isinstance(fails, Failed)
+        assert fails.error["exception_class_path"] == waits.error_class == "builtins.TypeError"
+        assert heard(told)[-1] == ("finished", "FAILED")
+
+    def test_a_wrong_call_inside_a_decorated_task_is_a_failed_attempt(self) -> None:
+        assert isinstance(execute(lease_on(tasks.miscalls_itself)), Retry)
+
     def test_the_context_counts_as_the_first_argument(self) -> None:
         assert isinstance(execute(lease_on(tasks.attempt_number)), Completed)
-        assert isinstance(execute(lease_on(tasks.attempt_number, "one too many")), Failed)
+        assert isinstance(execute(lease_on(tasks.attempt_number, "one too many")), Abandoned)
 
     def test_one_batch_with_five_bad_runs_leaves_the_good_ones_alone(
         self, modules: None, told: list[Any]
@@ -354,7 +376,9 @@ class TestUnrunnable:
 
         outcomes = [execute(lease) for lease in leases]
 
-        assert [type(outcome) for outcome in outcomes] == [Abandoned] * 3 + [Failed] * 2 + [Completed] * 3
+        assert [type(outcome) for outcome in outcomes] == [Abandoned] * 3 + [Failed, Abandoned] + [
+            Completed
+        ] * 3
         assert [outcome.result for outcome in outcomes[5:]] == [7, 8, 9]
 
     def test_resolve_binds_the_task_to_the_alias_of_the_run(self) -> None:

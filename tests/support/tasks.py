@@ -70,6 +70,12 @@ def decorated(added: str, given: str) -> str:
 
 
 @task
+@doubled
+def miscalls_itself(added: str) -> None:
+    miscalls_itself.func("one too many")
+
+
+@task
 async def add_async(left: int, right: int = 1) -> int:
     await asyncio.sleep(0)
     return left + right

@@ -136,7 +136,7 @@ def test_bad_runs_get_outcomes_of_their_own_and_strand_no_neighbour(monkeypatch:
     assert states == {
         "unknown": "scheduled",
         "no task": "scheduled",
-        "unbindable": "failed",
+        "unbindable": "scheduled",
         "shape": "failed",
         "exit": "scheduled",
         "nan": "failed",
@@ -145,6 +145,23 @@ def test_bad_runs_get_outcomes_of_their_own_and_strand_no_neighbour(monkeypatch:
     }
     assert runs.get(bad["unknown"].run_id).claim_attempts == 0
     assert not Run.objects.filter(claim_token__isnull=False).exists()
+
+
+def test_a_run_with_an_unknown_argument_says_why_it_waits_and_fails_in_the_end() -> None:
+    run_id = run_in("queued", kwargs={"language": "en"}).run_id
+
+    run_until_idle()
+
+    waiting = runs.get(run_id)
+    assert (waiting.state, waiting.failures) == ("scheduled", 0)
+    assert waiting.errors[-1]["exception_class_path"] == "builtins.TypeError"
+    assert "'language'" in waiting.errors[-1]["traceback"]
+    assert "accepts its arguments" in runs.explain(run_id).sentence
+
+    Run.objects.update(claim_abandons=8, wake_at=waiting.enqueued_at)
+    run_until_idle()
+
+    assert runs.get(run_id).state == "failed"
 
 
 def test_coroutines_run_and_can_ask_the_database() -> None:

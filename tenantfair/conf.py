@@ -52,6 +52,8 @@ class Settings:
     drain_timeout: float = 25.0
     default_timeout: float | None = None
     stop_grace: float = 3.0
+    freeze_timeout: float = 60.0
+    isolation_period: float = 600.0
     max_payload_bytes: int = 256 * 1024
     max_payload_depth: int = 64
     listen: bool = True
@@ -299,6 +301,8 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "POLL_INTERVAL": partial(_seconds, 0.01, 3600.0),
     "DRAIN_TIMEOUT": partial(_seconds, 0.0, 86_400.0),
     "STOP_GRACE": partial(_seconds, 0.1, 86_400.0),
+    "FREEZE_TIMEOUT": partial(_seconds, 1.0, 31_536_000),
+    "ISOLATION_PERIOD": partial(_seconds, 0.0, 31_536_000),
     "HEARTBEAT_INTERVAL": partial(_seconds, 0.01, 28_800.0),
     "DATABASE": _alias,
     "DATABASES": _aliases,

@@ -20,6 +20,7 @@ TenantFairError
 ├── StaleVersion                compare-and-set lost; nothing changed
 ├── DoNotRetry                  raised by a task: its run fails without another attempt
 ├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
+├── ProcessDied                 stored, never raised: the process of an isolated run ended without an outcome
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── WorkerNotFound              no live worker has this id
@@ -50,6 +51,7 @@ __all__ = [
     "InvalidVersion",
     "MoveRefused",
     "NotInitialized",
+    "ProcessDied",
     "RunBusy",
     "RunExists",
     "RunNotActive",
@@ -215,6 +217,10 @@ class DoNotRetry(TenantFairError):
 
 class TaskTimeout(TenantFairError, TimeoutError):
     """The error of an attempt that exceeded its time limit."""
+
+
+class ProcessDied(TenantFairError):
+    """The process of an isolated run ended without an outcome. Stored as the run's error, never raised."""
 
 
 class TransactionLeftOpen(TenantFairError):

@@ -41,6 +41,7 @@ class TenantTask(AnyTask):
     retry_backoff: Backoff | None = field(default=None, repr=False)
     timeout: Seconds | None = field(default=None, repr=False)
     unique_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
+    isolated: bool | None = field(default=None, repr=False)
     options: TaskOptions = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -93,6 +94,7 @@ def task_options(
     retry_backoff: Backoff | None = None,
     timeout: Seconds | None = None,
     unique_key: Callable[..., UniqueKey | None] | None = None,
+    isolated: bool | None = None,
 ) -> Callable[[T], T]:
     """Return a decorator that sets options on a task. It goes above `@task`.
 
@@ -102,6 +104,7 @@ def task_options(
       function that takes the number of failures so far and returns the wait.
     - `timeout`: the time limit of one attempt.
     - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
+    - `isolated`: whether each attempt runs alone in a process of its own.
 
     Durations are seconds or timedeltas. `InvalidTask` names an option that cannot work.
     """
@@ -111,6 +114,7 @@ def task_options(
         "retry_backoff": retry_backoff,
         "timeout": timeout,
         "unique_key": unique_key,
+        "isolated": isolated,
     }
     _validated(given)
 

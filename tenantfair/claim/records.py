@@ -52,6 +52,8 @@ class Lease(NamedTuple):
     # The alias of the claim, if there are several databases. During a move it may differ from the tenant's.
     database: str | None = None
     tick: datetime | None = None
+    # The JSON text of the tenant's marks, which `tenantfair.runs.isolating` reads. Few tenants have any.
+    isolation: str | None = None
 
     @property
     def waited(self) -> float:

@@ -36,6 +36,7 @@ class TaskOptions:
     retry_backoff: float | Callable[[int], Seconds] | None = None
     timeout: float | None = None
     unique_key: Callable[..., UniqueKey | None] | None = None
+    isolated: bool = False
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
@@ -105,6 +106,12 @@ def _timeout(value: object) -> float:
     return seconds
 
 
+def _isolated(value: object) -> bool:
+    if not isinstance(value, bool):
+        raise InvalidRun(f"isolated is True or False, not {value!r:.80}")
+    return value
+
+
 def _function(value: Any, what: str) -> Callable[..., Any]:
     if not callable(value) or inspect.iscoroutinefunction(value):
         raise InvalidRun(f"{what} on a task is a synchronous function, not {value!r:.80}")
@@ -118,6 +125,7 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "retry_backoff": _retry_backoff,
     "timeout": _timeout,
     "unique_key": lambda value: _function(value, "unique_key"),
+    "isolated": _isolated,
 }
 
 

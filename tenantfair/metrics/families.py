@@ -82,6 +82,7 @@ FAMILIES: Final = (
                 "completed",
                 "failed",
                 "abandoned",
+                "crashed",
                 "poison",
             )
         },
@@ -99,6 +100,7 @@ FAMILIES: Final = (
                 "waiting",
                 "released",
                 "abandoned",
+                "crashed",
             )
         },
     ),
@@ -138,6 +140,7 @@ FAMILIES: Final = (
                 "outage",
                 "timeout",
                 "stuck",
+                "isolated",
                 "recycled",
                 "crashed",
             )

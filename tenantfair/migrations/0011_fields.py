@@ -10,4 +10,9 @@ class Migration(migrations.Migration):
         migrations.AddField("run", "tick", models.DateTimeField(null=True, verbose_name="tick")),
         migrations.AddField("periodictick", "progress", models.JSONField(null=True)),
         migrations.AddField("periodictask", "found_at", models.DateTimeField(editable=False, null=True)),
+        migrations.AddField(
+            model_name="partition",
+            name="isolation",
+            field=models.JSONField(null=True, verbose_name="isolation"),
+        ),
     ]

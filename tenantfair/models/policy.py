@@ -119,6 +119,8 @@ class Partition(models.Model):
     moving_from = models.TextField(_("moving from"), null=True)  # noqa: DJ001
     own_pause = models.BooleanField(_("paused after the move"), null=True)
     move_state = models.JSONField(null=True)
+    # The tasks that have harmed a worker's process; see `tenantfair.runs.isolating`.
+    isolation = models.JSONField(_("isolation"), null=True)
     created_at = models.DateTimeField(_("created at"), db_default=Now())
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 
@@ -143,6 +145,11 @@ class Partition(models.Model):
             ),
             models.Index(
                 name="tenantfair_partition_moved", fields=["scope_key"], condition=Q(moved_to__isnull=False)
+            ),
+            models.Index(
+                name="tenantfair_partition_isolated",
+                fields=["scope_key"],
+                condition=Q(isolation__isnull=False),
             ),
         ]
         constraints: ClassVar = [

@@ -23,6 +23,7 @@ from tenantfair.runs.outcomes import (
     UNSET,
     Abandoned,
     Completed,
+    Crashed,
     Failed,
     Outcome,
     Released,
@@ -44,6 +45,8 @@ _BUSY_SECONDS: Final = 2.0
 _BUSY_PAUSE: Final = 0.05
 
 _PATH_BYTES: Final = 512
+# A checkpoint resets the count of starts, so a run that saves one and then crashes would otherwise spin.
+_CRASH_DELAY: Final = timedelta(seconds=1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +115,7 @@ def _withheld(outcomes: Iterable[Outcome], database: Database) -> frozenset[UUID
     begun = {
         each.lease.claim_token: each.lease
         for each in outcomes
-        if isinstance(each, Released) and (each.started or each.interrupted)
+        if isinstance(each, Crashed) or (isinstance(each, Released) and (each.started or each.interrupted))
     }
     if not begun or not Policy.objects.using(database.alias).filter(lease_recovery="manual").exists():
         return frozenset()
@@ -321,6 +324,8 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)
         case Released(started=started):
             return _row(lease, "released" if started else "returned")
+        case Crashed(error=error):
+            return _row(lease, "crashed", error=_error(error), delay=_CRASH_DELAY)
         case Abandoned(reason=reason, error_class=error_class):
             record = {"exception_class_path": error_class, "traceback": reason}
             return _row(lease, "abandoned", error=_error(record), delay=abandon_backoff(lease.abandons))

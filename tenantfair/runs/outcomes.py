@@ -134,7 +134,19 @@ class Abandoned:
     error_class: str = "builtins.ImportError"
 
 
-Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned
+@dataclass(frozen=True, slots=True)
+class Crashed:
+    """The task ended its process. The start stays counted, and the run is due again after a second.
+
+    The claim poisons it once it has had all its starts. Where leases are recovered manually, its lease is
+    left to expire.
+    """
+
+    lease: Lease
+    error: Mapping[str, str] = field(repr=False)
+
+
+Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned | Crashed
 
 
 def outcome_name(outcome: Outcome) -> str:

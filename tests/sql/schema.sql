@@ -85,12 +85,14 @@ CREATE TABLE tenantfair_partition (
     moving_from text,
     own_pause boolean,
     move_state jsonb,
+    isolation jsonb,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
     CONSTRAINT tenantfair_partition_parent FOREIGN KEY (group_key, group_key) REFERENCES tenantfair_partition(scope_key, group_key) DEFERRABLE INITIALLY DEFERRED,
     CONSTRAINT tenantfair_partition_pkey PRIMARY KEY (scope_key),
     CONSTRAINT tenantfair_partition_group UNIQUE (scope_key, group_key)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, fillfactor=50);
+CREATE INDEX tenantfair_partition_isolated ON tenantfair_partition USING btree (scope_key) WHERE (isolation IS NOT NULL);
 CREATE INDEX tenantfair_partition_members ON tenantfair_partition USING btree (group_key, member_turn, scope_key) WHERE (group_key IS NOT NULL);
 CREATE INDEX tenantfair_partition_moved ON tenantfair_partition USING btree (scope_key) WHERE (moved_to IS NOT NULL);
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);

@@ -37,6 +37,10 @@ SELECT
     (run).priority,
     (run).tick,
     (run).trace_context,
+    (
+        SELECT part.isolation::text FROM tenantfair_partition AS part
+        WHERE part.scope_key = claimed.scope_key AND part.isolation IS NOT NULL
+    ) AS isolation,
     (run).poisoned_at,
     (run).poison_reason,
     -- the call

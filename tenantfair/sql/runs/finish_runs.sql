@@ -69,7 +69,7 @@ accepted AS (
         END,
         wake_at = CASE
             WHEN held.step IN ('completed', 'failed', 'waiting') THEN NULL
-            WHEN held.step IN ('retry', 'snoozed', 'abandoned')
+            WHEN held.step IN ('retry', 'snoozed', 'abandoned', 'crashed')
             -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
             THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
             ELSE clock.now
@@ -81,7 +81,7 @@ accepted AS (
             WHEN held.step IN ('yielded', 'released', 'returned') THEN run.tenant_admitted_at
         END,
         claim_attempts = CASE
-            WHEN held.step = 'released' THEN run.claim_attempts
+            WHEN held.step IN ('released', 'crashed') THEN run.claim_attempts
             WHEN held.step IN ('returned', 'abandoned') THEN greatest(run.claim_attempts - 1, 0)
             ELSE 0
         END,

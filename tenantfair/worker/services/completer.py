@@ -45,6 +45,7 @@ _RELEASES: Final = {
     "snoozed": "scheduled",
     "waiting": "waiting",
     "abandoned": "abandoned",
+    "crashed": "crashed",
 }
 # A batch may be too large for its deadline, so each failure in a row extends that.
 _LONGEST_DEADLINE_FACTOR: Final = 8

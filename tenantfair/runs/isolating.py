@@ -1,0 +1,108 @@
+"""Decides which runs execute in a process of their own (decision 0047).
+
+A task that has harmed a worker's process leaves a mark on its tenant's row. Until the mark expires, all runs
+of the tenant are isolated. After that only the runs of that task are, until one of them ends normally.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final, Literal, get_args
+
+from tenantfair.claim.records import Lease
+from tenantfair.conf import get_settings
+from tenantfair.db import Database
+from tenantfair.tenants import TENANTLESS_SCOPE
+
+# What a task did: it ended its process, it had to be stopped by force, or it ran in a harmed process.
+Harm = Literal["crashed", "blocked", "suspected"]
+# Besides a mark: the task asks for it, or the run's last start had no outcome.
+IsolationReason = Literal["crashed", "blocked", "suspected", "requested", "restarted"]
+
+# A suspected run starts again within a lease. By the end of the next, the guilty one has usually been found.
+_SUSPECTED_LEASES: Final = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """One task's mark. `until` is a timestamp by the database's clock."""
+
+    task_path: str
+    harm: Harm
+    until: float
+
+
+def read_marks(stored: Any) -> list[Mark]:
+    """Return the marks in a tenant's `isolation` column, the one that lasts longest first."""
+    marks = []
+    for task_path, mark in stored.items() if isinstance(stored, dict) else ():
+        with suppress(KeyError, TypeError, ValueError, OverflowError):  # raw SQL can store anything
+            if mark["harm"] in get_args(Harm):
+                marks.append(Mark(task_path, mark["harm"], float(mark["until"])))
+    return sorted(marks, key=lambda mark: -mark.until)
+
+
+def find_mark(marks: list[Mark], tenant_id: str | None, task_path: str, now: datetime) -> Mark | None:
+    """Return the mark that isolates a run of `task_path`, by preference that task's own.
+
+    Tenantless runs have nothing in common, so they are isolated only by the mark of their own task.
+    """
+    for mark in marks:
+        if mark.task_path == task_path:
+            return mark
+    if tenant_id is not None and marks and marks[0].until > now.timestamp():
+        return marks[0]
+    return None
+
+
+def mark_of(lease: Lease) -> Mark | None:
+    """Return the mark that isolated the run when it was claimed."""
+    if lease.isolation is None:
+        return None
+    try:
+        stored = json.loads(lease.isolation)
+    except (ValueError, RecursionError):
+        return None
+    return find_mark(read_marks(stored), lease.tenant_id, lease.task_path, lease.claimed_at)
+
+
+def is_restart(lease: Lease) -> bool:
+    """Return whether the run's last start had no outcome. A checkpoint resets the count of starts."""
+    return lease.attempt > 1 or lease.work_class == "expired"
+
+
+def mark_params(harm: Harm) -> dict[str, Any]:
+    """Return the parameters of mark_tenant.sql that do not name the run."""
+    settings = get_settings()
+    seconds = settings.isolation_period
+    if harm == "suspected":
+        seconds = min(seconds, _SUSPECTED_LEASES * settings.lease_seconds)
+    return {"harm": harm, "seconds": seconds}
+
+
+def mark_tenant(lease: Lease, harm: Harm, database: Database) -> None:
+    """Record on the run's tenant what its task has done."""
+    with database.short_transaction():
+        database.execute("mark_tenant", {"run_id": [lease.run_id], **mark_params(harm)})
+
+
+def can_clear(lease: Lease) -> bool:
+    """Return whether a normal end of this attempt clears the mark of its task."""
+    mark = mark_of(lease)
+    return (
+        mark is not None and mark.task_path == lease.task_path and mark.until <= lease.claimed_at.timestamp()
+    )
+
+
+def clear_mark(lease: Lease, database: Database) -> None:
+    """Remove the mark of the run's task, unless it has been renewed since the claim."""
+    params = {
+        "scope_key": lease.tenant_id or TENANTLESS_SCOPE,
+        "task_path": lease.task_path,
+        "claimed_at": lease.claimed_at.timestamp(),
+    }
+    with database.short_transaction():
+        database.execute("clear_mark", params)

@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long lint types docs pictures demo admin proof mutants snapshot test-matrix bench bench-peers clean rebuild
+.PHONY: help test test-long lint types docs pictures demo admin proof soak mutants snapshot test-matrix bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -68,6 +68,9 @@ admin: $(VENV)/.stamp ## Serve the example site with its admin
 
 proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (half an hour; QUICK=1: a sample)
 	@$(PY) -m tests.long.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)
+
+soak: $(VENV)/.stamp ## Use every feature at once under kills, restarts and moves (SEED=n, SECONDS=300)
+	@$(PY) -m tests.long.soak $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) $(ARGS)
 
 mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices
 	@$(PY) -m tests.long.mutants $(ARGS)

@@ -1,0 +1,143 @@
+"""Runs the features' actors beside the workers, and gives them what they share."""
+
+import random
+import threading
+import time
+import traceback
+from contextlib import contextmanager
+
+from django.db import Error, connections
+
+from tenantfair import policy, runs
+from tenantfair.db import sqlstates
+from tenantfair.exceptions import DatabasesUnavailable, RunBusy, TenantMoved
+from tests.long.soak import features, record
+from tests.long.soak.fleet import Fleet
+
+# Bounds every wait, so that a soak that hangs ends with a verdict.
+PATIENCE_SECONDS = 120
+
+
+class Soak:
+    def __init__(self, stage, servers, seed, seconds):
+        self.ledger = stage.ledger
+        self.servers = servers
+        self.fleet = Fleet(stage)
+        self._seed = seed
+        self._seconds = seconds
+        self._ends_at = 0.0
+
+    def run(self):
+        policy.synchronize()
+        for prepare in features.find("prepare").values():
+            prepare(self)
+        try:
+            self.fleet.keep()
+            self.fleet.serving("lone")
+            self._act()
+            self._settle()
+            with self._reporting("the workers' stop"):
+                self.fleet.stop()
+        finally:
+            self.fleet.close()
+        for name, inspect in features.find("inspect").items():
+            with self._reporting(name):
+                inspect(self)
+
+    def _act(self):
+        def act(name, actor):
+            with self._reporting(name):
+                actor(self, random.Random(f"{self._seed} {name}"))
+            connections.close_all()
+
+        self._ends_at = time.monotonic() + self._seconds
+        threads = [
+            threading.Thread(target=act, args=item, name=item[0], daemon=True)
+            for item in features.find("act_").items()
+        ]
+        for thread in threads:
+            thread.start()
+        self._keep_until({f"{one.name} ends": lambda one=one: not one.is_alive() for one in threads})
+
+    def _settle(self):
+        record.write("calm")
+        connections.close_all()
+        checks = features.find("is_settled")
+        self._keep_until(
+            {name: lambda check=check: self.persist(check, self) for name, check in checks.items()}
+        )
+
+    def _keep_until(self, conditions):
+        """Keep the workers running until all conditions hold in one round."""
+        deadline = max(self._ends_at, time.monotonic()) + PATIENCE_SECONDS
+        while unmet := [name for name, holds in conditions.items() if not holds()]:
+            if time.monotonic() > deadline:
+                record.write("error", actor="the driver", text=f"gave up waiting until: {', '.join(unmet)}")
+                return
+            self.fleet.keep()
+            self.fleet.forget_ended()
+            time.sleep(0.25)
+
+    @contextmanager
+    def _reporting(self, actor):
+        try:
+            yield
+        except Exception:
+            record.write("error", actor=actor, text=traceback.format_exc())
+
+    def rounds(self, rng, choices, *, pause):
+        """Yield the choices in random orders until the time is up, and each at least once.
+
+        `pause` is the mean of the seconds before each.
+        """
+        is_first = True
+        while True:
+            for choice in rng.sample(list(choices), len(choices)):
+                time.sleep(max(0, min(rng.uniform(0, 2 * pause), self._ends_at - time.monotonic())))
+                if not is_first and time.monotonic() > self._ends_at:
+                    return
+                yield choice
+            is_first = False
+
+    @contextmanager
+    def trying(self):
+        """Leave the block at an error that a caller has to expect. What it wrote may have been committed."""
+        try:
+            yield
+        except (DatabasesUnavailable, RunBusy, TenantMoved):
+            connections.close_all()
+        except Error as error:
+            if not sqlstates.is_unavailable(error):
+                raise
+            connections.close_all()
+
+    def persist(self, call, *args, **kwargs):
+        """Repeat a call until it returns."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while time.monotonic() < deadline:
+            with self.trying():
+                return call(*args, **kwargs)
+            time.sleep(0.2)
+        return call(*args, **kwargs)
+
+    def set(self, option, subject, value, call, *args, **kwargs):
+        """Edit an option with `call`, for `History.values()`. Only one actor may edit it."""
+        with record.during("set", option=option, subject=subject, value=value):
+            self.persist(call, *args, **kwargs)
+
+    def enqueue(self, task, tenant, *args, **options):
+        """Enqueue a run once, and return its id if that was acknowledged."""
+        with self.trying():
+            run = str(runs.enqueue(task, args=args, tenant_id=tenant, **options))
+            record.write("enqueued", run=run, tenant=tenant, task=task.name)
+            return run
+        return None
+
+    def enqueue_many(self, new_runs):
+        """Enqueue runs in one call, and return their ids if that was acknowledged."""
+        with self.trying():
+            ids = [str(run) for run in runs.enqueue_many(new_runs)]
+            for run, new in zip(ids, new_runs, strict=True):
+                record.write("enqueued", run=run, tenant=new.tenant_id, task=new.task.name)
+            return ids
+        return []

@@ -1,0 +1,75 @@
+"""Workers are killed, stopped and terminated, and servers restart."""
+
+import signal
+import time
+
+from tests.long.processes.stage import until
+from tests.long.soak import record
+from tests.long.soak.fleet import children, family, send
+from tests.long.soak.tenants import ALIASES
+
+LEASE_SECONDS = 6
+SETTINGS = {"LEASE_SECONDS": LEASE_SECONDS, "DRAIN_TIMEOUT": 3}
+# Shorter than a lease, and longer.
+ABSENCES = (0.5, 2, LEASE_SECONDS + 1)
+
+
+def kill(soak, worker, rng):
+    """Kill the command's own process. Those that it has started have to notice."""
+    soak.fleet.orphans += family(worker.pid)
+    worker.signal(signal.SIGKILL)
+    # The children of a supervisor drain first.
+    worker.exit_code()
+
+
+def kill_child(soak, worker, rng):
+    chance = rng.random()
+    pids = until(lambda: children(worker.pid), "the supervisor has a child")
+    send([pids[int(chance * len(pids))]], signal.SIGKILL)
+
+
+def stop(soak, worker, rng):
+    """Stop all the command's processes, as when its machine is suspended."""
+    pids = family(worker.pid)
+    try:
+        send(pids, signal.SIGSTOP)
+        time.sleep(rng.choice(ABSENCES))
+    finally:
+        send(pids, signal.SIGCONT)
+
+
+def terminate(soak, worker, rng):
+    worker.signal(signal.SIGTERM)
+    worker.exit_code()
+
+
+def disturb(soak, rng, name, ways):
+    for way in soak.rounds(rng, ways, pause=3):
+        worker = soak.fleet.serving(name)
+        with record.during("disturbance", kind=way.__name__, target=name, pid=worker.pid):
+            way(soak, worker, rng)
+
+
+def act_on_the_lone_worker(soak, rng):
+    disturb(soak, rng, "lone", [kill, stop, terminate])
+
+
+def act_on_the_supervised_worker(soak, rng):
+    disturb(soak, rng, "supervised", [kill, kill_child, stop, terminate])
+
+
+def act_on_the_servers(soak, rng):
+    for alias in soak.rounds(rng, ALIASES, pause=8):
+        with record.during("disturbance", kind="restart", target=alias, pid=None):
+            soak.servers[alias].halt(rng.choice(["fast", "immediate"]))
+            time.sleep(rng.choice(ABSENCES))
+            soak.servers[alias].start()
+
+
+def rule_a_worker_ends_only_when_told(history):
+    codes = {"kill": [-signal.SIGKILL], "terminate": [0, 75]}
+    for end in history.lines("exit"):
+        if not any(
+            end.code in codes.get(line.kind, []) for line in history.lines("disturbance", pid=end.pid)
+        ):
+            yield f"the {end.target} worker ended with {end.code}; see {end.log}"

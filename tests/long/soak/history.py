@@ -1,0 +1,108 @@
+"""The ledger as the rules read it.
+
+No rule allows for delays. A line is written after the fact that it tells, and `began` is read before it, so
+a rule reports only what is wrong in every order of events that fits the lines.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass, field
+from itertools import pairwise
+from types import SimpleNamespace
+
+
+@dataclass(kw_only=True)
+class Execution:
+    """One start of a run. It was granted between `claimed` and `started`."""
+
+    run: str
+    tenant: str
+    task: str
+    queue: str
+    database: str
+    worker: str
+    pid: int
+    first_claimed: float
+    claimed: float
+    # Whether this claim gave the run its slot. A run that yields or loses its worker keeps the one it has.
+    is_admission: bool
+    facts: dict
+    started: float
+    ended: float | None = None
+    outcome: str | None = None
+    # Until when it certainly had its lease.
+    held_until: float = field(init=False)
+
+    @property
+    def admitted(self):
+        """The earliest time at which the run can have got its slot."""
+        return self.claimed if self.is_admission else self.first_claimed
+
+    def __str__(self):
+        return f"{self.task} {self.run} of {self.tenant}, started {self.started:.3f} on {self.database}"
+
+
+def grouped(items, key):
+    groups = defaultdict(list)
+    for item in items:
+        groups[key(item)].append(item)
+    return groups
+
+
+def crowds(executions):
+    """Yield each execution with all those that held a lease when it started, itself included."""
+    running = []
+    for one in sorted(executions, key=lambda each: each.started):
+        if one.held_until > one.started:
+            running = [other for other in running if other.held_until > one.started] + [one]
+            yield one, running
+
+
+class History:
+    def __init__(self, lines):
+        ordered = sorted((SimpleNamespace(**line) for line in lines), key=lambda line: line.at)
+        self._lines = grouped(ordered, lambda line: line.event)
+        self._edits = grouped(self.lines("set"), lambda line: (line.option, line.subject))
+        # By run, when the driver began to cancel it.
+        self.cancels = {run: line.began for line in reversed(self.lines("cancel")) for run in line.runs}
+        self.executions = sorted(self._read_executions(), key=lambda one: one.claimed)
+        self.runs = grouped(self.executions, lambda one: one.run)
+        stops = self.lines("disturbance", kind="stop")
+        for one in self.executions:
+            lost = [stop.began for stop in stops if stop.target == one.worker and stop.at >= one.claimed]
+            one.held_until = min(one.ended or one.started, self.cancels.get(one.run, math.inf), *lost)
+        for one, following in self.successions():
+            one.held_until = min(one.held_until, following.claimed)
+
+    def _read_executions(self):
+        ends = {line.execution: line for line in self.lines("end")}
+        for line in self.lines("start"):
+            facts = {name: value for name, value in vars(line).items() if name in Execution.__annotations__}
+            one = Execution(**facts, started=line.at)
+            if end := ends.get(line.execution):
+                one.ended, one.outcome = end.at, end.outcome
+            yield one
+
+    def lines(self, event, **facts):
+        """Return the lines of an event that have these facts, oldest first."""
+        return [line for line in self._lines[event] if facts.items() <= vars(line).items()]
+
+    def of(self, task):
+        return [one for one in self.executions if one.task == task.name]
+
+    def successions(self):
+        """Yield each execution with the next one of its run."""
+        for executions in self.runs.values():
+            yield from pairwise(executions)
+
+    def values(self, option, subject, since, until, default=None):
+        """Return each value that an option can have had at some time in the interval."""
+        possible = {default}
+        for edit in self._edits[option, subject]:
+            if edit.at < since:
+                possible = {edit.value}
+            elif edit.began <= until:
+                possible.add(edit.value)
+        return possible

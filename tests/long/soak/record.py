@@ -1,0 +1,56 @@
+"""What the tasks and the driver write down.
+
+Times are those of the wall clock, which the servers share, so that they compare with the time of a claim.
+"""
+
+import os
+import time
+import uuid
+from contextlib import contextmanager
+
+from tenantfair.execution import AttemptEnded
+from tests.long.processes import ledger
+
+# The name of the worker command, which all its processes inherit.
+WORKER = "SOAK_WORKER"
+
+
+def write(event, **facts):
+    ledger.append({"event": event, "at": time.time(), **facts})
+
+
+@contextmanager
+def during(event, **facts):
+    """Write a line after the block, with the time at which it began and the facts that it has added."""
+    began = time.time()
+    yield facts
+    write(event, began=began, **facts)
+
+
+@contextmanager
+def execution(context, **facts):
+    """Write down the start of a task's body and its end. A process that dies writes no end."""
+    lease, number = context.running.lease, uuid.uuid4().hex
+    write(
+        "start",
+        execution=number,
+        run=str(lease.run_id),
+        tenant=lease.tenant_id,
+        task=lease.task_path.rpartition(".")[2],
+        queue=lease.queue_name,
+        database=lease.database,
+        worker=os.environ[WORKER],
+        pid=os.getpid(),
+        claimed=lease.claimed_at.timestamp(),
+        first_claimed=lease.started_at.timestamp(),
+        is_admission=lease.work_class == "queued_ready",
+        facts=facts,
+    )
+    outcome = "returned"
+    try:
+        yield
+    except BaseException as error:
+        outcome = str(error) if isinstance(error, AttemptEnded) else "raised"
+        raise
+    finally:
+        write("end", execution=number, outcome=outcome)

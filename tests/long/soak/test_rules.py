@@ -1,0 +1,215 @@
+"""Each rule of the soak accepts a history, and rejects the same with one fact changed."""
+
+import itertools
+
+import pytest
+
+from tests.long.soak import features
+from tests.long.soak.history import History
+
+TENANT = "default-1"
+_numbers = itertools.count()
+
+
+def line(event, at=0, **facts):
+    return [{"event": event, "at": at, **facts}]
+
+
+def ran(run, started, ended, task="work", *, outcome="returned", facts=None, **changes):
+    """Return the lines of one execution, which is claimed just before it starts."""
+    number = next(_numbers)
+    start = {
+        "execution": number,
+        "run": run,
+        "tenant": TENANT,
+        "task": task,
+        "queue": "default",
+        "database": "default",
+        "worker": "lone",
+        "pid": 1,
+        "claimed": started - 0.01,
+        "first_claimed": started - 0.01,
+        "is_admission": True,
+        "facts": facts or {},
+    }
+    end = line("end", ended, execution=number, outcome=outcome) if ended else []
+    return line("start", started, **start | changes) + end
+
+
+def edit(option, value, began, at=None, subject=TENANT):
+    return line("set", at or began, began=began, option=option, subject=subject, value=value)
+
+
+def disturbed(kind, began, at, target="lone", pid=1):
+    return line("disturbance", at, began=began, kind=kind, target=target, pid=pid)
+
+
+def exited(at, code):
+    return line("exit", at, target="lone", pid=1, code=code, log="")
+
+
+def enqueued(run, task="work", **facts):
+    return line("enqueued", run=run, tenant=TENANT, task=task, **facts)
+
+
+def left(state, error=None):
+    return line("left", run="a", tenant=TENANT, task="work", state=state, error=error)
+
+
+DOOMED = line("doomed", run="a", state="failed", error="TaskTimeout")
+TWO_AT_ONCE = ran("a", 2, 9) + ran("b", 4, 9)
+REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
+CUT_OFF = ran("a", 1, None) + ran("a", 5, 6)
+GROUP = edit("cap", 1, 0, subject="default-group") + edit("parent", "default-group", 0)
+KEY = {"key": 1}
+
+# The rule, the lines that both histories have, those of the sound one, and those of the forged one.
+CASES = [
+    ("no_run_is_lost", enqueued("a"), ran("a", 1, 2), []),
+    ("no_run_is_lost", enqueued("a") + ran("a", 1, None), line("cancel", began=1, runs=["a"]), []),
+    ("no_run_is_lost", enqueued("a") + ran("a", 1, 2, outcome="raised"), left("failed"), []),
+    ("only_doomed_runs_fail", left("failed"), DOOMED, []),
+    ("only_doomed_runs_fail", [], [], left("poisoned")),
+    ("doomed_runs_end_as_foretold", DOOMED, left("failed", "TaskTimeout"), left("failed", "KeyError")),
+    ("doomed_runs_end_as_foretold", DOOMED, left("failed", "TaskTimeout"), []),
+    ("a_rollback_leaves_no_run", line("rolled back", run="a"), ran("b", 1, 2), ran("a", 1, 2)),
+    ("a_repeat_has_a_cause", REPEAT, disturbed("kill", 3, 4), []),
+    ("a_repeat_has_a_cause", REPEAT, disturbed("kill", 3, 4), disturbed("kill", 3, 4, "supervised")),
+    ("a_repeat_has_a_cause", REPEAT, disturbed("stop", 0, 4), disturbed("stop", 0, 0.5)),
+    ("a_repeat_has_a_cause", REPEAT, disturbed("stop", 3, 8), disturbed("stop", 7, 8)),
+    (
+        "a_repeat_has_a_cause",
+        REPEAT,
+        disturbed("restart", 3, 4, "default"),
+        disturbed("restart", 3, 4, "east"),
+    ),
+    ("a_repeat_has_a_cause", disturbed("terminate", 1, 4) + exited(4, 75), CUT_OFF, REPEAT),
+    ("a_repeat_has_a_cause", ran("a", 1, 3, outcome="snoozed"), ran("a", 4, 5), ran("a", 2, 5)),
+    ("everything_drains", [], left("failed"), left("waiting")),
+    ("the_doctor_finds_nothing", [], [], line("finding", database="east", id="debt", examples=[])),
+    ("no_call_fails_unexpectedly", [], [], line("error", actor="caps.act_edit", text="deadlock detected")),
+    ("a_worker_ends_only_when_told", exited(2, 0), disturbed("terminate", 1, 2), disturbed("stop", 1, 2)),
+    ("a_worker_ends_only_when_told", disturbed("terminate", 1, 2), exited(2, 0), exited(2, 1)),
+    ("a_cap_holds", TWO_AT_ONCE, edit("cap", 2, 1), edit("cap", 1, 1)),
+    # A cap that is lowered takes no slot away, and one that is being raised may be in force already.
+    ("a_cap_holds", TWO_AT_ONCE, edit("cap", 1, 3, 5), edit("cap", 1, 3)),
+    ("a_cap_holds", TWO_AT_ONCE + edit("cap", 1, 1), edit("cap", 2, 3, 5), edit("cap", 2, 5)),
+    # The runs of a stopped worker count no longer.
+    (
+        "a_cap_holds",
+        edit("cap", 1, 1) + ran("a", 2, 9) + ran("b", 4, 9, worker="supervised", database="east"),
+        disturbed("stop", 3, 8),
+        disturbed("stop", 5, 8),
+    ),
+    (
+        "a_queue_cap_holds",
+        ran("a", 1, 3, queue="imports"),
+        ran("b", 2, 3, queue="imports", tenant="default-2"),
+        ran("b", 2, 3, queue="imports"),
+    ),
+    (
+        "a_groups_cap_holds",
+        GROUP + ran("a", 2, 9) + ran("b", 4, 9, tenant="default-2"),
+        edit("parent", "default-group", 5, subject="default-2"),
+        edit("parent", "default-group", 3, subject="default-2"),
+    ),
+    (
+        "a_rate_holds",
+        edit("rate", 5, 0) + ran("a", 1, 2) + ran("b", 3, 4) + ran("c", 3, 4),
+        ran("d", 3.2, 4) + ran("e", 3.2, 4, is_admission=False),
+        ran("d", 3.19, 4),
+    ),
+    ("a_pause_holds", edit("pause", True, 1, 2), ran("a", 3, 4, claimed=1.5), ran("a", 3, 4)),
+    (
+        "a_pause_holds",
+        edit("pause", True, 1) + ran("a", 3, 4),
+        edit("pause", False, 2, 5),
+        edit("pause", False, 4),
+    ),
+    *(
+        ("a_pause_holds", GROUP + ran("a", 3, 4), [], edit("pause", True, 1, subject=subject))
+        for subject in ("default-group", "default", "the domain")
+    ),
+    (
+        "the_urgent_go_first",
+        ran("a", 2, 3, "ranked", facts={"batch": 1, "priority": 0}),
+        ran("b", 4, 5, "ranked", facts={"batch": 1, "priority": 1}, first_claimed=1),
+        ran("b", 4, 5, "ranked", facts={"batch": 1, "priority": 1}),
+    ),
+    (
+        "a_key_runs_once_at_a_time",
+        ran("a", 1, 3, "keyed", facts=KEY),
+        ran("b", 4, 5, "keyed", facts=KEY),
+        ran("b", 2, 5, "keyed", facts=KEY),
+    ),
+    *(
+        (
+            "an_absorbed_enqueue_is_followed_by_a_start",
+            enqueued("a", "keyed", key=1, returned=2, committing=5),
+            ran("a", started, 9, "keyed", facts=KEY),
+            ran("a", 3, 9, "keyed", facts=KEY),
+        )
+        for started in (1, 6)
+    ),
+    (
+        "a_retry_follows_a_failure_and_its_backoff",
+        ran("a", 1, 2, "flaky", outcome="raised", facts={"failures": 0}),
+        ran("a", 2.4, 3, "flaky", facts={"failures": 1}),
+        ran("a", 2.2, 3, "flaky", facts={"failures": 1}),
+    ),
+    (
+        "a_checkpoint_is_kept",
+        line("checkpoint", 2, run="a", page=2),
+        ran("a", 3, 4, "export", facts={"page": 2}),
+        ran("a", 3, 4, "export", facts={"page": 1}),
+    ),
+    (
+        "a_snooze_lasts",
+        ran("a", 1, 2, "snoozer", outcome="snoozed", facts={"has_slept": False}),
+        ran("a", 2.6, 3, "snoozer", facts={"has_slept": True}),
+        ran("a", 2.4, 3, "snoozer", facts={"has_slept": True}),
+    ),
+    (
+        "a_signal_reaches_its_own_run",
+        [],
+        ran("a", 1, 2, "waiter", facts={"signals": ["a"]}),
+        ran("a", 1, 2, "waiter", facts={"signals": ["b"]}),
+    ),
+    ("a_task_is_stopped_at_its_limit", [], ran("a", 1, 2, "slow", outcome="raised"), ran("a", 1, 2, "slow")),
+    (
+        "a_cancelled_run_stays_cancelled",
+        line("cancel", 2, began=1, runs=["a"]),
+        ran("a", 3, 4, claimed=1.5),
+        ran("a", 3, 4),
+    ),
+    (
+        "a_failed_run_waits_for_its_retry",
+        ran("a", 4, 5, "broken_once", facts={"has_failed": True}, first_claimed=1),
+        line("retry", 3, began=2, tenant=TENANT),
+        line("retry", 7, began=6, tenant=TENANT),
+    ),
+    ("old_runs_are_pruned", [], left("failed"), left("completed")),
+    ("a_removed_tenant_is_gone", line("removed", 3, tenant=TENANT), ran("a", 1, 2), ran("a", 4, 5)),
+    (
+        "a_removed_tenant_is_gone",
+        line("tenants", database="east", model="Partition", tenants=[TENANT]),
+        line("removed", tenant="other"),
+        line("removed", tenant=TENANT),
+    ),
+]
+RULES = {name.partition(".rule_")[2]: rule for name, rule in features.find("rule_").items()}
+
+
+@pytest.mark.parametrize(("name", "shared", "sound", "forged"), CASES, ids=[case[0] for case in CASES])
+def test_a_rule_tells_a_forged_history_from_a_sound_one(name, shared, sound, forged):
+    assert list(RULES[name](History(shared + sound))) == []
+    assert list(RULES[name](History(shared + forged)))
+
+
+def test_every_rule_has_a_forged_history():
+    assert {case[0] for case in CASES} == set(RULES)
+    assert len(RULES) == len(features.find("rule_"))
+
+
+def test_the_verdict_names_the_broken_rules():
+    assert list(features.violations(History(enqueued("a")))) == ["delivery.rule_no_run_is_lost"]

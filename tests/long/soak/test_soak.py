@@ -1,0 +1,20 @@
+"""One short soak. `make soak` runs longer ones."""
+
+import subprocess
+import sys
+
+from tests.long.processes.stage import ROOT
+from tests.long.soak.features.moves import ORDERS
+
+
+def test_every_feature_at_once_breaks_no_rule():
+    command = [sys.executable, "-m", "tests.long.soak", "--seed=1", "--seconds=20"]
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as soak:
+        try:
+            said, _ = soak.communicate(timeout=600)
+        finally:
+            soak.terminate()  # not a kill, which would leave its workers running
+
+    assert soak.returncode == 0, said
+    for what in ("kill", "kill_child", "stop", "terminate", "restart", *ORDERS, "work", "returned"):
+        assert what in said.replace(",", "").split(), said

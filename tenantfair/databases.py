@@ -1,7 +1,8 @@
-"""Decides which database holds a tenant or a run.
+"""Chooses the database of a call, and searches all of them for a run.
 
 Each alias of `TENANTFAIR["DATABASES"]` is a fairness domain of its own, and the host's
 `DATABASE_FOR_TENANT` assigns tenants to them. Without those settings there is one, `TENANTFAIR["DATABASE"]`.
+That map can be ahead of a tenant's move or behind it: `placement` says where a tenant is.
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ from uuid import UUID
 
 from asgiref.sync import iscoroutinefunction
 from django.conf import settings as django_settings
-from django.db import Error, InterfaceError
+from django.db import Error, InterfaceError, connections
 from django.utils.module_loading import import_string
 
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.db import Database, sqlstates
+from tenantfair.db.dedicated import reading_within
 from tenantfair.exceptions import (
     ConfigurationError,
     DatabasesUnavailable,
@@ -30,6 +32,10 @@ T = TypeVar("T")
 
 # When each alias last failed to answer a search for a run, by `time.monotonic()`.
 _failed_at: Final[dict[str, float]] = {}
+# How long `ask()` waits for a database, how long it then skips one that has timed out, and until when.
+_WAIT_SECONDS: Final = 3
+_SKIP_SECONDS: Final = 30
+_silent_until: Final[dict[str, float]] = {}
 
 
 class InTransit(RunBusy):
@@ -163,6 +169,32 @@ def on_these(action: Callable[[str], T], chosen: Sequence[str]) -> dict[str, T]:
     if errors:
         raise DatabasesUnavailable(list(errors), list(results)) from next(iter(errors.values()))
     return results
+
+
+def ask(alias: str, read: Callable[[], T]) -> T | None:
+    """Return what `read` finds on a database that the call can do without; None after an error or a timeout.
+
+    An error that has ended the caller's transaction on that database is raised.
+    """
+    began = time.monotonic()
+    if began < _silent_until.get(alias, 0.0):
+        return None
+    connection = connections[alias]
+    was_idle = connection.connection is not None and connection.autocommit
+    was_broken = connection.needs_rollback
+    try:
+        with reading_within(_WAIT_SECONDS, alias):
+            return read()
+    except (Error, AssertionError) as error:  # the latter is from a test case that does not allow this alias
+        if connection.needs_rollback and not was_broken:
+            raise
+        if time.monotonic() - began >= _WAIT_SECONDS - 1:
+            _silent_until[alias] = time.monotonic() + _SKIP_SECONDS
+        elif was_idle and sqlstates.is_disconnect(error):
+            # The server may have restarted since this connection was last used.
+            connection.close()
+            return ask(alias, read)
+        return None
 
 
 def is_unreachable(error: BaseException) -> bool:

@@ -63,7 +63,10 @@ INSTALLED_BY: Final = {
         "tenantfair_expired_before.v1",
         "tenantfair_hold.v1",
     ),
-    "0013_functions": ("tenantfair_claimed_run.v1",),
+    "0013_functions": (
+        "tenantfair_claimed_run.v1",
+        "tenantfair_placement.v1",
+    ),
 }
 
 # The files whose functions 0006 drops. Its reverse installs them again, so this list never changes either.

@@ -345,6 +345,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 7fa77beea7517a0d25ddbd7b6c09c778
 
+-- FUNCTION tenantfair_caller_may(p_table regclass, p_rights text)
+--     RETURNS boolean
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 150a99e148ed17d73d4e04223712b0cd
+
 -- FUNCTION tenantfair_charge_groups(p_picks tenantfair_pick[],
 --         p_served tid[],
 --         p_members text[],
@@ -611,6 +616,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 94fd3ee6e409cbcdbc14b9c2a3975b44
 
+-- FUNCTION tenantfair_mark_elsewhere(p_scope_keys text[], p_aliases text[])
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 680747b781b3a63044126dd311fa66b4
+
 -- FUNCTION tenantfair_members(p_parent text)
 --     RETURNS SETOF tenantfair_partition
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -702,6 +713,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS tenantfair_picked
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 b6d016f86d29615d602325a24d6dc0a2
+
+-- FUNCTION tenantfair_placement(p_scope_keys text[])
+--     RETURNS TABLE(scope_key text, moved_to text, moving_from text, linked text[])
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 7d25b01d9257175d9babe9178e2cc208
 
 -- FUNCTION tenantfair_plan_loans(p_demand integer,
 --         p_limit integer,

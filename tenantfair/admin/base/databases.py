@@ -11,7 +11,6 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from copy import copy
 from functools import cache, partial, wraps
-from time import monotonic
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar, cast
 from urllib.parse import urlencode, urlsplit
 
@@ -33,7 +32,6 @@ from django.utils.translation import gettext as _
 from tenantfair import databases
 from tenantfair.admin.base.forms import TenantField
 from tenantfair.conf import get_settings
-from tenantfair.db.dedicated import reading_within
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import UnknownDatabase
 
@@ -45,12 +43,8 @@ View = Callable[..., HttpResponse]
 DATABASE_VAR: Final = "database"
 # The parameter in which Django carries a list's filters to its forms and back.
 PRESERVED_VAR: Final = "_changelist_filters"
-# How long a page waits for another database, and how long it skips one that has timed out.
-_WAIT_SECONDS: Final = 3
-_SKIP_SECONDS: Final = 30
 
 _current: Final[ContextVar[str | None]] = ContextVar("tenantfair_admin_database", default=None)
-_silent_until: Final[dict[str, float]] = {}
 
 
 def current_alias() -> str:
@@ -100,16 +94,8 @@ def on_others(read: Callable[[], T]) -> dict[str, T | None]:
 
 
 def _read_on(alias: str, read: Callable[[], T]) -> T | None:
-    began = monotonic()
-    if began < _silent_until.get(alias, 0.0):
-        return None
-    try:
-        with use_database(alias), reading_within(_WAIT_SECONDS, alias):
-            return read()
-    except Error:
-        if monotonic() - began >= _WAIT_SECONDS - 1:
-            _silent_until[alias] = monotonic() + _SKIP_SECONDS
-        return None
+    with use_database(alias):
+        return databases.ask(alias, read)
 
 
 class DatabaseChangeList(ChangeList):

@@ -1,6 +1,7 @@
 """Each page names its database, and nothing that is done on it reaches another."""
 
 import re
+from types import SimpleNamespace
 from urllib.parse import urljoin, urlsplit
 
 import pytest
@@ -190,8 +191,8 @@ def test_a_database_that_is_down_is_named_and_breaks_no_other_page(admin_client)
 
 def test_a_silent_database_is_not_waited_for_again(monkeypatch):
     now, asked = [0.0], []
-    monkeypatch.setattr(admin_databases, "_silent_until", {})
-    monkeypatch.setattr(admin_databases, "monotonic", lambda: now[0])
+    monkeypatch.setattr("tenantfair.databases._silent_until", {})
+    monkeypatch.setattr("tenantfair.databases.time", SimpleNamespace(monotonic=lambda: now[0]))
 
     def time_out():
         asked.append(now[0])

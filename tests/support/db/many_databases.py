@@ -40,6 +40,7 @@ def listing(alias, settings):
     yield
     PLACED.clear()
     databases._failed_at.clear()
+    databases._silent_until.clear()
 
 
 @contextmanager

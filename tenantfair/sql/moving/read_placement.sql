@@ -1,0 +1,2 @@
+-- What this database records about where these tenants are.
+SELECT scope_key, moved_to, moving_from, linked FROM tenantfair_placement(%(scope_keys)s::text[])

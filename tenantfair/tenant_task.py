@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
-from typing import Any, ParamSpec, TypeVar, cast
+from functools import cache
+from typing import Any, ClassVar, ParamSpec, TypeVar, cast
 
 from django.utils.module_loading import import_string
 
@@ -43,9 +44,13 @@ class TenantTask(AnyTask):
     unique_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
     isolated: bool | None = field(default=None, repr=False)
     options: TaskOptions = field(init=False, repr=False)
+    # The fields that are options. In a class from `_extended()`, others of these names may be the project's.
+    _option_names: ClassVar[tuple[str, ...]] = OPTION_NAMES
+    _is_extension: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "options", _validated({name: getattr(self, name) for name in OPTION_NAMES}))
+        given = {name: getattr(self, name) for name in self._option_names}
+        object.__setattr__(self, "options", _validated(given))
         super().__post_init__()
 
     def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
@@ -68,7 +73,7 @@ class TenantTask(AnyTask):
             for name, value in _arguments(self).items()
             if name != "func" and not (name in OPTION_NAMES and value is defined.get(name))
         }
-        return _unpickle, (type(self), self.module_path, changes)
+        return _unpickle, (None if self._is_extension else type(self), self.module_path, changes)
 
 
 def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:
@@ -141,17 +146,31 @@ def _validated(given: dict[str, Any]) -> TaskOptions:
 
 def _arguments(task: AnyTask) -> dict[str, Any]:
     """Return the constructor's arguments for a copy of `task`."""
-    source = task if isinstance(task, TenantTask) else Task
-    return {each.name: getattr(task, each.name) for each in fields(source) if each.init}
+    return {each.name: getattr(task, each.name) for each in fields(task) if each.init}
 
 
 def _changed(task: T, **changes: Any) -> T:
-    cls = type(task) if isinstance(task, TenantTask) else TenantTask
-    return cast("T", cls(**_arguments(task) | changes))
+    cls: type = type(task)
+    arguments = _arguments(task)
+    if cls is Task:
+        cls = TenantTask
+    elif not isinstance(task, TenantTask):
+        arguments.pop("options", None)  # the one name that cannot be shared
+        cls = _extended(cls, tuple(name for name in OPTION_NAMES if name in changes or name not in arguments))
+    return cast("T", cls(**arguments | changes))
 
 
-def _unpickle(cls: type[TenantTask], path: str, changes: dict[str, Any]) -> TenantTask:
-    return cls(**_arguments(_defined_at(path)) | changes)
+@cache
+def _extended(cls: type, option_names: tuple[str, ...]) -> type:
+    """Return a `TenantTask` that also has the fields and methods of a project's own task class."""
+    members = {"_option_names": option_names, "_is_extension": True, "__module__": cls.__module__}
+    return dataclass(frozen=True, kw_only=True, eq=False)(type(cls.__name__, (TenantTask, cls), members))
+
+
+def _unpickle(cls: type[TenantTask] | None, path: str, changes: dict[str, Any]) -> AnyTask:
+    """Return the task at `path` with `changes`. A class from `_extended()` has no path, and is None here."""
+    task = _defined_at(path)
+    return _changed(task, **changes) if cls is None else cls(**_arguments(task) | changes)
 
 
 def _defined_at(path: str) -> AnyTask:

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, fields
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
@@ -51,7 +51,7 @@ from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_ar
 from tenantfair.core.values import supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 from tenantfair.tenant_task import TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
@@ -94,7 +94,7 @@ class Options:
         """Validate OPTIONS. Raises `InvalidTaskBackend`, which names the invalid one."""
         where = f"TASKS[{alias!r}]['OPTIONS']"
         if not isinstance(raw, Mapping):
-            raise InvalidTaskBackend(f"{where} must be a mapping, not {raw!r}")
+            raise InvalidTaskBackend(f"{where} must be a mapping, not {shown(raw)}")
         unknown = sorted(map(str, raw.keys() - {each.name for each in fields(cls)}))
         if unknown:
             raise InvalidTaskBackend(f"{where} has unknown keys: {', '.join(unknown)}")
@@ -106,14 +106,16 @@ class Options:
                 raise InvalidTaskBackend(f"{where}['tenant'] cannot be imported: {error}") from error
         if tenant is not None and not callable(tenant):
             raise InvalidTaskBackend(
-                f"{where}['tenant'] must be a callable or its dotted path, not {tenant!r}"
+                f"{where}['tenant'] must be a callable or its dotted path, not {shown(tenant)}"
             )
         if limit is not None and not is_integer(limit, 0, MAX_RETRY_LIMIT):
             raise InvalidTaskBackend(
-                f"{where}['retry_limit'] must be an integer in 0..{MAX_RETRY_LIMIT}, not {limit!r}"
+                f"{where}['retry_limit'] must be an integer in 0..{MAX_RETRY_LIMIT}, not {shown(limit)}"
             )
         if database is not None and not (isinstance(database, str) and database in django_settings.DATABASES):
-            raise InvalidTaskBackend(f"{where}['database'] must name a key of DATABASES, not {database!r}")
+            raise InvalidTaskBackend(
+                f"{where}['database'] must name a key of DATABASES, not {shown(database)}"
+            )
         # int(), because the driver would send an Enum member's name.
         return cls(tenant=tenant, retry_limit=None if limit is None else int(limit), database=database)
 
@@ -137,7 +139,12 @@ class TenantFairBackend(BaseTaskBackend):
             task_priority(task)
         except InvalidRun as error:
             raise InvalidTask(str(error)) from error
+        queue: object = task.queue_name
+        if not isinstance(queue, str):
+            raise InvalidTask(f"queue_name is a string, not {shown(queue)}")
         run_after: object = task.run_after
+        if not isinstance(run_after, datetime | timedelta | None):
+            raise InvalidTask(f"run_after is a datetime or a timedelta, not {shown(run_after)}")
         if isinstance(run_after, timedelta):
             task = copy_task(task, run_after=None)
         super().validate_task(task)

@@ -18,7 +18,7 @@ from django.conf import settings as django_settings
 from django.db import DEFAULT_DB_ALIAS
 
 from tenantfair.exceptions import ConfigurationError, InvalidOption
-from tenantfair.quantities import MAX_BURST, RATE_FORM, as_seconds, is_integer, parse_rate
+from tenantfair.quantities import MAX_BURST, RATE_FORM, as_seconds, is_integer, parse_rate, shown
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
@@ -105,7 +105,11 @@ def get_settings() -> Settings:
     if last is not None and last.raw is raw and last.copy == raw and last.aliases == aliases:
         return last.settings
     # Another object is compared by repr and not by equality: True equals 1, and one of the two is refused.
-    seen = repr(raw)
+    try:
+        seen = repr(raw)
+    except (ValueError, RecursionError):
+        _validated(raw)  # names the key, unless the value is in a periodic entry
+        raise ConfigurationError(f"{SETTING} holds a value that is too large") from None
     known = last is not None and last.seen == seen and last.aliases == aliases
     settings = last.settings if last is not None and known else _validated(raw)
     _last = _Reading(raw, deepcopy(raw), seen, aliases, settings)
@@ -130,7 +134,7 @@ def is_queue_name(value: object) -> bool:
 
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
-        raise ConfigurationError(f"{SETTING} must be a dictionary, not {raw!r}")
+        raise ConfigurationError(f"{SETTING} must be a dictionary, not {shown(raw)}")
     if unknown := sorted(str(key) for key in raw if key not in _RULES):
         raise ConfigurationError(
             f"{SETTING} has unknown keys: {', '.join(unknown)}. Known: {', '.join(sorted(_RULES))}"
@@ -183,7 +187,7 @@ def _check_combination(settings: Settings) -> None:
 def _refused(key: str, wanted: str, value: object, if_text: str = "") -> ConfigurationError:
     """Return the error for a wrong value. Text often comes from the environment, so it gets a remedy."""
     remedy = f". This is text; {if_text}" if if_text and isinstance(value, str) else ""
-    return ConfigurationError(f"{SETTING}[{key!r}] must be {wanted}, not {value!r}{remedy}")
+    return ConfigurationError(f"{SETTING}[{key!r}] must be {wanted}, not {shown(value)}{remedy}")
 
 
 def _integer(low: int, high: int, key: str, value: object) -> int:
@@ -232,7 +236,7 @@ def _modules(key: str, value: object) -> tuple[str, ...]:
 
 def _alias(key: str, value: object) -> str:
     if not isinstance(value, str) or value not in django_settings.DATABASES:
-        raise ConfigurationError(f"{SETTING}[{key!r}] must name a key of DATABASES, not {value!r}")
+        raise ConfigurationError(f"{SETTING}[{key!r}] must name a key of DATABASES, not {shown(value)}")
     return value
 
 
@@ -241,7 +245,7 @@ def _aliases(key: str, value: object) -> tuple[str, ...]:
         raise _refused(key, "a list of aliases", value, 'make a list of it with text.split(",")')
     aliases = tuple(_alias(key, alias) for alias in value)
     if len(set(aliases)) < len(aliases):
-        raise ConfigurationError(f"{SETTING}[{key!r}] names an alias twice: {value!r}")
+        raise ConfigurationError(f"{SETTING}[{key!r}] names an alias twice: {shown(value)}")
     return aliases
 
 

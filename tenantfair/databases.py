@@ -27,6 +27,7 @@ from tenantfair.exceptions import (
     RunNotFound,
     UnknownDatabase,
 )
+from tenantfair.quantities import shown
 
 T = TypeVar("T")
 
@@ -70,7 +71,7 @@ def known(alias: str) -> str:
     """Return `alias`; raise `UnknownDatabase` if DATABASES is set and neither it nor a backend names it."""
     listed = get_settings().databases
     if listed and alias not in listed and alias not in backends_aliases().values():
-        raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(listed)}")
+        raise UnknownDatabase(alias, f"{shown(alias)} is not in {SETTING}['DATABASES'] = {list(listed)}")
     return alias
 
 
@@ -95,7 +96,7 @@ def for_tenant(scope_key: str | None, using: str | None = None) -> str:
         # Without the tenant's id, because this message may be logged.
         raise UnknownDatabase(
             alias,
-            f"{SETTING}['DATABASE_FOR_TENANT'] returned {alias!r:.80},"
+            f"{SETTING}['DATABASE_FOR_TENANT'] returned {shown(alias)},"
             f" which is not in {SETTING}['DATABASES'] = {list(settings.aliases)}",
         )
     return alias

@@ -20,6 +20,14 @@ _SECONDS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 _RATE: Final = re.compile(r"\s*([0-9]{1,10})\s*/\s*(s|sec|second|m|min|minute|h|hour|d|day)\s*")
 
 
+def shown(value: object) -> str:
+    """Return the start of `repr(value)`, for the message that refuses it."""
+    try:
+        return repr(value)[:80]
+    except (ValueError, RecursionError):  # Python prints no integer of more than 4,300 digits
+        return f"<{type(value).__name__} too large to show>"
+
+
 def is_integer(value: object, low: int, high: float) -> TypeGuard[int]:
     """Return whether `value` is an integer in `low`..`high`. A boolean is not an integer here."""
     return isinstance(value, int) and not isinstance(value, bool) and low <= value <= high
@@ -47,7 +55,7 @@ def parse_rate(value: object) -> Rate:
     """
     match = _RATE.fullmatch(value) if isinstance(value, str) else None
     if match is None or not 1 <= int(match[1]) <= MAX_COUNT:
-        raise InvalidOption("rate", f"a rate is {RATE_FORM}, not {value!r}")
+        raise InvalidOption("rate", f"a rate is {RATE_FORM}, not {shown(value)}")
     count, unit = int(match[1]), match[2][0]
     return Rate(f"{count}/{unit}", -(-_SECONDS[unit] * 1_000_000 // count))
 

@@ -18,7 +18,7 @@ from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Pre
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 
 # The refusals that arrive as an error instead of an error row. Nothing was claimed in either case.
 _REFUSALS: Final = {
@@ -136,12 +136,12 @@ def validate_queues(queues: Iterable[str] | None) -> list[str] | None:
         return None
     names = [] if isinstance(queues, str) else list(queues)
     if not names or not all(isinstance(name, str) and name and "\0" not in name for name in names):
-        raise ValueError(f"queues is None or a list of one or more queue names, not {queues!r}")
+        raise ValueError(f"queues is None or a list of one or more queue names, not {shown(queues)}")
     return names
 
 
 def validate_reserve(reserve: int) -> int:
     """Return `reserve` as a plain `int`; raise `ValueError` unless it is an integer in 0..2147483647."""
     if not is_integer(reserve, 0, 2**31 - 1):
-        raise ValueError(f"reserve is an integer of 0 or more, not {reserve!r}")
+        raise ValueError(f"reserve is an integer of 0 or more, not {shown(reserve)}")
     return int(reserve)

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair.exceptions import DoNotRetry, InvalidRun
-from tenantfair.quantities import as_seconds, is_integer
+from tenantfair.quantities import as_seconds, is_integer, shown
 
 if sys.version_info >= (3, 14):
     from annotationlib import Format
@@ -78,20 +78,20 @@ def options_of(task: object) -> TaskOptions:
 
 def _seconds(value: object, what: str) -> float:
     if (seconds := as_seconds(value, 0, _MAX_SECONDS)) is None:
-        raise InvalidRun(f"{what} is seconds or a timedelta, from 0 to 365 days, not {value!r:.80}")
+        raise InvalidRun(f"{what} is seconds or a timedelta, from 0 to 365 days, not {shown(value)}")
     return seconds
 
 
 def _retry_limit(value: object) -> int:
     if not is_integer(value, 0, MAX_RETRY_LIMIT):
-        raise InvalidRun(f"retry_limit is an integer in 0..{MAX_RETRY_LIMIT}, not {value!r:.80}")
+        raise InvalidRun(f"retry_limit is an integer in 0..{MAX_RETRY_LIMIT}, not {shown(value)}")
     return int(value)
 
 
 def _retry_on(value: Any) -> tuple[type[BaseException], ...]:
     classes = tuple(value) if isinstance(value, (tuple, list, set, frozenset)) else (value,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in classes):
-        raise InvalidRun(f"retry_on is an exception class or a tuple of them, not {value!r:.80}")
+        raise InvalidRun(f"retry_on is an exception class or a tuple of them, not {shown(value)}")
     return classes
 
 
@@ -108,13 +108,13 @@ def _timeout(value: object) -> float:
 
 def _isolated(value: object) -> bool:
     if not isinstance(value, bool):
-        raise InvalidRun(f"isolated is True or False, not {value!r:.80}")
+        raise InvalidRun(f"isolated is True or False, not {shown(value)}")
     return value
 
 
 def _function(value: Any, what: str) -> Callable[..., Any]:
     if not callable(value) or inspect.iscoroutinefunction(value):
-        raise InvalidRun(f"{what} on a task is a synchronous function, not {value!r:.80}")
+        raise InvalidRun(f"{what} on a task is a synchronous function, not {shown(value)}")
     function: Callable[..., Any] = value
     return function
 

@@ -14,7 +14,7 @@ from django.utils import timezone
 from tenantfair.compat import AnyTask, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.quantities import as_seconds, is_integer
+from tenantfair.quantities import as_seconds, is_integer, shown
 
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ def run_id(value: object) -> UUID:
             return UUID(value)
         except ValueError:
             pass
-    raise InvalidRun(f"a run id is a UUID, not {value!r:.80}")
+    raise InvalidRun(f"a run id is a UUID, not {shown(value)}")
 
 
 def delay(value: object, *, what: str) -> timedelta:
@@ -52,7 +52,7 @@ def seconds(value: object, *, what: str) -> float:
     if isinstance(value, timedelta):
         value = value.total_seconds()  # the error shows the seconds too
     if (checked := as_seconds(value, 0, MAX_DELAY.total_seconds())) is None:
-        raise InvalidRun(f"{what} is a timedelta or seconds, zero or more, not {value!r:.80}")
+        raise InvalidRun(f"{what} is a timedelta or seconds, zero or more, not {shown(value)}")
     return checked
 
 
@@ -88,7 +88,7 @@ def due(value: object, *, what: str) -> tuple[datetime | None, timedelta | None]
 def count(value: object, *, what: str, low: int, high: int) -> int:
     """Return `value` as a plain integer. Raises `InvalidRun` unless it is an integer in `low`..`high`."""
     if not is_integer(value, low, high):
-        raise InvalidRun(f"{what} is an integer in {low}..{high}, not {value!r:.80}")
+        raise InvalidRun(f"{what} is an integer in {low}..{high}, not {shown(value)}")
     return int(value)
 
 
@@ -97,7 +97,7 @@ def label(value: object, *, what: str) -> str:
     if isinstance(value, str) and value.isprintable() and 1 <= len(value.encode()) <= _LABEL_BYTES:
         # As with a tenant id, an Enum's member is its value.
         return str.__str__(value)
-    raise InvalidRun(f"{what} is a printable string of 1..{_LABEL_BYTES} bytes, not {value!r:.80}")
+    raise InvalidRun(f"{what} is a printable string of 1..{_LABEL_BYTES} bytes, not {shown(value)}")
 
 
 def callback(value: T, *, what: str) -> T:
@@ -121,7 +121,7 @@ def validate_priority(value: object) -> int:
     if not is_integer(value, _LOWEST_PRIORITY, _HIGHEST_PRIORITY):
         raise InvalidRun(
             f"priority must be a whole number between {_LOWEST_PRIORITY} and {_HIGHEST_PRIORITY}."
-            f" Got {value!r:.80}."
+            f" Got {shown(value)}."
         )
     if value and not supports_priorities():
         raise InvalidRun(

@@ -18,7 +18,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.models.runs import expired_before, lease_has_expired
 from tenantfair.policy import DefaultPolicy, get_default
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 from tenantfair.runs.states import SLICES
 
 DEFAULT_LIMIT: Final = 100
@@ -79,7 +79,7 @@ def oldest(limit: int, among: QuerySet[Any] | None, using: str | None) -> list[t
 def validate_selection(limit: object, among: object) -> None:
     """Raise `InvalidOption` unless `limit` is a positive integer and `among` None or a queryset of runs."""
     if not is_integer(limit, 1, MAX_CAP):
-        raise InvalidOption("limit", f"a limit is an integer in 1..{MAX_CAP}, not {limit!r:.80}")
+        raise InvalidOption("limit", f"a limit is an integer in 1..{MAX_CAP}, not {shown(limit)}")
     if among is not None and not (
         isinstance(among, QuerySet) and issubclass(among.model, Run) and not among.query.is_sliced
     ):

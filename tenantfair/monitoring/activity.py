@@ -13,7 +13,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption, RunPoisoned
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, Run
 from tenantfair.monitoring.workers import send_report
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 
 Period = Literal["hour", "day"]
 
@@ -92,14 +92,14 @@ def failure_groups(period: Period, *, limit: int = 20, using: str | None = None)
     """Return up to `limit` groups of the failures that `series(period)` counts, the most frequent first."""
     window = _window(period)
     if not is_integer(limit, 1, 2**31 - 1):
-        raise InvalidOption("limit", f"limit is a positive integer, not {limit!r:.80}")
+        raise InvalidOption("limit", f"limit is a positive integer, not {shown(limit)}")
     rows = databases.get(using).rows("activity_failures", window | {"limit": limit})
     return [FailureGroup(*row) for row in rows]
 
 
 def _window(period: object) -> dict[str, int]:
     if not isinstance(period, str) or period not in BUCKETS:
-        raise InvalidOption("period", f'period is "hour" or "day", not {period!r:.80}')
+        raise InvalidOption("period", f'period is "hour" or "day", not {shown(period)}')
     seconds, buckets = BUCKETS[period]
     return {"seconds": seconds, "buckets": buckets}
 

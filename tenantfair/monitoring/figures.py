@@ -21,7 +21,7 @@ from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
 from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, TenantLoad, Wait, measure
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.policy.inspection import count_own_writes
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 from tenantfair.runs.capacity import read_capacity
 
 # With up to this many tenants that have unfinished runs, all of them are measured.
@@ -113,11 +113,11 @@ class Figures:
         With `cause`, only tenants that wait for that cause are returned, and only with those waits.
         """
         if by not in MEASURES:
-            raise InvalidOption("by", f"by is one of {', '.join(MEASURES)}, not {by!r}")
+            raise InvalidOption("by", f"by is one of {', '.join(MEASURES)}, not {shown(by)}")
         if cause is not None and cause not in CAUSES:
-            raise InvalidOption("cause", f"cause is None or one of {', '.join(CAUSES)}, not {cause!r}")
+            raise InvalidOption("cause", f"cause is None or one of {', '.join(CAUSES)}, not {shown(cause)}")
         if not is_integer(limit, 0, math.inf):
-            raise InvalidOption("limit", f"limit is an integer of at least 0, not {limit!r}")
+            raise InvalidOption("limit", f"limit is an integer of at least 0, not {shown(limit)}")
         tenants = self.tenants
         if cause is not None:
             tenants = [

@@ -11,6 +11,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.loads import Wait
+from tenantfair.quantities import shown
 
 Kind = Literal[
     "no_worker",
@@ -55,7 +56,7 @@ class Thresholds:
             value = getattr(self, field.name)
             kind = timedelta if field.name in DURATIONS else int
             if value is not None and (type(value) is not kind or value < kind(0)):
-                message = f"{field.name} is None or a non-negative {kind.__name__}, not {value!r:.80}"
+                message = f"{field.name} is None or a non-negative {kind.__name__}, not {shown(value)}"
                 raise InvalidOption(field.name, message)
 
 

@@ -27,7 +27,7 @@ from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.survey import LEADERS
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 from tenantfair.telemetry.logs import EventLog
 
 __all__ = ["DomainCollector", "metrics_view"]
@@ -131,15 +131,17 @@ class DomainCollector(Collector):
         self, *, using: str | Iterable[str] | None = None, top_tenants: int = 0, timeout: float = 5.0
     ) -> None:
         if not is_integer(top_tenants, 0, LEADERS):
-            raise ConfigurationError(f"top_tenants must be an integer in 0..{LEADERS}, not {top_tenants!r}")
+            raise ConfigurationError(
+                f"top_tenants must be an integer in 0..{LEADERS}, not {shown(top_tenants)}"
+            )
         if type(timeout) not in (int, float) or not 0 < timeout <= _LONGEST_TIMEOUT:
             raise ConfigurationError(
-                f"timeout must be more than 0 and at most {_LONGEST_TIMEOUT} seconds, not {timeout!r}"
+                f"timeout must be more than 0 and at most {_LONGEST_TIMEOUT} seconds, not {shown(timeout)}"
             )
         self._aliases = None if using is None else [using] if isinstance(using, str) else list(using)
         for alias in self._aliases or ():
             if alias not in connections:
-                raise ConfigurationError(f"using must name keys of DATABASES, not {alias!r}")
+                raise ConfigurationError(f"using must name keys of DATABASES, not {shown(alias)}")
         self._top_tenants = top_tenants
         self._timeout = timeout
         self._readings = Readings(self._read, "tenantfair-gauges")

@@ -17,6 +17,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
 from tenantfair.models.monitoring import DEAD_KEPT
+from tenantfair.quantities import shown
 from tenantfair.sql import statement
 
 
@@ -27,7 +28,7 @@ def request_drain(worker_id: str, *, using: str | None = None) -> int:
     there is none.
     """
     if not isinstance(worker_id, str) or not worker_id.isprintable():
-        raise InvalidOption("worker_id", f"a worker id is printable text, not {worker_id!r:.80}")
+        raise InvalidOption("worker_id", f"a worker id is printable text, not {shown(worker_id)}")
     chosen = WorkerStatus.objects.filter(worker_id=worker_id)
     # A worker that serves several databases has a row on each.
     by_alias = databases.on_each(lambda alias: ask_to_drain(chosen.using(databases.get(alias).alias)), using)

@@ -16,6 +16,7 @@ from tenantfair.exceptions import MoveRefused, UnknownDatabase
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.policy.tenants import lock_partition
+from tenantfair.quantities import shown
 from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, UNFINISHED, ids_in_states, in_states
 
 
@@ -91,7 +92,7 @@ class Route:
 def listed(alias: str) -> str:
     """Return `alias`; raise `UnknownDatabase` unless tenants can be on it."""
     if alias not in (known := databases.aliases()):
-        raise UnknownDatabase(alias, f"{alias!r:.80} is not in {SETTING}['DATABASES'] = {list(known)}")
+        raise UnknownDatabase(alias, f"{shown(alias)} is not in {SETTING}['DATABASES'] = {list(known)}")
     return alias
 
 

@@ -19,7 +19,7 @@ from tenantfair.core.task_options import require_arguments_fit
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.periodic.schedules import Cron, Every, Schedule
-from tenantfair.quantities import as_seconds
+from tenantfair.quantities import as_seconds, shown
 from tenantfair.runs.new import NewRun, Preparation, run_defaults
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
@@ -91,7 +91,7 @@ def read_named(name: object, raw: object) -> Entry:
 def read(raw: Mapping[str, Any]) -> Entry:
     """Return the entry that `raw` describes, or raise `InvalidEntry`. Imports its task and its callable."""
     if (missed := raw.get("missed", "once")) not in ("once", "skip"):
-        raise InvalidEntry("missed", f"must be 'once' or 'skip', not {missed!r}")
+        raise InvalidEntry("missed", f"must be 'once' or 'skip', not {shown(missed)}")
     entry = Entry(
         schedule=read_schedule(raw),
         task=read_task(raw.get("task")),
@@ -113,10 +113,10 @@ def read_schedule(raw: Mapping[str, Any]) -> Schedule:
     if every is not None:
         if (seconds := as_seconds(every, _SHORTEST_INTERVAL, _LONGEST_INTERVAL)) is None:
             wanted = f"a timedelta or a number of seconds in {_SHORTEST_INTERVAL}..{_LONGEST_INTERVAL}"
-            raise InvalidEntry("every", f"must be {wanted}, not {every!r}")
+            raise InvalidEntry("every", f"must be {wanted}, not {shown(every)}")
         return Every(timedelta(seconds=seconds))
     if not isinstance(cron, str):
-        raise InvalidEntry("cron", f"must be text such as '0 6 * * *', not {cron!r}")
+        raise InvalidEntry("cron", f"must be text such as '0 6 * * *', not {shown(cron)}")
     try:
         return Cron(cron, zone)
     except ValueError as error:
@@ -155,7 +155,9 @@ def _zone(name: object) -> ZoneInfo:
     try:
         return ZoneInfo((django_settings.TIME_ZONE or "UTC") if name is None else name)  # type: ignore[arg-type]
     except (KeyError, OSError, TypeError, ValueError):
-        raise InvalidEntry("timezone", f"must name a zone such as 'Europe/Berlin', not {name!r}") from None
+        raise InvalidEntry(
+            "timezone", f"must name a zone such as 'Europe/Berlin', not {shown(name)}"
+        ) from None
 
 
 def _tenants(path: object) -> Callable[[], Iterable[object]]:

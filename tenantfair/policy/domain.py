@@ -25,7 +25,7 @@ from tenantfair.exceptions import (
 )
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Policy
 from tenantfair.policy.options import validate_cap
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 from tenantfair.signals import cap_changed
 
 MAX_VERSION: Final = 2**63 - 1
@@ -130,7 +130,7 @@ def put_scan_budget(
     """
     if not is_integer(budget, MIN_SCAN_BUDGET, MAX_SCAN_BUDGET):
         raise InvalidScanBudget(
-            f"a scan budget is an integer in {MIN_SCAN_BUDGET}..{MAX_SCAN_BUDGET}, not {budget!r}"
+            f"a scan budget is an integer in {MIN_SCAN_BUDGET}..{MAX_SCAN_BUDGET}, not {shown(budget)}"
         )
 
     def write(alias: str, expected: int | None) -> DefaultPolicy:
@@ -159,7 +159,7 @@ def put_reaper(
         raise InvalidOption("enabled", "give enabled, dry_run_only or both")
     for name, value in gates.items():
         if not isinstance(value, bool):
-            raise InvalidOption(name, f"{name} is True or False, not {value!r:.80}")
+            raise InvalidOption(name, f"{name} is True or False, not {shown(value)}")
     columns = {f"reaper_{name}": value for name, value in gates.items()}
     # A policy without a default cap keeps version 0, and a legacy domain may never get one.
     version = Case(When(initialized_at=None, then=F("policy_version")), default=F("policy_version") + 1)
@@ -277,10 +277,10 @@ def require_initialized(alias: str) -> None:
 def validate_version(version: int | None) -> None:
     """Raise `InvalidVersion` unless `version` is None or an integer in 0..2**63-1."""
     if version is not None and not is_integer(version, 0, MAX_VERSION):
-        raise InvalidVersion(f"an expected version is an integer in 0..2**63-1, not {version!r}")
+        raise InvalidVersion(f"an expected version is an integer in 0..2**63-1, not {shown(version)}")
 
 
 def _validate_queue(name: str) -> None:
     """Raise `InvalidOption` unless `name` can name a queue."""
     if not is_queue_name(name):
-        raise InvalidOption("queue", f"a queue's name is text that is not empty, not {name!r}")
+        raise InvalidOption("queue", f"a queue's name is text that is not empty, not {shown(name)}")

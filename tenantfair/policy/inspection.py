@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -15,11 +16,11 @@ from tenantfair.conf import MAX_CAP
 from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
-from tenantfair.exceptions import InactiveEngine, NotInitialized
+from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED
-from tenantfair.quantities import is_integer
+from tenantfair.quantities import is_integer, shown
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
 # The `count_limit` of the admin and of `tenantfair_inspect`.
@@ -97,7 +98,7 @@ def inspect_many(
     scope with that many queued runs and also that many scheduled, waiting or poisoned ones.
     """
     if count_limit is not None and not is_integer(count_limit, 1, MAX_CAP):
-        raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {count_limit!r}")
+        raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {shown(count_limit)}")
     by_alias: dict[str, list[str]] = {}
     wanted = dict.fromkeys(map(tenant_text, scope_keys))
     for key in wanted:
@@ -109,6 +110,8 @@ def inspect_many(
 
 def list_scopes(limit: int, *, using: str | None = None) -> list[str]:
     """Return up to `limit` keys of scopes with unfinished runs or any option, by database and ring order."""
+    if limit is not None and not is_integer(limit, 0, sys.maxsize):
+        raise InvalidOption("limit", f"limit is an integer in 0..{sys.maxsize}, not {shown(limit)}")
     scopes = Partition.objects.filter(Q(schedule__in_ring=True) | CONFIGURED).order_by(
         "schedule__ring_position"
     )

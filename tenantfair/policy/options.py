@@ -17,7 +17,7 @@ from django.utils.translation import gettext_lazy as _
 from tenantfair.conf import MAX_CAP
 from tenantfair.exceptions import InvalidCap, InvalidOption
 from tenantfair.models import Partition
-from tenantfair.quantities import MAX_BURST, is_integer, rate_columns
+from tenantfair.quantities import MAX_BURST, is_integer, rate_columns, shown
 
 if TYPE_CHECKING:
     from django.utils.functional import _StrOrPromise
@@ -58,7 +58,9 @@ class Option:
         if value is None:
             return {self.column: self.default}
         if self.kind == "integer" and not is_integer(value, 1, self.maximum):
-            raise InvalidOption(self.name, f"a {self.name} is an integer in 1..{self.maximum}, not {value!r}")
+            raise InvalidOption(
+                self.name, f"a {self.name} is an integer in 1..{self.maximum}, not {shown(value)}"
+            )
         return {self.column: value}
 
 
@@ -151,4 +153,4 @@ def options_of(partition: Partition) -> TenantOptions:
 def validate_cap(cap: int) -> None:
     """Raise `InvalidCap` unless `cap` is an integer in 1..2147483647."""
     if not is_integer(cap, 1, CAP.maximum):
-        raise InvalidCap(f"a cap is an integer in 1..{CAP.maximum}, not {cap!r}")
+        raise InvalidCap(f"a cap is an integer in 1..{CAP.maximum}, not {shown(cap)}")

@@ -16,6 +16,7 @@ from tenantfair.core import values
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Partition, Run
+from tenantfair.quantities import shown
 from tenantfair.runs.states import State, Transition, in_states
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
 
@@ -85,7 +86,7 @@ def _task_path(task: object) -> str:
         return str(task.module_path)
     if isinstance(task, str) and task and task.isprintable():
         return str.__str__(task)
-    raise InvalidRun(f"task is a Task or its dotted path, not {task!r:.80}")
+    raise InvalidRun(f"task is a Task or its dotted path, not {shown(task)}")
 
 
 def _states(transition: Transition, given: object) -> list[State]:
@@ -95,7 +96,7 @@ def _states(transition: Transition, given: object) -> list[State]:
         raise InvalidRun(f"state is empty; {choices}")
     for name in names:
         if name not in get_args(State):
-            raise InvalidRun(f"{name!r:.80} is not a state; {choices}")
+            raise InvalidRun(f"{shown(name)} is not a state; {choices}")
         if name not in transition.states:
             raise InvalidRun(f"cannot {transition.name} a {name} run; {choices}")
     return [state for state in transition.states if state in names]

@@ -3,7 +3,7 @@
 from django.db import migrations, models
 from django.db.models.lookups import Exact
 
-from tenantfair.migrations._operations import ReplaceIndexConcurrently
+from tenantfair.migrations._operations import DropLeftoverIndex, ReplaceIndexConcurrently
 
 DROP_GROUP = "ALTER TABLE tenantfair_partition DROP CONSTRAINT IF EXISTS tenantfair_partition_group"
 
@@ -56,10 +56,10 @@ class Migration(migrations.Migration):
                 ),
             ],
             database_operations=[
+                migrations.RunSQL(DROP_GROUP, migrations.RunSQL.noop),
+                DropLeftoverIndex("tenantfair_partition", "tenantfair_partition_group"),
                 migrations.RunSQL(
                     [
-                        DROP_GROUP,
-                        "DROP INDEX CONCURRENTLY IF EXISTS tenantfair_partition_group",
                         "CREATE UNIQUE INDEX CONCURRENTLY tenantfair_partition_group ON tenantfair_partition (scope_key, group_key)",
                         "ALTER TABLE tenantfair_partition ADD CONSTRAINT tenantfair_partition_group UNIQUE USING INDEX tenantfair_partition_group",
                     ],

@@ -2,7 +2,7 @@
 
 from django.db import migrations, models
 
-DROP_INDEX = "DROP INDEX CONCURRENTLY IF EXISTS tenantfair_run_unique_key"
+from tenantfair.migrations._operations import DropLeftoverIndex
 
 
 class Migration(migrations.Migration):
@@ -32,14 +32,12 @@ class Migration(migrations.Migration):
                     'ALTER TABLE tenantfair_run ADD COLUMN IF NOT EXISTS unique_key text COLLATE "C"',
                     "ALTER TABLE tenantfair_run DROP COLUMN IF EXISTS unique_key",
                 ),
+                DropLeftoverIndex("tenantfair_run", "tenantfair_run_unique_key"),
                 migrations.RunSQL(
-                    [
-                        DROP_INDEX,
-                        "CREATE UNIQUE INDEX CONCURRENTLY tenantfair_run_unique_key"
-                        " ON tenantfair_run (unique_key, scope_key, task_path)"
-                        " WHERE finished_at IS NULL AND unique_key IS NOT NULL",
-                    ],
-                    [DROP_INDEX],
+                    "CREATE UNIQUE INDEX CONCURRENTLY tenantfair_run_unique_key"
+                    " ON tenantfair_run (unique_key, scope_key, task_path)"
+                    " WHERE finished_at IS NULL AND unique_key IS NOT NULL",
+                    migrations.RunSQL.noop,  # the index goes with the column
                 ),
             ],
         ),

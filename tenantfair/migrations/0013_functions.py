@@ -2,7 +2,7 @@
 
 from django.db import migrations
 
-from tenantfair.sql import install, load, manifest
+from tenantfair.sql import install, load, manifest, pinned
 
 FILES = manifest.INSTALLED_BY["0013_functions"]
 SUPERSEDED = manifest.superseded_by("0013_functions")
@@ -18,6 +18,6 @@ class Migration(migrations.Migration):
             load("lock_domain") + "".join(map(install, FILES)),
             load("lock_domain")
             + "".join(map(install, SUPERSEDED))
-            + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",
+            + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),
         ),
     ]

@@ -3,6 +3,42 @@
 from typing import Any
 
 from django.contrib.postgres.operations import AddIndexConcurrently
+from django.db import router
+from django.db.migrations.operations.base import Operation
+
+_INDEX_OF_TABLE = """
+    SELECT index.oid::regclass::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
+    WHERE indrelid = to_regclass(%s) AND index.relname = %s
+"""
+
+
+def _drop_index(schema_editor: Any, table: str, name: str) -> None:
+    """Drop the index if that table has it. `IF EXISTS` would find another domain's on the search path."""
+    if schema_editor.collect_sql:
+        return  # `sqlmigrate` prints a script for a database in which nothing was interrupted
+    with schema_editor.connection.cursor() as cursor:
+        cursor.execute(_INDEX_OF_TABLE, [table, name])
+        found = cursor.fetchone()
+    if found:
+        schema_editor.execute(f"DROP INDEX CONCURRENTLY {found[0]}", None)
+
+
+class DropLeftoverIndex(Operation):
+    """Drops what an interrupted build has left, before an index is built with `RunSQL`."""
+
+    def __init__(self, table: str, name: str) -> None:
+        self.table = table
+        self.name = name
+
+    def state_forwards(self, app_label: str, state: Any) -> None:
+        pass
+
+    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
+        if router.allow_migrate(schema_editor.connection.alias, app_label):
+            _drop_index(schema_editor, self.table, self.name)
+
+    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
+        pass
 
 
 class ReplaceIndexConcurrently(AddIndexConcurrently):
@@ -13,14 +49,16 @@ class ReplaceIndexConcurrently(AddIndexConcurrently):
     """
 
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        if self._is_allowed(app_label, schema_editor, to_state):
-            super().database_backwards(app_label, schema_editor, to_state, from_state)
+        model = to_state.apps.get_model(app_label, self.model_name)
+        if self.allow_migrate_model(schema_editor.connection.alias, model):
+            _drop_index(schema_editor, model._meta.db_table, self.index.name)
             super().database_forwards(app_label, schema_editor, from_state, to_state)
 
     def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        if self._is_allowed(app_label, schema_editor, from_state):
+        model = from_state.apps.get_model(app_label, self.model_name)
+        if not self.allow_migrate_model(schema_editor.connection.alias, model):
+            return
+        if schema_editor.collect_sql:
             super().database_backwards(app_label, schema_editor, from_state, to_state)
-
-    def _is_allowed(self, app_label: str, schema_editor: Any, state: Any) -> bool:
-        model = state.apps.get_model(app_label, self.model_name)
-        return self.allow_migrate_model(schema_editor.connection.alias, model)
+        else:
+            _drop_index(schema_editor, model._meta.db_table, self.index.name)

@@ -39,4 +39,9 @@ def statement(name: str) -> str:
 
 def install(name: str) -> str:
     """Return the text of `name`.sql to be installed into the current schema, and only there."""
-    return _PIN + load(name) + _UNPIN
+    return pinned(load(name))
+
+
+def pinned(statements: str) -> str:
+    """Return `statements` so that they see the current schema alone, and no other domain on the path."""
+    return _PIN + statements + _UNPIN

@@ -29,6 +29,7 @@ T = TypeVar("T")
 _statements: Final[WeakKeyDictionary[BaseDatabaseWrapper, dict[str, pipeline.Statement]]] = (
     WeakKeyDictionary()
 )
+_set_up: Final[WeakKeyDictionary[BaseDatabaseWrapper, object]] = WeakKeyDictionary()
 _columns: Final[dict[str, list[str]]] = {}
 _QUOTED: Final = str.maketrans({'"': r"\"", "\\": r"\\"})
 
@@ -105,10 +106,13 @@ def _session(connection: BaseDatabaseWrapper) -> Any:
 
     The type is Any, because the type stubs confuse the driver's connections with Django's wrappers.
     """
-    connection.validate_thread_sharing()
     connection.validate_no_broken_transaction()
-    connection.close_if_health_check_failed()
-    connection.ensure_connection()
+    if connection.connection is None or _set_up.get(connection) is not connection.connection:
+        # Some backends set the search path only when they make a cursor.
+        connection.cursor().close()
+        # Nothing changes the path of a dedicated session, unless a rollback undoes it.
+        if connection in _statements and not connection.in_atomic_block:
+            _set_up[connection] = connection.connection
     return connection.connection
 
 

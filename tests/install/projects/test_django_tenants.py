@@ -135,8 +135,9 @@ FILES = {
         from customers.models import Customer
         from notes import tasks
         from notes.models import Note
-        from tenantfair import runs, schema as our_schema
+        from tenantfair import claim, runs, schema as our_schema
         from tenantfair.compat import signals
+        from tenantfair.models import Run
         from tenantfair.testing import drain
         from tenantfair.worker import Worker
 
@@ -186,6 +187,18 @@ FILES = {
                 found["drained"] = [drain()[0].result, connection.schema_name]
             return found | {"heard": sorted(heard)}
 
+        def enqueue_in_acme():
+            with schema_context("acme"):
+                tasks.read.enqueue()
+
+        def results():
+            return list(Run.objects.values_list("result", flat=True))
+
+        def claim_on_a_new_connection():
+            enqueue_in_acme()
+            connection.close()
+            return len(claim.claim_due(1).leases)
+
         def with_the_recipe():
             return run(
                 ("acme", "stay_in_acme"), ("acme", "where"), ("globex", "where"),
@@ -193,6 +206,13 @@ FILES = {
             )
     """,
 }
+CREATE_SHARED = """
+import scenes
+scenes.connection.cursor().execute("CREATE SCHEMA shared")
+scenes.call_command("makemigrations", "customers", "notes")
+scenes.call_command("migrate_schemas", "--shared")
+scenes.create_tenants()
+"""
 FANNED_OUT = ["acme", "globex", None, "globex", "acme"]
 
 
@@ -253,3 +273,16 @@ def test_a_callable_and_a_decorator_of_the_projects_own_work_too(project):
         "acme fan_out": FANNED_OUT,
         "acme fan_out_decorated": FANNED_OUT,
     }
+
+
+def test_runs_start_when_the_public_schema_has_another_name(tmp_path):
+    files = FILES | {"settings.py": FILES["settings.py"] + '    PUBLIC_SCHEMA_NAME = "shared"'}
+    with project_of(tmp_path, files) as project:
+        project.manage("shell", "-c", CREATE_SHARED)
+        project.evaluate("enqueue_in_acme")
+
+        said = project.manage("tenantfair_worker", "--batch").stderr
+
+        assert "does not exist" not in said
+        assert project.evaluate("results") == [["of acme", "Customer"]]
+        assert project.evaluate("claim_on_a_new_connection") == 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from traceback import walk_tb
 from typing import Final
 
 import django.db
@@ -44,9 +45,16 @@ def is_disconnect(error: BaseException) -> bool:
     """Return whether `error` reports the loss of a connection that had been open."""
     if (state := sqlstate(error)) is not None:
         return state.startswith(_DISCONNECTED)
-    # A failure to connect carries its `pgconn`, or is of a subclass.
     cause = _unwrapped(error)
-    return type(cause) is psycopg.OperationalError and getattr(cause, "pgconn", None) is None
+    return type(cause) is psycopg.OperationalError and not _is_failure_to_connect(cause)
+
+
+def _is_failure_to_connect(error: psycopg.Error) -> bool:
+    """Return whether the driver's `connect()` raised it. Without an address it has no `pgconn` to show."""
+    return error.pgconn is not None or any(
+        frame.f_code.co_name == "connect" and frame.f_globals.get("__package__") == "psycopg"
+        for frame, _ in walk_tb(error.__traceback__)
+    )
 
 
 def is_unavailable(error: BaseException) -> bool:

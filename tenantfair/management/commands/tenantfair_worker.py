@@ -20,7 +20,7 @@ from tenantfair.management.values import DAY, HOUR, duration, integer, size
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.process import project_metrics
-from tenantfair.worker.process.exit import command_line, is_own_command_line
+from tenantfair.worker.process.exit import command_line, is_own_command_line, own_environment
 from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
 from tenantfair.worker.process.supervisor import Supervisor
@@ -179,7 +179,7 @@ def _run_until_changed(process: WorkerProcess, reloader: Reloader, options: dict
 
 def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
     _require_settings()
-    command, environment = command_line(), dict(os.environ)
+    command, environment = command_line(), own_environment()
     if not repeat_command_line:
         if "DJANGO_SETTINGS_MODULE" not in environment:
             raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)

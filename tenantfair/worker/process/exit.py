@@ -132,6 +132,17 @@ def command_line() -> list[str]:
     return [sys.executable, *sys.orig_argv[1:]]
 
 
+def own_environment() -> dict[str, str]:
+    """Return the environment in which `command_line()` starts as this process did."""
+    environment = dict(os.environ)
+    # Releases of `opentelemetry-instrument` before mid-2026 take their hook off PYTHONPATH once it has run.
+    hook = os.path.dirname(getattr(sys.modules.get("sitecustomize"), "__file__", None) or "")
+    paths = environment["PYTHONPATH"].split(os.pathsep) if environment.get("PYTHONPATH") else []
+    if hook.endswith("/opentelemetry/instrumentation/auto_instrumentation") and hook not in paths:
+        environment["PYTHONPATH"] = os.pathsep.join([hook, *paths])
+    return environment
+
+
 def take_over(max_tasks: int | None) -> int | None:
     """Clean up after the worker that this one has replaced, if any; return how many tasks may start."""
     if (left := os.environ.pop(_TASKS_LEFT, None)) is None:
@@ -150,7 +161,7 @@ class Replacer:
 
     def __init__(self, environment: Mapping[str, str] | None = None) -> None:
         self._folder = os.getcwd()
-        self._environment = {**os.environ, **(environment or {})}
+        self._environment = {**own_environment(), **(environment or {})}
         # Keeps the signal handler alive, because the C library holds no reference to it.
         self._handler: Any = None
 

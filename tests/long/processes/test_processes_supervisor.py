@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.long.processes.stage import is_running, until
+from tests.long.processes.stage import ROOT, is_running, until
 from tests.support.monitoring.scrapes import scrape
 
 
@@ -136,6 +136,22 @@ def test_a_replaced_childs_metrics_stay_only_in_multiprocess_mode(
     stage.until_all("completed")
 
     assert {key[1:]: value for key, value in scrape(port).items() if key[0] == "mails_total"} == series
+
+
+@pytest.mark.parametrize("flag", ["--processes=1", "--max-rss=1M"], ids=["child", "successor"])
+def test_a_hook_of_opentelemetry_that_hides_itself_runs_in_the_next_process_too(stage, tmp_path, flag):
+    hook = tmp_path / "opentelemetry/instrumentation/auto_instrumentation"
+    hook.mkdir(parents=True)
+    (hook / "sitecustomize.py").write_text(
+        "import os\n"
+        "os.environ['PYTHONPATH'] = os.environ['PYTHONPATH'].partition(':')[2]\n"
+        "os.write(2, b'instrumented')\n"
+    )
+    stage.enqueue("quick")
+
+    worker = stage.start_worker(flag, launcher=["env", f"PYTHONPATH={hook}:{ROOT}"])
+
+    until(lambda: worker.said().count("instrumented") >= 2, "the hook has run twice")
 
 
 def test_a_long_task_in_a_recycled_child_does_not_hold_up_its_successor(stage):

@@ -54,6 +54,7 @@ class Settings:
     stop_grace: float = 3.0
     freeze_timeout: float = 60.0
     isolation_period: float = 600.0
+    unique_key_timeout: float = 10.0
     max_payload_bytes: int = 256 * 1024
     max_payload_depth: int = 64
     listen: bool = True
@@ -307,6 +308,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "STOP_GRACE": partial(_seconds, 0.1, 86_400.0),
     "FREEZE_TIMEOUT": partial(_seconds, 1.0, 31_536_000),
     "ISOLATION_PERIOD": partial(_seconds, 0.0, 31_536_000),
+    "UNIQUE_KEY_TIMEOUT": partial(_seconds, 0.001, 86_400.0),
     "HEARTBEAT_INTERVAL": partial(_seconds, 0.01, 28_800.0),
     "DATABASE": _alias,
     "DATABASES": _aliases,

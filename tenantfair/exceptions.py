@@ -27,6 +27,7 @@ TenantFairError
 ├── RunNotFound                 no run has this id
 ├── RunExists                   a run with this id is already there; nothing was written
 ├── UniqueKeyTaken              a failed run cannot be retried while another run has its unique key
+├── UniqueKeyBusy               an enqueue gave up waiting for a key; also Django's OperationalError
 ├── RunBusy                     another session holds the run's row, or its tenant's count
 ├── RunNotActive                the run's state does not allow the operation
 └── StaleClaim                  the fence was lost; nothing was written
@@ -35,6 +36,8 @@ TenantFairError
 from __future__ import annotations
 
 from uuid import UUID
+
+from django.db import OperationalError
 
 __all__ = [
     "ClaimUnavailable",
@@ -64,6 +67,7 @@ __all__ = [
     "TenantFairError",
     "TenantMoved",
     "TransactionLeftOpen",
+    "UniqueKeyBusy",
     "UniqueKeyTaken",
     "UnknownDatabase",
     "WorkerNotFound",
@@ -268,6 +272,13 @@ class UniqueKeyTaken(TenantFairError):
 
     def __str__(self) -> str:
         return f"{self.run_id} cannot be retried: {self.taken_by or 'another run'} has its unique key"
+
+
+class UniqueKeyBusy(TenantFairError, OperationalError):
+    """An enqueue gave up waiting for the transaction that has its unique key; nothing was written.
+
+    The caller's transaction stays usable.
+    """
 
 
 class RunBusy(TenantFairError):

@@ -31,7 +31,7 @@ from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
-from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed
+from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, follow_ups
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
@@ -195,6 +195,7 @@ def _batches_at(
     """Claim until nothing is left or locks block a whole lap; return the seconds until more is due."""
     since: tuple[int, int] | None = None
     while True:
+        follow_ups.create_all(database)
         # Never before the real clock, by which the runs that tasks enqueue are due.
         now = moment if moment is not None and moment > database.now() else None
         batch = claim.claim_due(

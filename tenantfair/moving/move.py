@@ -19,6 +19,7 @@ from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import holds, transfer
 from tenantfair.moving.route import Route, listed
+from tenantfair.runs import follow_ups
 from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.tenants import TenantKey, validate_tenant
 
@@ -173,6 +174,7 @@ class _Move:
         # Counted first: a run that comes back as a retry must be on the target before that is released.
         running = self._count_running()
         self._report(running=running, key_taken=0, protected=0)
+        follow_ups.create_all(self.route.source_database)
         self._add(transfer.send_runs(self.route, self.route.may_leave()))
         self._add(transfer.send_periodic_tasks(self.route))
         if running or not holds.release(self.route):

@@ -53,8 +53,9 @@ def enqueue(
     `InvalidPayload`, `InvalidRun` or `UnknownDatabase` before anything is written, and `RunExists` when
     `run_id` is taken; the caller's transaction stays usable in every case.
 
-    While an unfinished run of this tenant and task has `unique_key`, its id is returned and nothing is
-    written. If an open transaction has written that run, the call waits for the transaction to end.
+    While an unfinished run of this tenant and task has `unique_key`, its id is returned and no run is
+    created. If that run starts between this call and the caller's commit, another follows it. If an open
+    transaction has written it, the call waits, and raises `UniqueKeyBusy` after `UNIQUE_KEY_TIMEOUT`.
     """
     new = NewRun(
         task=task,

@@ -9,8 +9,10 @@ from uuid import UUID
 
 from django.db import IntegrityError, OperationalError, transaction
 
+from tenantfair.conf import get_settings
 from tenantfair.db import Database, sqlstates, wakeups
-from tenantfair.exceptions import RunBusy
+from tenantfair.exceptions import RunBusy, UniqueKeyBusy
+from tenantfair.runs import follow_ups
 from tenantfair.runs.new import Columns, Enqueued
 
 _INDEX: Final = "tenantfair_run_unique_key"
@@ -18,6 +20,10 @@ _STATEMENT_ROWS: Final = 500
 # Another round is needed only if the run that has a key finishes between the insert and the lookup.
 _MOST_ROUNDS: Final = 100
 _MOST_DEADLOCKS: Final = 8
+_ENDED_WAITS: Final = {
+    sqlstates.LOCK_NOT_AVAILABLE: "lock timeout",
+    sqlstates.DEADLOCK_DETECTED: "deadlock detected",
+}
 
 
 class Key(NamedTuple):
@@ -32,12 +38,18 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     """Insert the rows whose keys are free, and return the new or the existing run of each row.
 
     Of several rows with one key, the first is inserted. After an error nothing is inserted, and the caller's
-    transaction stays usable.
+    transaction stays usable. Raises `UniqueKeyBusy` if another transaction holds a key for too long.
     """
     first: dict[Key | UUID, Columns] = {}
     for row in rows:
         first.setdefault(_identity(row), row)
-    runs = database.retried(lambda: _insert_without_deadlock(database, list(first.values())))
+    try:
+        runs = database.retried(lambda: _insert_without_deadlock(database, list(first.values())))
+    except OperationalError as error:
+        if (reason := _ENDED_WAITS.get(sqlstates.sqlstate(error) or "")) is None:
+            raise
+        # The cause is the driver's error, as for any database error of Django's: callers read its SQLSTATE.
+        raise UniqueKeyBusy(f"{reason} while waiting for a unique key") from error.__cause__
     return [runs[_identity(row)] for row in rows]
 
 
@@ -70,9 +82,14 @@ def _insert_without_deadlock(database: Database, rows: list[Columns]) -> dict[Ke
 def _insert_all(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
     with transaction.atomic(using=database.alias):
+        bound = {"milliseconds": round(get_settings().unique_key_timeout * 1000)}
+        lock_timeout = database.value("bound_key_wait", bound)
         now = database.now() if len(rows) > _STATEMENT_ROWS else None
         for start in range(0, len(rows), _STATEMENT_ROWS):
-            runs |= _insert_or_find(database, rows[start : start + _STATEMENT_ROWS], now)
+            some = rows[start : start + _STATEMENT_ROWS]
+            runs |= _insert_or_find(database, some, now)
+            follow_ups.record(database, [row for row in some if not runs[_identity(row)].is_new])
+        database.execute("set_lock_timeout", [lock_timeout])
         due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}
         wakeups.request(database.alias, due=due)
     return runs

@@ -10,7 +10,7 @@ from typing import Final
 
 from django.db import Error, InterfaceError, OperationalError
 
-from tenantfair import databases, policy, schema
+from tenantfair import policy, schema
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
 from tenantfair.worker import preflight
@@ -100,7 +100,7 @@ class Databases:
         self._config = config
         self._boots_abandoned = threading.Event()
         self._idle_lock = threading.Lock()
-        self._forwarded_at = -math.inf
+        self._maintained_at = -math.inf
 
     # Booting
 
@@ -201,19 +201,19 @@ class Databases:
             if self.is_stopped or self.is_busy:
                 return
             last_start = self.pool.last_start
-            since = max(last_start, self._forwarded_at)
+            since = max(last_start, self._maintained_at)
             served = [state for state in self.states.values() if state.is_served]
             unchecked = {alias: state for alias, state in self.states.items() if state.idle_at <= since}
             if awaited := [state for state in unchecked.values() if not state.is_away]:
                 for state in awaited:
                     state.dispatcher_wakeup.request()
                 return
-            if len(databases.aliases()) > 1 and served and self._forwarded_at <= last_start:
-                # Tasks may have enqueued on a database that their tenant has left, so forward once more.
+            if served and self._maintained_at <= last_start:
+                # A finished run may need a follow-up, and a task's enqueue may need forwarding.
                 for state in served:
                     state.is_maintaining = True
                     state.maintenance_wakeup.request()
-                self._forwarded_at = time.monotonic()
+                self._maintained_at = time.monotonic()
                 return
             if unchecked:
                 done = [alias for alias in self.states if alias not in unchecked]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 from functools import partial
+from threading import Barrier
 from uuid import UUID, uuid4
 
 import pytest
@@ -13,7 +14,8 @@ from django.utils import timezone
 from tenantfair import runs
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, signals, task
-from tenantfair.exceptions import InvalidRun, RunBusy, RunExists, UniqueKeyTaken
+from tenantfair.db.sqlstates import sqlstate
+from tenantfair.exceptions import InvalidRun, RunBusy, RunExists, UniqueKeyBusy, UniqueKeyTaken
 from tenantfair.models import Run
 from tenantfair.runs import NewRun, unique_keys
 from tenantfair.testing import drain
@@ -264,6 +266,60 @@ def test_a_lock_timeout_leaves_the_transaction_usable(other):
             enqueue("k")
         enqueue("another")
     assert Run.objects.count() == 1
+
+
+def lock_timeout():
+    with connection.cursor() as cursor:
+        cursor.execute("SHOW lock_timeout")
+        return cursor.fetchone()[0]
+
+
+@concurrent
+@pytest.mark.parametrize(("own", "setting"), [("0", 0.01), ("1h", 0.01), ("10ms", 3600)])
+def test_a_wait_for_a_key_ends_at_the_shorter_timeout(other, settings, own, setting):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "UNIQUE_KEY_TIMEOUT": setting}
+    insert(other[0], "secret")
+    with transaction.atomic():
+        connection.cursor().execute(f"SET LOCAL lock_timeout = '{own}'; SET LOCAL statement_timeout = '30s'")
+        with pytest.raises(UniqueKeyBusy) as raised:
+            runs.enqueue_many([new("free"), new("secret")])
+        assert lock_timeout() == own
+        another = enqueue("another")
+        assert lock_timeout() == own
+
+    assert Run.objects.get().run_id == another
+    assert sqlstate(raised.value) == "55P03"
+    assert "secret" not in f"{raised.value} {raised.value.__cause__}"
+
+
+@pytest.mark.parametrize(("second", "timeout"), [("acme", 3600), ("east", 0.05)])
+def test_keys_in_opposite_orders_end_in_an_error_that_both_transactions_survive(
+    east,
+    settings,
+    django_db_blocker,
+    second,
+    timeout,
+):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "UNIQUE_KEY_TIMEOUT": timeout}
+    both_have_one = Barrier(2, timeout=30)
+
+    def take(mine, theirs):
+        with transaction.atomic(), transaction.atomic(using=east):
+            enqueue(mine[0], tenant=mine[1])
+            both_have_one.wait()
+            try:
+                enqueue(theirs[0], tenant=theirs[1])
+            except UniqueKeyBusy:
+                return "busy"
+            return "absorbed"
+
+    a, b = ("a", "acme"), ("b", second)
+    with django_db_blocker.unblock():
+        ends = all_at_once([partial(take, a, b), partial(take, b, a)])
+
+    assert "busy" in ends
+    assert set(ends) <= {"busy", "absorbed"}
+    assert Run.objects.count() + Run.objects.using(east).count() == 2
 
 
 @concurrent

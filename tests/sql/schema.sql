@@ -1,5 +1,17 @@
 -- What a fresh install consists of. Written by `make snapshot`; do not edit.
 
+CREATE TABLE tenantfair_absorbed (
+    id bigint GENERATED ALWAYS AS IDENTITY NOT NULL,
+    xid xid8 DEFAULT pg_current_xact_id() NOT NULL,
+    scope_key text COLLATE "C" NOT NULL,
+    unique_key text COLLATE "C" NOT NULL,
+    task_path text NOT NULL,
+    run jsonb NOT NULL,
+    CONSTRAINT tenantfair_absorbed_pkey PRIMARY KEY (id)
+) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
+CREATE UNIQUE INDEX tenantfair_absorbed_key ON tenantfair_absorbed USING btree (scope_key, unique_key, task_path, xid);
+COMMENT ON TABLE tenantfair_absorbed IS 'enqueues with a taken unique key that no start has seen yet';
+
 CREATE TABLE tenantfair_activitybucket (
     seconds integer NOT NULL,
     start timestamp with time zone NOT NULL,
@@ -100,6 +112,7 @@ CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (sc
 CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'own_pause', 'group_key');
 CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
 CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
+CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
 
@@ -241,10 +254,12 @@ CREATE INDEX tenantfair_run_task_failures ON tenantfair_run USING btree ("left"(
 CREATE UNIQUE INDEX tenantfair_run_unique_key ON tenantfair_run USING btree (unique_key, scope_key, task_path) WHERE ((finished_at IS NULL) AND (unique_key IS NOT NULL));
 CREATE INDEX tenantfair_run_unsuccessful ON tenantfair_run USING btree (scope_key, status, id) WHERE (status = ANY (ARRAY['failed'::text, 'cancelled'::text]));
 CREATE INDEX tenantfair_run_waiting ON tenantfair_run USING btree (scope_key, id) WHERE (status = 'waiting'::text);
+CREATE TRIGGER tenantfair_keyed_run_changed AFTER DELETE OR UPDATE OF claim_token, moving_to ON tenantfair_run FOR EACH ROW WHEN (((old.unique_key IS NOT NULL) AND (old.finished_at IS NULL) AND (old.moving_to IS NULL))) EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_run_changed AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.claim_token IS NULL) AND (new.finished_at IS NULL)) OR (new.claimed_at < old.claimed_at))) EXECUTE FUNCTION tenantfair_run_changed();
 CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING OLD TABLE AS old_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_deleted();
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();
 CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
+CREATE TRIGGER tenantfair_run_truncated AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id))) EXECUTE FUNCTION tenantfair_run_updated();
 CREATE TRIGGER tenantfair_run_updated_end AFTER UPDATE OF finished_at ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_updated();
 
@@ -293,11 +308,22 @@ CREATE TABLE tenantfair_workerstatus (
     CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (id)
 );
 
+CREATE SEQUENCE tenantfair_absorbed_id_seq AS bigint START 1 INCREMENT 1;
+
 CREATE SEQUENCE tenantfair_periodictask_id_seq AS bigint START 1 INCREMENT 1;
 
 CREATE SEQUENCE tenantfair_run_id_seq AS bigint START 1 INCREMENT 1;
 
 CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMENT 1;
+
+-- FUNCTION tenantfair_absorb(p_runs jsonb)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 99d67e9ce06032dc791d3a1c0d3bca79
 
 -- FUNCTION tenantfair_actor()
 --     RETURNS text
@@ -519,6 +545,25 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 44f2c59a77f6f01a339e4f6785299e5e
 
+-- FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
+--     RETURNS record
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET lock_timeout=1ms
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 3a728ef8430d7ab25ad861474f245069
+
+-- FUNCTION tenantfair_forget_absorbed()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 44dfafb69ca3ce78e1a3afc2e0adb04a
+
 -- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
 --         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
@@ -550,6 +595,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         claimed_at timestamp with time zone)
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 6ecf46c199b1864a99628b6510d58adb
+
+-- FUNCTION tenantfair_has_absorbed()
+--     RETURNS boolean
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 b96344723a01dae7519e4e902cb9c01a
 
 -- FUNCTION tenantfair_has_moved(p_positions bigint[], p_reasons jsonb)
 --     RETURNS boolean
@@ -926,6 +977,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS timestamp with time zone
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 67ecc983fceb6cc7125d3094455b0209
+
+-- FUNCTION tenantfair_starts_afresh(p_wake_at timestamp with time zone, p_state jsonb)
+--     RETURNS boolean
+--     sql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 f2e68782a518013a251eb4d607522ad3
 
 -- FUNCTION tenantfair_starts_before(p_scope text, p_now timestamp with time zone, p_queues text[], p_limit integer)
 --     RETURNS bigint

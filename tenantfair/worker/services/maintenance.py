@@ -1,4 +1,4 @@
-"""Fires periodic tasks, forwards the runs of moved tenants, prunes finished runs and surveys the tenants."""
+"""Fires periodic tasks, creates follow-ups, forwards and prunes runs, and surveys the tenants."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from tenantfair.monitoring import survey
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
+from tenantfair.runs import follow_ups
 from tenantfair.runs.pruning import prune_in_batches
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
@@ -46,6 +47,7 @@ _SHORTEST_PRUNE_PAUSE: Final = 0.01
 # The pause between rounds of pruning is the shortest retention age, within these bounds.
 _PRUNE_ROUND_SECONDS: Final = (1.0, 60.0)
 _FORWARD_ROUND_SECONDS: Final = 2.0
+_FOLLOW_UP_STEP_SECONDS: Final = 0.1
 
 
 @dataclass(slots=True)
@@ -60,8 +62,8 @@ class Job:
 class Maintenance(Service):
     """Runs each job in turn. A job that fails delays no other, and affects neither claims nor health.
 
-    In a worker that ends when idle, it does what is due at the start. After that it only forwards runs, each
-    time it is woken.
+    In a worker that ends when idle, it does what is due at the start. After that it only creates follow-ups
+    and forwards runs, each time it is woken.
     """
 
     name = "maintenance"
@@ -81,10 +83,12 @@ class Maintenance(Service):
         self._jobs = [
             self._entries_job,
             self._rows_job,
+            Job("Creating follow-ups", self._follow_up),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
             Job("Surveying the tenants", self._survey),
         ]
+        self._follow_ups: Iterator[int] | None = None
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + _SURVEY_DELAY
@@ -131,6 +135,7 @@ class Maintenance(Service):
     # In a worker that ends when idle
 
     def _step_until_idle(self) -> None:
+        self._attempt(Job("Creating follow-ups", self._follow_up_all))
         if self._has_caught_up:
             self._forward_all()
         else:
@@ -150,6 +155,9 @@ class Maintenance(Service):
         while self._entries.is_listing and self._wakeup.wait(_BATCH_PAUSE):
             if self._attempt(finish) == math.inf:
                 break
+
+    def _follow_up_all(self) -> None:
+        follow_ups.create_all(self.context.database)
 
     def _forward_all(self) -> None:
         self._attempt(Job("Forwarding runs", self._forwarder.begin))
@@ -180,6 +188,17 @@ class Maintenance(Service):
                 message = "This worker does not fire PeriodicTask rows. To use them, restart it after: %s"
                 self.log.info("periodic_not_granted", message, grant)
         return self._rows.fire() if self._may_fire_rows else math.inf
+
+    def _follow_up(self) -> float:
+        # Cleared first, so that an error ends the pass.
+        batches, self._follow_ups = self._follow_ups, None
+        batches = batches or follow_ups.create_in_batches(self.context.database)
+        until = time.monotonic() + _FOLLOW_UP_STEP_SECONDS
+        for _ in batches:
+            if time.monotonic() >= until:
+                self._follow_ups = batches
+                return _BATCH_PAUSE
+        return math.inf
 
     def _survey(self) -> float:
         if time.monotonic() >= self._survey_at:

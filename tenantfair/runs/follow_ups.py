@@ -1,0 +1,53 @@
+"""Gives an absorbed enqueue a run of its own if the key's run started before that enqueue was committed.
+
+`sql/runs/tenantfair_follow_up.v1.sql` has the rules.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from django.db import OperationalError
+
+from tenantfair.db import Database, wakeups
+from tenantfair.runs.new import Columns
+
+# A follow-up gets a new id, and the database computes its due time.
+_NOT_KEPT: Final = frozenset({"run_id", "run_after", "delay"})
+
+
+def record(database: Database, rows: Sequence[Columns]) -> None:
+    """Record, in the caller's transaction, that other runs have absorbed the enqueues of `rows`."""
+    if rows:
+        due = {"run_after": [row.run_after for row in rows], "delay": [row.delay for row in rows]}
+        database.execute("absorb_enqueues", {"run": [_as_json(row) for row in rows], **due})
+
+
+def create_all(database: Database) -> int:
+    """Create the follow-ups whose keys are free, and return their number."""
+    return sum(create_in_batches(database))
+
+
+def create_in_batches(database: Database) -> Iterator[int]:
+    """Do what `create_all()` does; yield how many runs each transaction has created."""
+    passed = 0 if database.value("has_absorbed") else None
+    while passed is not None:
+        before = passed
+        try:
+            with database.short_transaction():
+                passed, created = database.one("follow_up", {"after": before})
+                if created:
+                    wakeups.request(database.alias)
+        except OperationalError as error:
+            # Only the commit is excused: the tenant's count is locked, and the next pass tries again.
+            if passed == before or not database.is_contention(error):
+                raise
+            created = 0
+        yield created
+
+
+def _as_json(row: Columns) -> str:
+    columns = {name: value for name, value in row._asdict().items() if name not in _NOT_KEPT}
+    return json.dumps(columns | {"args": json.loads(row.args), "kwargs": json.loads(row.kwargs)}, default=str)

@@ -1,0 +1,1 @@
+SELECT passed, created FROM tenantfair_follow_up(%(after)s::bigint)

@@ -23,7 +23,6 @@ from weakref import WeakKeyDictionary, WeakSet
 import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.signals import connection_created
 from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 from psycopg.rows import tuple_row
@@ -60,11 +59,13 @@ class _Idle:
 
 
 class TaskConnections:
-    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads."""
+    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads.
+
+    Use it within `leftovers.watching()`, which connects `on_connect()`.
+    """
 
     def __init__(self) -> None:
         self._idle: dict[str, _Idle] = {}
-        connection_created.connect(_on_connect)
 
     def before_task(self, control: CallControl) -> None:
         """Prepare this thread's connections to take an idle or a pooled session at their first query."""
@@ -118,8 +119,8 @@ class TaskConnections:
         return connection.get_new_connection(params)
 
     def _release(self, connection: Any) -> None:
-        if _in_transaction(connection):
-            _log_left_open(connection)
+        if in_transaction(connection):
+            log_left_open(connection)
         elif _is_persistent(connection) and _reset(connection):
             if (unused := self._idle.get(connection.alias)) is not None:
                 unused.session.close()
@@ -143,7 +144,7 @@ class OpenTransactions:
 
     def __init__(self) -> None:
         self._before = {
-            connection.alias: _State(len(connection.atomic_blocks), _in_transaction(connection))
+            connection.alias: _State(len(connection.atomic_blocks), in_transaction(connection))
             for connection in connections.all(initialized_only=True)
         }
 
@@ -153,16 +154,16 @@ class OpenTransactions:
         for connection in connections.all(initialized_only=True):
             before = self._before.get(connection.alias, _State())
             blocks = connection.atomic_blocks[before.atomic_blocks :]
-            if not blocks and (before.in_transaction or not _in_transaction(connection)):
+            if not blocks and (before.in_transaction or not in_transaction(connection)):
                 continue
-            _log_left_open(connection)
+            log_left_open(connection)
             try:
                 if blocks or not _has_only_read(connection):
                     lost.append(connection.alias)
                 for block in reversed(blocks):
                     connection.set_rollback(True)
                     block.__exit__(None, None, None)
-                if not before.in_transaction and _in_transaction(connection):
+                if not before.in_transaction and in_transaction(connection):
                     connection.rollback()
                     connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
             except Error:
@@ -170,13 +171,13 @@ class OpenTransactions:
         return lost
 
 
-def _log_left_open(connection: BaseDatabaseWrapper) -> None:
+def log_left_open(connection: BaseDatabaseWrapper) -> None:
     """Warn that a task's open transaction on `connection` is being rolled back."""
     message = "A transaction was left open on %r after a task; it is rolled back"
     log.warning("transaction_left_open", message, connection.alias)
 
 
-def _in_transaction(connection: BaseDatabaseWrapper) -> bool:
+def in_transaction(connection: BaseDatabaseWrapper) -> bool:
     """Return whether a transaction is open: by `atomic()`, with autocommit off, or by a plain BEGIN."""
     session = connection.connection
     if connection.in_atomic_block or session is None:
@@ -234,7 +235,8 @@ def _is_busy(session: psycopg.Connection[Any]) -> bool:
     return session.pgconn.transaction_status == TransactionStatus.ACTIVE
 
 
-def _on_connect(connection: Any, **_: Any) -> None:
+def on_connect(connection: Any, **_: Any) -> None:
+    """Note a new connection. It receives `connection_created` while a worker runs."""
     _targets[connection] = _target(connection)
     if (opened := _opened.get(threading.get_ident())) is not None and connection not in opened:
         opened.append(connection)

@@ -23,6 +23,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
+from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.process.watchdog_process import REPLACE_SIGNAL
@@ -50,7 +51,7 @@ def cancel_abort() -> None:
 
 
 def exit_now(code: int, last: Callable[[], object] | None = None) -> NoReturn:
-    """End the process and its `multiprocessing` children without exit hooks, after calling `last`."""
+    """End the process and those that tasks have started, without exit hooks, after calling `last`."""
     try:
         # A task's thread may hold the lock of a log handler or of a stream for ever.
         call_later(_GRACE_SECONDS, lambda: os._exit(code))
@@ -103,7 +104,8 @@ def run_exit_hooks() -> None:
 
 
 def kill_children() -> None:
-    """Kill the processes that tasks have started through `multiprocessing`, process pools included."""
+    """Kill the processes that tasks have started, process pools included."""
+    leftovers.kill_all()
     for child in multiprocessing.active_children():
         with suppress(OSError, ValueError):  # it has ended just now
             child.kill()

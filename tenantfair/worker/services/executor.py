@@ -17,10 +17,11 @@ import time
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, NamedTuple
 
 from tenantfair.core.errors import bounded
-from tenantfair.execution import execute
+from tenantfair.execution import execute, leftovers
 from tenantfair.execution.connections import TaskConnections
 from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
 from tenantfair.runs import Outcome, Retry
@@ -129,6 +130,7 @@ class Executor:
         thread.start()
         return thread
 
+    @leftovers.watching()
     def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
         watch = ThreadLocalWatch()
         slot = slot or _Slot(number)
@@ -187,13 +189,15 @@ class Executor:
                     slot.generation = generation
                     slot.connections.close()
                 slot.connections.before_task(held.monitor.control)
-                outcome = execute(
+                attempt = partial(
+                    execute,
                     held.lease,
                     using=job.using,
                     worker_id=self._config.worker_id,
                     monitor=held.monitor,
                     caches=slot.caches,
                 )
+                outcome = leftovers.ending(held.monitor.control, attempt)
             finally:
                 slot.connections.after_task()
                 if held.monitor.control.is_asked:

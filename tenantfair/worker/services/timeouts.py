@@ -1,7 +1,7 @@
 """Stops tasks that are past their time limit or whose run is lost, in three steps (decision 0036).
 
     at once                  the task is asked: `should_yield()` is True, a coroutine is cancelled
-    a third into the grace   `TaskInterrupted` is raised in its thread, and its queries are cancelled
+    a third into the grace   `TaskInterrupted` is raised in its thread, and its queries and processes end
     after the grace          it is stuck: only the end of its process can stop it
 
 A worker that owns its process then retires, to be replaced. In any other process it abandons the thread.
@@ -19,6 +19,7 @@ from typing import Final
 from django.db import connections
 
 from tenantfair import metrics
+from tenantfair.execution import leftovers
 from tenantfair.execution.connections import busy_sessions, cancel_queries, disconnect
 from tenantfair.execution.control import CallControl, timeout_error
 from tenantfair.execution.execute import fail_attempt
@@ -121,6 +122,7 @@ class Timeouts(Service):
                 # a row that a receiver of the failure writes.
                 if (thread := held.monitor.control.thread) is not None:
                     disconnect(thread)
+                leftovers.stopper(held.monitor.control)()
             # Decide all before storing any: a run that is given back can start elsewhere at once.
             with self.config.naming_database():
                 outcomes = list(map(self._outcome, taken, errors))
@@ -157,9 +159,11 @@ def _timeout_of(held: HeldLease) -> Exception | None:
 
 
 def _interrupt(control: CallControl) -> None:
-    # List the sessions first: the interrupted task may begin a query at once, to clean up.
+    # List its sessions and processes first: the interrupted task may begin others at once, to clean up.
     waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
+    stop_leftovers = leftovers.stopper(control)
     control.interrupt()
+    _in_thread(stop_leftovers)
     if waiting:
         _in_thread(cancel_queries, waiting)
 

@@ -1,0 +1,170 @@
+"""Wraps the functions of the standard library that start a thread, a job or a process, while a worker runs.
+
+The system does not tell which thread has started a process, nor Python which has started a thread. Outside
+an attempt, the wrappers only pass the call on.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial, wraps
+from multiprocessing.process import BaseProcess
+from typing import Any, Final
+
+from django.db.backends.signals import connection_created
+
+from tenantfair.execution import connections
+from tenantfair.execution.leftovers import owners, process_table, processes, threads
+from tenantfair.execution.leftovers.owners import Helper, Owner
+
+# The position of `env` among the arguments of `Popen`.
+_ENV_POSITION: Final = 10
+
+
+def _start_thread(start: Callable[..., None], thread: threading.Thread) -> None:
+    owner = owners.current()
+    if owner is not None and thread.ident is None and not thread.name.startswith("tenantfair-"):
+        vars(thread)["run"] = partial(_run_thread, owner, thread.run)
+    start(thread)
+
+
+def _run_thread(owner: Owner, run: Callable[[], None]) -> None:
+    thread, ident = threading.current_thread(), threading.get_ident()
+    vars(thread).pop("run", None)
+    owners.helpers[ident] = Helper(owner, thread)
+    try:
+        run()
+    finally:
+        owners.helpers.pop(ident, None)
+        threads.close_own()
+
+
+def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, **kwargs: Any) -> Any:
+    # Other interpreters, which a subclass may use, take only what can be pickled.
+    if type(pool).__module__ != "concurrent.futures.interpreter":
+        job = partial(_run_job, Helper(owners.current()), job)
+    return submit(pool, job, *args, **kwargs)
+
+
+def _run_job(helper: Helper, job: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Run a job for the attempt that has submitted it, whichever has started the pool's thread."""
+    ident = threading.get_ident()
+    before = owners.helpers.get(ident)
+    owners.helpers[ident] = helper
+    try:
+        threads.before_job(helper)
+        return job(*args, **kwargs)
+    finally:
+        if before is None:
+            owners.helpers.pop(ident, None)
+        else:
+            owners.helpers[ident] = before
+
+
+def _popen(start: Callable[..., None], handle: subprocess.Popen[Any], /, *args: Any, **kwargs: Any) -> None:
+    if (owner := owners.current()) is None:
+        start(handle, *args, **kwargs)
+        return
+    with processes.starting(owner, handle) as mark:
+        if process_table.EXISTS and len(args) <= _ENV_POSITION:
+            given = os.environ if kwargs.get("env") is None else kwargs["env"]
+            kwargs["env"] = {**given, process_table.MARK: mark}
+        start(handle, *args, **kwargs)
+
+
+def _system(system: Callable[..., int], command: Any) -> int:
+    """Run a command as `os.system()` does, which would not tell the id of its process."""
+    if owners.current() is None or os.name != "posix":
+        return system(command)
+    code = subprocess.Popen(os.fspath(command), shell=True, close_fds=False).wait()  # noqa: S602 - the task's
+    return code << 8 if code >= 0 else -code
+
+
+def _start_process(start: Callable[..., None], handle: BaseProcess) -> None:
+    if (owner := owners.current()) is None:
+        start(handle)
+        return
+    # `multiprocessing.Pool` replaces a killed worker, and then hangs in its finalizer, in any thread.
+    with processes.starting(owner, handle, is_spared="PoolWorker-" in handle.name):
+        start(handle)
+
+
+_WRAPPERS: Final[list[tuple[object, str, Callable[..., Any]]]] = [
+    (threading.Thread, "start", _start_thread),
+    (ThreadPoolExecutor, "submit", _submit),
+    (subprocess.Popen, "__init__", _popen),
+    (os, "system", _system),
+    (BaseProcess, "start", _start_process),
+]
+_RECEIVERS: Final = (connections.on_connect, threads.on_connect)
+
+
+class _Hooks:
+    """Installs the wrappers and the receivers for the first user, and removes them after the last."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._users = 0
+        self._installed: dict[tuple[object, str], Any] = {}
+
+    def add_user(self) -> None:
+        with self._lock:
+            self._users += 1
+            if self._users > 1:
+                return
+            for receiver in _RECEIVERS:
+                connection_created.connect(receiver)
+            for holder, name, wrapper in _WRAPPERS:
+                if (holder, name) not in self._installed:
+                    self._installed[holder, name] = _wrapped(getattr(holder, name), wrapper)
+                    setattr(holder, name, self._installed[holder, name])
+
+    def remove_user(self) -> None:
+        with self._lock:
+            self._users -= 1
+            if self._users:
+                return
+            for receiver in _RECEIVERS:
+                connection_created.disconnect(receiver)
+            for (holder, name), ours in list(self._installed.items()):
+                # If a library has wrapped ours in turn, both stay.
+                if getattr(holder, name) is ours:
+                    setattr(holder, name, self._installed.pop((holder, name)).__wrapped__)
+
+
+_hooks: Final = _Hooks()
+
+
+@contextmanager
+def watching() -> Iterator[None]:
+    """Notice what tasks start and which connections they open, during the block. Blocks may overlap."""
+    _hooks.add_user()
+    try:
+        yield
+    finally:
+        _hooks.remove_user()
+
+
+def _wrapped(original: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(original)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        return wrapper(original, *args, **kwargs)
+
+    return call
+
+
+def _forget() -> None:
+    """Make a forked child work for no attempt: a shared pool's process serves many."""
+    owners.running.clear()
+    owners.helpers.clear()
+    processes.forget()
+    threads.forget()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget)

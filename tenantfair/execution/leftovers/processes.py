@@ -1,0 +1,187 @@
+"""Keeps the processes that attempts have started, and kills them with their descendants."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import signal
+import subprocess
+import threading
+import time
+import weakref
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from multiprocessing.process import BaseProcess
+from typing import Any, Final
+
+from tenantfair.execution.leftovers import owners, process_table
+from tenantfair.execution.leftovers.owners import Helper, Owner
+from tenantfair.execution.leftovers.process_table import Process, Table
+from tenantfair.execution.leftovers.sharing import kept_in_globals
+
+# A killed process ends at once, unless it waits for a device or returns much memory.
+_DYING_SECONDS: Final = 1.0
+_DYING_STEP_SECONDS: Final = 0.002
+
+Handle = subprocess.Popen[Any] | BaseProcess
+
+
+@dataclass(eq=False, slots=True)
+class Child:
+    """A process that an attempt has started."""
+
+    # Weak, so that its pipes close when the program drops it.
+    handle: weakref.ref[Handle]
+    # The work that started it; None in the attempt's own thread.
+    helper: Helper | None
+    mark: str = field(default_factory=lambda: secrets.token_hex(8))
+    root: Process | None = None
+
+
+@dataclass(slots=True)
+class _Started:
+    """The processes of one attempt, and the ids that were in use before the first, which no search reads."""
+
+    older: set[int]
+    children: list[Child] = field(default_factory=list)
+
+
+_started: Final[dict[Owner, _Started]] = {}
+# The processes that have outlived their attempt. They end when the worker's process is replaced or cut off.
+_spared: Final[set[Child]] = set()
+
+
+@contextmanager
+def starting(owner: Owner, handle: Handle, *, is_spared: bool = False) -> Iterator[str]:
+    """Note the process that `handle` starts in the block. Yield the mark for its environment."""
+    child = Child(weakref.ref(handle), owners.helpers.get(threading.get_ident()))
+    is_spared = is_spared or owner.has_ended
+    if not is_spared:
+        # Before the start, because the task may be interrupted at any point.
+        started = _started.get(owner) or _started.setdefault(owner, _Started(process_table.pids()))
+        started.children.append(child)
+    try:
+        yield child.mark
+    finally:
+        if (pid := getattr(handle, "pid", None)) is not None:
+            child.root = process_table.read(pid)
+        if is_spared:
+            _spare([child])
+        elif owner.has_ended:  # meanwhile, in its own thread
+            _started.pop(owner, None)
+            _spare([child])
+
+
+def started_by(owner: Owner) -> list[Child]:
+    """Return the processes that a running attempt has started so far."""
+    return list(started.children) if (started := _started.get(owner)) else []
+
+
+def stop(children: Collection[Child]) -> None:
+    """Kill the processes of an attempt that is being stopped, unless they are shared."""
+    if children:
+        _kill(_unshared(_alive(children, (), detached_too=True)), (), detached_too=True)
+
+
+def end(owner: Owner, *, is_normal: bool) -> None:
+    """Kill what an ended attempt leaves, unless it is shared.
+
+    After a normal end, detached processes go on too, and so do those of threads that still work.
+    """
+    if (started := _started.get(owner)) is None:
+        return
+    alive = _alive(started.children, started.older, detached_too=not is_normal)
+    at_work = list(owners.helpers.values()) if is_normal else []
+    doomed = _unshared([child for child in alive if child.helper not in at_work])
+    _kill(doomed, started.older, detached_too=not is_normal)
+    for child in doomed:
+        _has_ended(child)  # reaps it
+    _spare(set(alive).difference(doomed))
+    _started.pop(owner, None)
+
+
+def kill_all() -> None:
+    """Kill the processes of running attempts, and the spared ones that are not detached. Takes no lock."""
+    _kill([child for owner in list(_started) for child in started_by(owner)], (), detached_too=True)
+    _kill(list(_spared), (), detached_too=False)
+
+
+def forget() -> None:
+    """Forget all processes, in a forked child."""
+    _started.clear()
+    _spared.clear()
+
+
+def _spare(children: Collection[Child]) -> None:
+    if children:
+        _spared.difference_update([child for child in list(_spared) if not _runs(child)])
+        _spared.update(children)
+
+
+def _runs(child: Child) -> bool:
+    if not process_table.EXISTS:
+        return not _has_ended(child)
+    now = child.root and process_table.read(child.root.pid)
+    return bool(now and child.root and now.started == child.root.started)
+
+
+def _alive(children: Collection[Child], older: Collection[int], *, detached_too: bool) -> list[Child]:
+    """Return those of `children` that run or have a descendant that does."""
+    if not process_table.EXISTS:
+        return list(filter(_runs, children))
+    table = Table(older, detached_too=detached_too)
+    return [child for child in children if table.family(child.root, child.mark)]
+
+
+def _unshared(children: Collection[Child]) -> list[Child]:
+    """Return those of `children` whose handle is not kept in a global, nor the running thread of theirs."""
+    threads = {helper: helper.thread for helper in list(owners.helpers.values())}
+    keepers = {child: [child.handle(), child.helper and threads.get(child.helper)] for child in children}
+    shared = kept_in_globals(keeper for each in keepers.values() for keeper in each)
+    return [child for child, each in keepers.items() if shared.isdisjoint(map(id, each))]
+
+
+def _kill(children: Collection[Child], older: Collection[int], *, detached_too: bool) -> None:
+    """Kill `children` with their descendants, and wait until they have ended."""
+    if not process_table.EXISTS:
+        _kill_by_handle(children, detached_too=detached_too)
+        return
+    give_up_at = time.monotonic() + _DYING_SECONDS
+    roots = [(child.root, child.mark) for child in children]
+    while roots and time.monotonic() < give_up_at:
+        # Read again in each round, because a process may have started another just before it was killed.
+        table = Table(older, detached_too=detached_too)
+        # Parents first, or a shell would go on to its next command.
+        found = {process: mark for root, mark in roots for process in table.family(root, mark)}
+        roots = [(process, mark) for process, mark in found.items() if _signal(process.pid)]
+        time.sleep(_DYING_STEP_SECONDS if roots else 0)
+
+
+def _signal(pid: int) -> bool:
+    """Kill a process. Return False if it belongs to another user."""
+    try:
+        os.kill(pid, signal.SIGKILL)
+    except OSError as error:
+        return isinstance(error, ProcessLookupError)
+    return True
+
+
+def _kill_by_handle(children: Collection[Child], *, detached_too: bool) -> None:
+    for child in filter(_runs, children):
+        with suppress(OSError, ValueError):  # it has ended just now
+            if (handle := child.handle()) is None or handle.pid is None:
+                continue
+            if detached_too or os.name != "posix" or os.getsid(handle.pid) == os.getsid(0):
+                handle.kill()
+
+
+def _has_ended(child: Child) -> bool:
+    # The standard library keeps the handle of a process for as long as that runs.
+    handle = child.handle()
+    if handle is None:
+        return True
+    try:
+        return not handle.is_alive() if isinstance(handle, BaseProcess) else handle.poll() is not None
+    except (AttributeError, ValueError):  # it has not started, or was closed
+        return True

@@ -1,0 +1,261 @@
+"""Closes the database connections that other threads have opened for an attempt.
+
+A thread that ends closes its own. One that outlives its attempt may serve other attempts, so a sweep
+closes its connections when none of them can be using them. Django connects again at the next query.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+from weakref import WeakSet
+
+import psycopg
+from django.db import Error, connections
+
+from tenantfair.db.deadlines import shut_down
+from tenantfair.execution.connections import cancel_queries, in_transaction, log_left_open
+from tenantfair.execution.leftovers import owners
+from tenantfair.execution.leftovers.owners import Helper, Owner
+from tenantfair.execution.leftovers.sharing import kept_in_globals
+
+_SWEEP_SECONDS: Final = 0.25
+# How long a thread that has outlived its attempt may keep a connection without using it.
+_IDLE_SECONDS: Final = 1.0
+# Beyond this many such connections, those that were used least recently are closed at once.
+_MOST_IDLE: Final = 8
+# How long a query or a transaction may outlast the attempt during which it began.
+_GRACE_SECONDS: Final = 3.0
+# How long one may last that began later, and how long any transaction or cursor may lie unused.
+_LONGEST_SECONDS: Final = 60.0
+
+
+class _Watched:
+    """A connection of another thread. Its methods are wrapped, so that it is never closed as work begins."""
+
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+        self.thread = threading.get_ident()
+        self.lock = threading.RLock()
+        self._cursors: WeakSet[Any] = WeakSet()
+        for name in ("_cursor", "set_autocommit", "close"):
+            setattr(connection, name, partial(self._use, getattr(connection, name)))
+        connection.create_cursor = partial(self._create_cursor, connection.create_cursor)
+        connection.execute_wrappers.insert(0, self._execute)
+
+    def begin(self) -> None:
+        """Note for whom this thread begins a query or a transaction."""
+        helper = owners.helpers.get(self.thread)
+        self.owner = helper.owner if helper else None
+        # A job has one known user. A thread with a queue of its own may be working for any attempt.
+        is_job = helper is not None and helper.thread is None
+        self._users = [] if is_job else list(owners.running.values())
+        self.used_at = self._began_at = time.monotonic()
+
+    def _note_use(self) -> None:
+        with self.lock:
+            if not self.is_in_transaction:
+                self.begin()
+            self.used_at = time.monotonic()
+
+    def _use(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        with self.lock:
+            self._note_use()
+            return method(*args, **kwargs)
+
+    def _execute(self, execute: Callable[..., Any], *args: Any) -> Any:
+        self._note_use()
+        return execute(*args)
+
+    def _create_cursor(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        with self.lock:
+            cursor = method(*args, **kwargs)
+            self._cursors.add(cursor)
+            return cursor
+
+    @property
+    def is_in_transaction(self) -> bool:
+        """Whether a transaction is open, or `atomic()` is opening one."""
+        connection = self.connection
+        is_opening = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
+        return bool(is_opening or in_transaction(connection))
+
+    @property
+    def _is_waiting(self) -> bool:
+        session = self.connection.connection
+        return isinstance(session, psycopg.Connection) and session.lock.locked()
+
+    @property
+    def is_left(self) -> bool:
+        """Whether its attempt has ended, and its thread runs no job of the host's or a running attempt's."""
+        job = owners.helpers.get(self.thread)
+        if job is not None and job.thread is None and (job.owner is None or not job.owner.has_ended):
+            return False
+        return self.owner is None or self.owner.has_ended
+
+    def sweep(self, *, is_crowded: bool) -> None:
+        """Close the connection if it is due. Call it with the lock."""
+        now = time.monotonic()
+        if self._is_waiting:
+            self.used_at = now
+        unused, is_needed = now - self.used_at, any(not user.has_ended for user in self._users)
+        # A user may itself be waiting for this transaction's locks, so it is not waited for without end.
+        if unused >= _LONGEST_SECONDS:
+            is_due = True
+        elif self._is_waiting or self.is_in_transaction:
+            is_due = not is_needed and now >= self._deadline()
+        elif any(not getattr(cursor, "closed", False) for cursor in self._cursors):
+            is_due = not is_needed and is_crowded and unused >= _IDLE_SECONDS
+        else:
+            is_due = is_crowded or (not is_needed and unused >= _IDLE_SECONDS)
+        if is_due:
+            self.cut()
+
+    def _deadline(self) -> float:
+        if self.owner is not None and self._began_at <= self.owner.ended_at:
+            return self.owner.ended_at + _GRACE_SECONDS
+        return self._began_at + _LONGEST_SECONDS
+
+    def close(self) -> None:
+        """Close the connection or return it to its pool, from any thread."""
+        _watched.discard(self)
+        self.connection.inc_thread_sharing()
+        try:
+            with suppress(Error):
+                self.connection.close()
+        finally:
+            self.connection.dec_thread_sharing()
+
+    def cut(self) -> None:
+        """Close the connection under its thread, whose query or transaction fails. Call it with the lock."""
+        connection, session = self.connection, self.connection.connection
+        was_in_transaction = self.is_in_transaction
+        if isinstance(session, psycopg.Connection) and (self._is_waiting or was_in_transaction):
+            if not self._is_waiting:
+                log_left_open(connection)
+            cancel_queries([session])
+            shut_down(session)
+            if not session.lock.acquire(timeout=_SWEEP_SECONDS):
+                return  # its thread is still inside the driver; the next sweep tries again
+            session.close()
+            session.lock.release()
+        self.close()
+        if was_in_transaction:
+            # With a new session in its place, the rest of the transaction would commit without its beginning.
+            connection.connection, connection._close = session, partial(_drop_session, connection)
+
+
+def _drop_session(connection: Any) -> None:
+    """Stand in for `_close()` once, because the session has been closed and its pool has replaced it."""
+    del connection._close
+    connection.connection = None
+
+
+# The connections that are open.
+_watched: Final[set[_Watched]] = set()
+# Holds the sweeping thread while there is one.
+_sweeper: Final[dict[str, threading.Thread]] = {}
+
+
+def on_connect(connection: Any, **_: Any) -> None:
+    """Watch a new connection if this thread works for an attempt."""
+    helper = owners.helpers.get(threading.get_ident())
+    if helper is None or helper.owner is None or connection.allow_thread_sharing:
+        return
+    watched = _watch_of(connection) or _Watched(connection)
+    watched.begin()
+    connection._tenantfair_watch = watched
+    _watched.add(watched)
+    _start_sweeper()
+
+
+def _watch_of(connection: Any) -> _Watched | None:
+    watched: _Watched | None = getattr(connection, "_tenantfair_watch", None)
+    return watched
+
+
+def close_own() -> None:
+    """Close the connections of this thread, which is about to end."""
+    for watched in list(_watched):
+        if watched.thread == threading.get_ident():
+            with watched.lock:
+                watched.close()
+
+
+def before_job(helper: Helper) -> None:
+    """Discard this thread's connections if they were cut, or are in a transaction of another attempt."""
+    for connection in connections.all(initialized_only=True):
+        if (watched := _watch_of(connection)) is None:
+            continue
+        with watched.lock:
+            is_open = connection.connection is not None and watched.is_in_transaction
+            is_foreign = is_open and watched.owner not in (None, helper.owner)
+            if is_foreign and watched in _watched:
+                log_left_open(connection)
+            if is_foreign or getattr(connection.connection, "closed", False):
+                watched.close()
+                del connections[connection.alias]
+
+
+def stop(owner: Owner) -> None:
+    """Cut the work of a stopped attempt's other threads, unless a thread is kept in a global."""
+    helpers = {
+        watched: helper
+        for watched in list(_watched)
+        if (helper := owners.helpers.get(watched.thread)) and helper.owner is watched.owner is owner
+    }
+    shared = kept_in_globals(helper.thread for helper in helpers.values())
+    for watched, helper in helpers.items():
+        if id(helper.thread) not in shared and watched.lock.acquire(blocking=False):
+            try:
+                if owners.helpers.get(watched.thread) is helper and watched in _watched:
+                    watched.cut()
+            finally:
+                watched.lock.release()
+
+
+def sweep() -> None:
+    """Close the connections that are due."""
+    if not _watched:
+        return
+    left = sorted((each for each in list(_watched) if each.is_left), key=lambda each: -each.used_at)
+    for place, watched in enumerate(left):
+        if watched.lock.acquire(blocking=False):
+            try:
+                session = watched.connection.connection
+                if session is None or watched.connection.closed_in_transaction:
+                    _watched.discard(watched)
+                elif watched.is_left and watched in _watched:
+                    watched.sweep(is_crowded=place >= _MOST_IDLE)
+            finally:
+                watched.lock.release()
+
+
+def forget() -> None:
+    """Forget all connections, in a forked child. They are its parent's."""
+    _watched.clear()
+    _sweeper.clear()
+
+
+def _start_sweeper() -> None:
+    thread = threading.Thread(target=_sweep_until_done, name="tenantfair-sweep", daemon=True)
+    if _sweeper.setdefault("thread", thread) is thread:
+        try:
+            thread.start()
+        except RuntimeError:  # the system has no thread; the end of each attempt sweeps too
+            _sweeper.clear()
+
+
+def _sweep_until_done() -> None:
+    try:
+        while _watched:
+            time.sleep(_SWEEP_SECONDS)
+            sweep()
+    finally:
+        _sweeper.clear()
+    if _watched:
+        _start_sweeper()

@@ -1,0 +1,47 @@
+"""A worker leaves the standard library and Django's signals as it found them."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import threading
+
+import pytest
+from django.db.backends.signals import connection_created
+
+from tenantfair.execution import leftovers
+from tenantfair.execution.leftovers import hooks
+from tests.support.factories import policy_in_force, run_in
+from tests.support.worker_parts import run_until_idle
+from tests.worker.worker_tasks import thread_name
+
+
+def state():
+    return [threading.Thread.start, subprocess.Popen.__init__, os.system, list(connection_created.receivers)]
+
+
+@pytest.fixture(autouse=True)
+def _no_other_user():
+    if hooks._hooks._users:
+        pytest.skip("an earlier test has abandoned a task's thread")
+
+
+@pytest.mark.django_db(transaction=True)
+def test_nothing_stays_installed_after_a_worker():
+    policy_in_force()
+    run_in("queued", task_path=thread_name.module_path, args=[])
+    before = state()
+
+    assert run_until_idle() == 0
+
+    assert state() == before
+
+
+def test_the_last_user_removes_the_wrappers():
+    before = state()
+    with leftovers.watching():
+        installed = state()
+        with leftovers.watching():
+            assert state() == installed != before
+        assert state() == installed
+    assert state() == before

@@ -1,0 +1,261 @@
+"""The processes that an attempt starts end with it, unless the program shares or detaches them."""
+
+from __future__ import annotations
+
+import asyncio
+import multiprocessing
+import os
+import signal
+import subprocess
+import threading
+import time
+import uuid
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from functools import cache
+
+import pytest
+from asgiref.sync import async_to_sync
+
+from tenantfair.execution.leftovers import process_table
+from tenantfair.runs import Retry
+from tenantfair.worker.process.watchdog_process import exists
+from tests.execution.leftovers.rig import wait
+from tests.support.worker_parts import until
+
+pytestmark = [
+    pytest.mark.skipif(not process_table.EXISTS, reason="there is no /proc"),
+    pytest.mark.filterwarnings("ignore::ResourceWarning"),
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+    pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning"),
+]
+
+FORK = multiprocessing.get_context("fork")
+KEPT = {}
+
+
+class Sleeper:
+    """A command that writes its process id to a file, and then sleeps for longer than any test waits."""
+
+    def __init__(self, path) -> None:
+        self._path = path
+        self._pid = None
+        self.line = f"sh -c 'echo $$ > {path}; exec sleep 90'"
+        self.argv = ["sh", "-c", f"exec {self.line}"]
+
+    def become(self) -> None:
+        os.execvp("sh", self.argv)
+
+    def until_started(self) -> None:
+        self._pid = int(until(lambda: self._path.exists() and self._path.read_text(), "the process starts"))
+
+    @property
+    def is_running(self) -> bool:
+        assert self._pid is not None
+        return exists(self._pid)
+
+    def end(self) -> None:
+        if self._pid is not None and self.is_running:
+            os.kill(self._pid, signal.SIGKILL)
+
+
+@pytest.fixture
+def make_sleeper(tmp_path):
+    made = []
+
+    def make():
+        made.append(Sleeper(tmp_path / uuid.uuid4().hex))
+        return made[-1]
+
+    yield make
+    KEPT.clear()
+    for each in made:
+        each.end()
+
+
+@pytest.fixture
+def sleeper(make_sleeper):
+    return make_sleeper()
+
+
+def in_thread(function):
+    thread = threading.Thread(target=function)
+    thread.start()
+    thread.join()
+
+
+def in_pool(pool, function, *args):
+    with pool:
+        return pool.submit(function, *args).result()
+
+
+def in_process(function):
+    process = FORK.Process(target=function)
+    process.start()
+    process.join()
+
+
+@async_to_sync
+async def in_coroutine(sleeper, *, waits):
+    process = await asyncio.create_subprocess_exec(*sleeper.argv)
+    if waits:
+        await process.wait()
+    sleeper.until_started()
+
+
+BLOCKING = {
+    "run": lambda sleeper: subprocess.run(sleeper.argv, check=False),
+    "shell": lambda sleeper: subprocess.getoutput(f"{sleeper.line}; sleep 90"),
+    "orphan that holds the pipe": lambda sleeper: subprocess.getoutput(f"{sleeper.line} &"),
+    "empty environment": lambda sleeper: subprocess.getoutput(f"env -i /bin/{sleeper.line}; true"),
+    "new session": lambda sleeper: subprocess.run(sleeper.argv, start_new_session=True, check=False),
+    "system": lambda sleeper: os.system(f"{sleeper.line}; sleep 90"),
+    "thread": lambda sleeper: in_thread(lambda: in_thread(lambda: subprocess.call(sleeper.argv))),
+    "thread pool": lambda sleeper: in_pool(ThreadPoolExecutor(), subprocess.call, sleeper.argv),
+    "asyncio": lambda sleeper: in_coroutine(sleeper, waits=True),
+    "multiprocessing": lambda sleeper: in_process(lambda: subprocess.call(sleeper.argv)),
+    "process pool": lambda sleeper: in_pool(ProcessPoolExecutor(1, FORK), subprocess.call, sleeper.argv),
+}
+FORGETTING = {
+    "popen": lambda sleeper: subprocess.Popen(sleeper.argv),
+    "background": lambda sleeper: subprocess.call(f"{sleeper.line} &", shell=True),
+    "system": lambda sleeper: os.system(f"{sleeper.line} &"),
+    "thread": lambda sleeper: in_thread(lambda: subprocess.Popen(sleeper.argv)),
+    "asyncio": lambda sleeper: in_coroutine(sleeper, waits=False),
+    "multiprocessing": lambda sleeper: FORK.Process(target=sleeper.become).start(),
+}
+
+
+@pytest.mark.parametrize("how", BLOCKING)
+def test_a_stop_kills_the_process_and_frees_the_task_that_waits_for_it(attempts, sleeper, how):
+    held = attempts.start(lambda: BLOCKING[how](sleeper))
+    sleeper.until_started()
+
+    attempts.stop(held)
+
+    assert not sleeper.is_running
+
+
+@pytest.mark.parametrize("how", FORGETTING)
+def test_a_forgotten_process_has_ended_before_the_outcome_is_given(attempts, sleeper, how):
+    attempts.run(lambda: [FORGETTING[how](sleeper), sleeper.until_started()][1])
+
+    assert not sleeper.is_running
+
+
+@pytest.mark.parametrize("is_detached", [False, True])
+def test_a_failed_attempt_leaves_no_copy_beside_its_retry(attempts, sleeper, caplog, is_detached):
+    def fail():
+        process = subprocess.Popen(sleeper.argv, start_new_session=is_detached)
+        sleeper.until_started()
+        raise ValueError(process.pid)
+
+    # The logged traceback holds the handle, which does not make the process a shared one.
+    KEPT["records"] = caplog.records
+    attempts.start(fail)
+
+    assert isinstance(attempts.outcome(), Retry)
+    assert not sleeper.is_running
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        lambda sleeper: subprocess.Popen(sleeper.argv, start_new_session=True),
+        lambda sleeper: subprocess.call(f"setsid {sleeper.line} &", shell=True),
+        lambda sleeper: threading.Thread(target=subprocess.call, args=[sleeper.argv], daemon=True).start(),
+    ],
+    ids=["new session", "daemon", "thread that goes on"],
+)
+def test_what_is_left_running_on_purpose_outlives_a_normal_end(attempts, sleeper, start):
+    attempts.run(lambda: [start(sleeper), sleeper.until_started()][1])
+
+    assert sleeper.is_running
+
+
+@pytest.mark.parametrize("end", ["returns", "raises", "is stopped"])
+def test_a_helper_and_a_pool_in_globals_outlive_the_attempt_that_started_them(attempts, sleeper, end):
+    has_started = threading.Event()
+    KEPT["helper"] = cache(lambda: subprocess.Popen(sleeper.argv))
+    KEPT["pool"] = ProcessPoolExecutor(1, FORK)
+
+    def use():
+        KEPT["helper"]()
+        return KEPT["pool"].submit(os.getpid).result()
+
+    def start():
+        KEPT["pid"] = use()
+        sleeper.until_started()
+        has_started.set()
+        while end == "is stopped":
+            time.sleep(0.01)
+        assert end == "returns"
+
+    with KEPT["pool"]:
+        held = attempts.start(start)
+        wait(has_started)
+        attempts.stop(held) if end == "is stopped" else attempts.outcome()
+
+        assert attempts.run(use, tenant_id="globex") == KEPT["pid"]
+    assert sleeper.is_running
+
+
+def test_a_stop_spares_the_processes_of_the_host_and_of_another_attempt(attempts, make_sleeper):
+    hosts, direct, pooled, own = (make_sleeper() for _ in range(4))
+    has_thread = threading.Event()
+
+    def guilty():
+        pool.submit(int).result()  # the pool's thread is started by this attempt
+        has_thread.set()
+        subprocess.call(own.argv)
+
+    def innocent():
+        with subprocess.Popen(direct.argv):
+            return pool.submit(subprocess.call, pooled.argv).result()
+
+    with ThreadPoolExecutor(1) as pool:
+        held = attempts.start(guilty)
+        wait(has_thread)
+        subprocess.Popen(hosts.argv)
+        attempts.start(innocent, tenant_id="globex")
+        for each in (hosts, direct, pooled, own):
+            each.until_started()
+
+        attempts.stop(held)
+
+        assert [each.is_running for each in (hosts, direct, pooled, own)] == [True, True, True, False]
+        pooled.end()
+        direct.end()
+        attempts.result()
+
+
+def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
+    attempts, make_sleeper, monkeypatch
+):
+    monkeypatch.setattr(process_table, "EXISTS", False)
+    blocking, forgotten, detached = (make_sleeper() for _ in range(3))
+
+    def forget():
+        subprocess.Popen(forgotten.argv)
+        subprocess.Popen(detached.argv, start_new_session=True)
+        forgotten.until_started()
+        detached.until_started()
+
+    held = attempts.start(lambda: subprocess.call(blocking.argv))
+    blocking.until_started()
+    attempts.stop(held)
+    attempts.run(forget)
+
+    until(lambda: not blocking.is_running and not forgotten.is_running, "both have ended")
+    assert detached.is_running
+
+
+def test_commands_give_a_task_what_they_give_any_program(attempts):
+    def commands():
+        return [
+            os.system("exit 3"),
+            os.system(b"kill -TERM $$"),
+            subprocess.check_output("echo $A$HOME", shell=True, env={"A": "a"}, text=True),
+            subprocess.getoutput("echo $PATH"),
+        ]
+
+    assert attempts.run(commands) == commands()

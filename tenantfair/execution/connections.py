@@ -23,12 +23,13 @@ from weakref import WeakKeyDictionary, WeakSet
 import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.conninfo import make_conninfo
 from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 from psycopg.rows import tuple_row
 
 from tenantfair.db import Database, internals
-from tenantfair.db.deadlines import shut_down
+from tenantfair.db.deadlines import Deadline, shut_down
 from tenantfair.execution import pools
 from tenantfair.execution.control import CallControl
 from tenantfair.sql import statement
@@ -38,7 +39,7 @@ logger = logging.getLogger("tenantfair.worker")
 log = EventLog(logger)
 
 
-_CANCEL_SECONDS: Final = 5.0
+_CANCEL_SECONDS: Final = 5
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 # What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
 _targets: Final[WeakKeyDictionary[BaseDatabaseWrapper, str]] = WeakKeyDictionary()
@@ -119,6 +120,9 @@ class TaskConnections:
         return connection.get_new_connection(params)
 
     def _release(self, connection: Any) -> None:
+        if isinstance(connection.connection, psycopg.Connection):
+            # In psycopg without its C part, an interruption leaves the query running. The reset then fails.
+            cancel_queries([connection.connection])
         if in_transaction(connection):
             log_left_open(connection)
         elif _is_persistent(connection) and _reset(connection):
@@ -185,6 +189,8 @@ def in_transaction(connection: BaseDatabaseWrapper) -> bool:
     if connection.vendor != "postgresql":
         manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
         return bool(getattr(session, "in_transaction", manual))
+    if _is_busy(session):  # the status does not tell then
+        return not session.autocommit
     # A closed session has the status UNKNOWN.
     return session.pgconn.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}
 
@@ -208,8 +214,29 @@ def cancel_queries(sessions: list[psycopg.Connection[Any]]) -> None:
     """Cancel the queries of `sessions`, from any thread."""
     for session in sessions:
         with suppress(psycopg.Error):  # it has closed, or the server is away
-            if _is_busy(session):
+            if not _is_busy(session):
+                continue
+            # With libpq before 17, psycopg's own way has no timeout and holds the GIL.
+            if psycopg.capabilities.has_cancel_safe():
                 session.cancel_safe(timeout=_CANCEL_SECONDS)
+            elif not _cancel_through_server(session):
+                shut_down(session)
+
+
+def _cancel_through_server(session: psycopg.Connection[Any]) -> bool:
+    """Cancel a query from a second session. Return False if there is none, or a pooler is in between."""
+    info = session.info
+    # The one server that `session` has reached, of several that the settings may name.
+    dsn = make_conninfo(info.dsn, host=info.host, hostaddr=info.hostaddr, port=info.port)
+    try:
+        second = psycopg.connect(
+            dsn, autocommit=True, password=info.password, connect_timeout=_CANCEL_SECONDS
+        )
+        with second, Deadline(lambda: second, _CANCEL_SECONDS):
+            pids = {"pid": info.backend_pid, "own_pid": second.info.backend_pid}
+            return second.execute(statement("cancel_query"), pids).fetchone() == (True,)
+    except psycopg.Error:
+        return False
 
 
 def disconnect(thread: int) -> None:

@@ -4,6 +4,7 @@ import random
 import threading
 import time
 import traceback
+import uuid
 from contextlib import contextmanager
 
 from django.db import Error, connections
@@ -11,21 +12,27 @@ from django.db import Error, connections
 from tenantfair import policy, runs
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import DatabasesUnavailable, RunBusy, TenantMoved
+from tenantfair.models import Run
 from tests.long.soak import features, record
 from tests.long.soak.fleet import Fleet
+from tests.long.soak.history import History
+from tests.long.soak.tenants import ALIASES
 
 # Bounds every wait, so that a soak that hangs ends with a verdict.
 PATIENCE_SECONDS = 120
+# The actors rest while more runs are unfinished, so that a slow machine gets a slower soak.
+LONGEST_BACKLOG = 150
 
 
 class Soak:
     def __init__(self, stage, servers, seed, seconds):
-        self.ledger = stage.ledger
+        self._ledger = stage.ledger
         self.servers = servers
         self.fleet = Fleet(stage)
         self._seed = seed
         self._seconds = seconds
         self._ends_at = 0.0
+        self._is_behind = False
 
     def run(self):
         policy.synchronize()
@@ -76,6 +83,9 @@ class Soak:
                 return
             self.fleet.keep()
             self.fleet.forget_ended()
+            with self.trying():
+                unfinished = Run.objects.filter(finished_at=None, poisoned_at=None)
+                self._is_behind = sum(unfinished.using(alias).count() for alias in ALIASES) > LONGEST_BACKLOG
             time.sleep(0.25)
 
     @contextmanager
@@ -84,6 +94,10 @@ class Soak:
             yield
         except Exception:
             record.write("error", actor=actor, text=traceback.format_exc())
+
+    def history(self):
+        """Return what has been written so far."""
+        return History(self._ledger.lines())
 
     def rounds(self, rng, choices, *, pause):
         """Yield the choices in random orders until the time is up, and each at least once.
@@ -94,6 +108,8 @@ class Soak:
         while True:
             for choice in rng.sample(list(choices), len(choices)):
                 time.sleep(max(0, min(rng.uniform(0, 2 * pause), self._ends_at - time.monotonic())))
+                while self._is_behind and time.monotonic() < self._ends_at:
+                    time.sleep(0.1)
                 if not is_first and time.monotonic() > self._ends_at:
                     return
                 yield choice
@@ -125,13 +141,19 @@ class Soak:
         with record.during("set", option=option, subject=subject, value=value):
             self.persist(call, *args, **kwargs)
 
-    def enqueue(self, task, tenant, *args, **options):
-        """Enqueue a run once, and return its id if that was acknowledged."""
+    def enqueue(self, task, tenant, *args, run_id=None, ends=None):
+        """Enqueue a run once, and return whether that was acknowledged.
+
+        `ends` is the state and the error's name, for a run that is not meant to complete.
+        """
+        if ends:  # first, because an enqueue that fails may have created the run
+            run_id = run_id or uuid.uuid4()
+            record.write("doomed", run=str(run_id), state=ends[0], error=ends[1])
         with self.trying():
-            run = str(runs.enqueue(task, args=args, tenant_id=tenant, **options))
-            record.write("enqueued", run=run, tenant=tenant, task=task.name)
-            return run
-        return None
+            run = runs.enqueue(task, args=args, tenant_id=tenant, run_id=run_id)
+            record.write("enqueued", run=str(run), tenant=tenant, task=task.name)
+            return True
+        return False
 
     def enqueue_many(self, new_runs):
         """Enqueue runs in one call, and return their ids if that was acknowledged."""

@@ -24,6 +24,7 @@ class Execution:
     database: str
     worker: str
     pid: int
+    # Of the run. A claim that a worker gave back unstarted does not count.
     first_claimed: float
     claimed: float
     # Whether this claim gave the run its slot. A run that yields or loses its worker keeps the one it has.
@@ -34,11 +35,8 @@ class Execution:
     outcome: str | None = None
     # Until when it certainly had its lease.
     held_until: float = field(init=False)
-
-    @property
-    def admitted(self):
-        """The earliest time at which the run can have got its slot."""
-        return self.claimed if self.is_admission else self.first_claimed
+    # The earliest time at which the run can have got its slot.
+    admitted: float = field(init=False)
 
     def __str__(self):
         return f"{self.task} {self.run} of {self.tenant}, started {self.started:.3f} on {self.database}"
@@ -73,7 +71,9 @@ class History:
         for one in self.executions:
             lost = [stop.began for stop in stops if stop.target == one.worker and stop.at >= one.claimed]
             one.held_until = min(one.ended or one.started, self.cancels.get(one.run, math.inf), *lost)
+            one.admitted = one.claimed if one.is_admission else -math.inf
         for one, following in self.successions():
+            following.admitted = max(following.admitted, one.admitted)
             one.held_until = min(one.held_until, following.claimed)
 
     def _read_executions(self):

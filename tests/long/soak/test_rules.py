@@ -71,7 +71,7 @@ CASES = [
     ("only_doomed_runs_fail", left("failed"), DOOMED, []),
     ("only_doomed_runs_fail", [], [], left("poisoned")),
     ("doomed_runs_end_as_foretold", DOOMED, left("failed", "TaskTimeout"), left("failed", "KeyError")),
-    ("doomed_runs_end_as_foretold", DOOMED, left("failed", "TaskTimeout"), []),
+    ("doomed_runs_end_as_foretold", DOOMED + enqueued("a"), left("failed", "TaskTimeout"), []),
     ("a_rollback_leaves_no_run", line("rolled back", run="a"), ran("b", 1, 2), ran("a", 1, 2)),
     ("a_repeat_has_a_cause", REPEAT, disturbed("kill", 3, 4), []),
     ("a_repeat_has_a_cause", REPEAT, disturbed("kill", 3, 4), disturbed("kill", 3, 4, "supervised")),
@@ -134,6 +134,12 @@ CASES = [
         "the_urgent_go_first",
         ran("a", 2, 3, "ranked", facts={"batch": 1, "priority": 0}),
         ran("b", 4, 5, "ranked", facts={"batch": 1, "priority": 1}, first_claimed=1),
+        ran("b", 4, 5, "ranked", facts={"batch": 1, "priority": 1}),
+    ),
+    (
+        "the_urgent_go_first",
+        ran("a", 2, 3, "ranked", facts={"batch": 1, "priority": 0}),
+        ran("b", 4, 5, "ranked", facts={"batch": 1, "priority": 1}, is_admission=False),
         ran("b", 4, 5, "ranked", facts={"batch": 1, "priority": 1}),
     ),
     (

@@ -9,6 +9,12 @@ QUEUE_CAPS = {"imports": 1}
 SETTINGS = {"DEFAULT_MAX_ACTIVE_RUNS": DEFAULT_CAP, "QUEUE_CAPS": QUEUE_CAPS, "SHARE": "slots"}
 
 
+def prepare(soak):
+    # A cap cannot be reset for a tenant that the database does not know.
+    for tenant in QUIET:
+        policy.put_override(tenant, DEFAULT_CAP)
+
+
 def act_edit(soak, rng):
     for tenant in soak.rounds(rng, QUIET, pause=0.7):
         if cap := rng.choice([1, 2, 4, None]):

@@ -71,8 +71,11 @@ def rule_only_doomed_runs_fail(history):
 
 def rule_doomed_runs_end_as_foretold(history):
     left = {line.run: line for line in history.lines("left")}
+    acknowledged = {line.run for line in history.lines("enqueued")}
     for line in history.lines("doomed"):
         found = left.get(line.run)
+        if found is None and line.run not in acknowledged:
+            continue
         if found is None or (found.state, found.error) != (line.state, line.error):
             yield f"{line.run} should be {line.state} with {line.error}, and is {found}"
 

@@ -44,7 +44,9 @@ def terminate(soak, worker, rng):
 
 
 def disturb(soak, rng, name, ways):
-    for way in soak.rounds(rng, ways, pause=3):
+    for way in soak.rounds(rng, ways, pause=1):
+        soak.fleet.serving(name)
+        time.sleep(rng.uniform(1, 4))  # so that it has work
         worker = soak.fleet.serving(name)
         with record.during("disturbance", kind=way.__name__, target=name, pid=worker.pid):
             way(soak, worker, rng)

@@ -38,6 +38,11 @@ def act_enqueue(soak, rng):
         enqueue(soak, tenant, key, open_for=rng.choice([0, 0.3, 1]))
 
 
+def is_settled(soak):
+    """Wait for the follow-ups, which are no runs yet."""
+    return not any(rule_an_absorbed_enqueue_is_followed_by_a_start(soak.history()))
+
+
 def by_key(history):
     return grouped(history.of(keyed), lambda one: (one.tenant, one.facts["key"]))
 

@@ -31,5 +31,6 @@ def act_enqueue(soak, rng):
 def rule_the_urgent_go_first(history):
     for executions in grouped(history.of(ranked), lambda one: one.facts["batch"]).values():
         for one, urgent in permutations(executions, 2):
-            if one.facts["priority"] < urgent.facts["priority"] and one.started < urgent.first_claimed:
+            was_queued = urgent.is_admission and one.started < urgent.first_claimed
+            if was_queued and one.facts["priority"] < urgent.facts["priority"]:
                 yield f"{one} went before {urgent}"

@@ -21,8 +21,7 @@ def flaky(context, times):
 def act_enqueue(soak, rng):
     for tenant in soak.rounds(rng, QUIET, pause=1.5):
         times = rng.randint(1, LIMIT + 1)
-        if (run := soak.enqueue(flaky, tenant, times)) and times > LIMIT:
-            record.write("doomed", run=run, state="failed", error="ConnectionError")
+        soak.enqueue(flaky, tenant, times, ends=("failed", "ConnectionError") if times > LIMIT else None)
 
 
 def rule_a_retry_follows_a_failure_and_its_backoff(history):

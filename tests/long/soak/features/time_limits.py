@@ -30,8 +30,7 @@ async def slow_async(context):
 
 def act_enqueue(soak, rng):
     for kind in soak.rounds(rng, [slow, slow_async], pause=5):
-        if run := soak.enqueue(kind, rng.choice(QUIET)):
-            record.write("doomed", run=run, state="failed", error="TaskTimeout")
+        soak.enqueue(kind, rng.choice(QUIET), ends=("failed", "TaskTimeout"))
 
 
 def rule_a_task_is_stopped_at_its_limit(history):

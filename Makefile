@@ -78,7 +78,7 @@ mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices
 snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/schema.sql
 	@$(PY) -m tests.support.db.snapshot $(ARGS)
 
-test-matrix: $(VENV)/.stamp ## Run the tests on every Python, Django and PostgreSQL at hand
+test-matrix: $(VENV)/.stamp ## Run a slice of the tests on other versions of Python, Django and PostgreSQL
 	@$(PY) -m tests.long.matrix $(ARGS)
 
 bench: $(VENV)/.stamp ## Measure speed beside the last release (15 minutes; QUICK=1: a short trial)

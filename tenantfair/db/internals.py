@@ -1,6 +1,28 @@
-"""The undocumented parts of psycopg and Django that the package uses, each with a fallback.
+"""Lists the undocumented parts of other packages that this one uses, and wraps some in fallbacks.
 
-They only save time, so a release that removes one makes the package slower and no less correct.
+These have no fallback. A test looks for each, so that a release which removes one is noticed:
+
+    connection      _close _configure_connection _named_cursor_idx allow_thread_sharing atomic_blocks
+    connection      autocommit close_at closed_in_transaction create_cursor dec_thread_sharing
+    connection      execute_wrappers get_new_connection in_atomic_block inc_thread_sharing isolation_level
+    connection      make_cursor make_debug_cursor needs_rollback queries_log queries_logged
+    connection      validate_no_broken_transaction
+    session         lock
+    schema_editor   collect_sql
+    router          allow_migrate
+    QuerySet        _raw_delete
+    Query           combinator distinct has_filters is_sliced order_by where
+    where           WhereNode
+    deletion        Collector
+    Model           _save_table
+    ModelForm       _update_errors
+    OutputWrapper   _out
+    TaskResult      _return_value
+    autoreload      DJANGO_AUTORELOAD_ENV ensure_echo_on get_reloader
+    ArgumentParser  _option_string_actions
+
+These have one: what this module uses, Django's `_from_testcase`, and the interpreter's `_shutdown`,
+`_register_atexit` and `_run_exitfuncs`.
 """
 
 from __future__ import annotations

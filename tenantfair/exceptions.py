@@ -4,6 +4,7 @@ TenantFairError
 ├── ConfigurationError          settings say something that cannot work
 │   └── UnknownDatabase         an alias outside TENANTFAIR["DATABASES"]; nothing was written
 ├── DatabasesUnavailable        an action on all databases was done on some only
+├── PartlyEnqueued              `enqueue_many()` failed between the commits of two databases
 ├── SchemaMismatch              the database is not the one this version needs
 ├── ClaimUnavailable            nothing was claimed, nothing was changed; `reason` says why
 ├── InvalidTenant (ValueError)  a tenant id that cannot name a scope
@@ -11,7 +12,7 @@ TenantFairError
 ├── InvalidRun (ValueError)     any other argument that cannot describe a run
 ├── InvalidCap (ValueError)     a cap that is not an integer in 1..2147483647
 ├── InvalidOption (ValueError)  a weight, rate, burst, parent or queue name that cannot be set
-│   └── TenantMoved             the tenant's limits are on another database now
+│   └── TenantMoved             the tenant's limits are on another database
 ├── InvalidScanBudget (ValueError)
 ├── InvalidVersion (ValueError) an expected_version that is not an integer in 0..2**63-1
 ├── MoveRefused                 something stands in the way of a tenant's move
@@ -35,6 +36,7 @@ TenantFairError
 
 from __future__ import annotations
 
+from typing import Any
 from uuid import UUID
 
 from django.db import OperationalError
@@ -54,6 +56,7 @@ __all__ = [
     "InvalidVersion",
     "MoveRefused",
     "NotInitialized",
+    "PartlyEnqueued",
     "ProcessDied",
     "RunBusy",
     "RunExists",
@@ -104,6 +107,34 @@ class DatabasesUnavailable(TenantFairError):
     def __str__(self) -> str:
         done = ", ".join(self.done) or "none"
         return f"cannot use the database {', '.join(self.unavailable)}; done on: {done}"
+
+
+class PartlyEnqueued(TenantFairError):
+    """`enqueue_many()` failed between the commits of two databases. It is also of that failure's class.
+
+    `run_ids` is what the call would have returned. Those in `enqueued` exist, those in `in_doubt` may exist
+    because their commit got no answer, and the others were not written.
+    """
+
+    def __init__(self, run_ids: list[UUID], enqueued: list[UUID], in_doubt: list[UUID]) -> None:
+        self.run_ids = run_ids
+        self.enqueued = enqueued
+        self.in_doubt = in_doubt
+        super().__init__(
+            f"a commit failed: {len(enqueued)} of {len(run_ids)} runs exist, and {len(in_doubt)} may exist"
+        )
+
+    @staticmethod
+    def like(kind: type[Exception], *ids: list[UUID]) -> PartlyEnqueued:
+        """Return an error that handlers of `kind` catch too. A commit can fail with any database error."""
+        error: PartlyEnqueued = type("PartlyEnqueued", (PartlyEnqueued, kind), {"__module__": __name__})(*ids)
+        return error
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        ids = self.run_ids, self.enqueued, self.in_doubt
+        if type(self) is PartlyEnqueued:
+            return PartlyEnqueued, ids
+        return PartlyEnqueued.like, (type(self).__bases__[-1], *ids)
 
 
 class SchemaMismatch(TenantFairError):
@@ -163,11 +194,11 @@ class InvalidOption(TenantFairError, ValueError):
 
 
 class TenantMoved(InvalidOption):
-    """The tenant has left this database for the alias `moved_to`; nothing was changed."""
+    """The tenant is not on this database but on the alias `moved_to`; nothing was changed."""
 
     def __init__(self, moved_to: str) -> None:
         self.moved_to = moved_to
-        super().__init__("tenant", f"the tenant has moved to the database {moved_to!r}; change it there")
+        super().__init__("tenant", f"the tenant is on the database {moved_to!r}; change it there")
 
     def __reduce__(self) -> tuple[type[TenantMoved], tuple[str]]:
         return type(self), (self.moved_to,)

@@ -15,11 +15,16 @@ from tenantfair.db import Database
 
 
 class Record(NamedTuple):
-    """A tenant's partition on one database. `linked` names the other databases of its moves."""
+    """The other databases that a tenant's partition names. Decision 0044 says what each field means."""
 
     moved_to: str | None
     moving_from: str | None
-    linked: list[str]
+    held_on: str | None
+    received: list[str]
+
+    def links_to(self, alias: str) -> bool:
+        """Return whether the tenant has moved, or is moving, between this database and `alias`."""
+        return alias in {self.moved_to, self.moving_from, self.held_on, *self.received}
 
 
 def locate(scope_key: str | None, using: str | None = None) -> str:
@@ -36,10 +41,32 @@ def locate_many(scope_keys: Iterable[str], using: str | None = None) -> dict[str
     return {scope_key: records.home(scope_key, alias) for scope_key, alias in mapped.items()}
 
 
+def locate_leases(scope_key: str | None) -> str:
+    """Return the database that has a tenant's running runs: the source, until its move has finished."""
+    scope_key = scope_key or ""
+    records = Records([scope_key])
+    home = records.home(scope_key, databases.for_tenant(scope_key))
+    record = records.ask(home, scope_key) if can_move(scope_key, home) else None
+    return str(record.moving_from) if record and record.moving_from in databases.aliases() else home
+
+
+def is_mapped(scope_key: str, alias: str) -> bool:
+    """Return whether the map names `alias`. If not, the caller has overridden the map with `using`."""
+    try:
+        return databases.for_tenant(scope_key) == alias
+    except Exception:  # the host's map need not know a tenant that is placed with `using`
+        return False
+
+
 def can_move(scope_key: str | None, alias: str) -> bool:
     """Return whether a scope on `alias` can also have records on other databases."""
+    return bool(scope_key) and is_one_of_many(alias)
+
+
+def is_one_of_many(alias: str) -> bool:
+    """Return whether `alias` is one of several databases that hold tenants."""
     aliases = databases.aliases()
-    return len(aliases) > 1 and bool(scope_key) and alias in aliases
+    return len(aliases) > 1 and alias in aliases
 
 
 class Records:
@@ -94,7 +121,7 @@ class Records:
         found = list(dict.fromkeys([start, self.home(scope_key, start)]))
         for alias in found:
             if (record := self.ask(alias, scope_key)) is not None:
-                found += [each for each in databases.aliases() if each in record.linked and each not in found]
+                found += [each for each in databases.aliases() if record.links_to(each) and each not in found]
         return found
 
     def _follow(self, scope_key: str, alias: str) -> str:

@@ -194,6 +194,11 @@ def _faulty(kind: str, name: str, fault: str) -> Problem:
     return Problem(kind, name, f"{kind} {name} is {fault}", blocks_queries=kind in {"table", "column"})
 
 
+def tables() -> list[str]:
+    """Return the names of all the app's tables."""
+    return [*(model._meta.db_table for model in apps.get_app_config(APP).get_models()), *_OTHER_COLUMNS]
+
+
 def _structure() -> Iterator[tuple[str, str]]:
     """Yield the kind and name of each column, constraint and index that this version needs."""
     for model in apps.get_app_config(APP).get_models():

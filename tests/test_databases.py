@@ -1,19 +1,23 @@
 """With tenants on many databases, each call finds the right one without `using`."""
 
+import pickle
 import uuid
+from contextlib import contextmanager, nullcontext
 from datetime import timedelta
 
 import pytest
-from django.db import OperationalError, transaction
+from django.db import IntegrityError, OperationalError, transaction
 
 from tenantfair import checks, periodic, policy, runs
 from tenantfair.backend import for_tenant
 from tenantfair.claim import claim_due
 from tenantfair.conf import get_settings
+from tenantfair.db import Database
 from tenantfair.exceptions import (
     ConfigurationError,
     DatabasesUnavailable,
     InvalidOption,
+    PartlyEnqueued,
     RunExists,
     RunNotFound,
     StaleVersion,
@@ -258,3 +262,48 @@ def test_the_checks_report_a_map_that_cannot_be_called(settings, path):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "DATABASES": ["default"], "DATABASE_FOR_TENANT": path}
 
     assert [message.id for message in checks.check_settings(None)] == ["tenantfair.E001"]
+
+
+@contextmanager
+def failing_commit(alias, statement):
+    """Run a PL/pgSQL statement at each commit of new runs on `alias`."""
+    Database(alias).raw(
+        f"CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {statement}; END $$;"
+        " CREATE CONSTRAINT TRIGGER fail AFTER INSERT ON tenantfair_run INITIALLY DEFERRED"
+        " FOR EACH ROW EXECUTE FUNCTION fail()"
+    )
+    try:
+        yield
+    finally:
+        Database(alias).raw("DROP FUNCTION fail CASCADE")
+
+
+def test_a_batch_that_fails_between_two_commits_says_which_runs_exist(east):
+    batch = [NewRun(task=echo, tenant_id=name) for name in ("e1", "a1", "e2")]
+    refuse, disconnect = (
+        "RAISE check_violation",
+        "PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(30)",
+    )
+
+    with failing_commit(east, refuse):
+        for around in (nullcontext(), transaction.atomic()):
+            with around, pytest.raises(IntegrityError) as nothing:
+                runs.enqueue_many(batch)
+            assert (type(nothing.value), tenants_on("default"), tenants_on(east)) == (IntegrityError, [], [])
+    with failing_commit("default", refuse):
+        with transaction.atomic(using=east), pytest.raises(IntegrityError):
+            runs.enqueue_many(batch)
+        assert tenants_on(east) == []
+        with pytest.raises(IntegrityError) as refused:
+            runs.enqueue_many(batch)
+    with failing_commit("default", disconnect), pytest.raises(OperationalError) as lost:
+        runs.enqueue_many(batch)
+
+    first, second, third = refused.value.run_ids
+    assert (refused.value.enqueued, refused.value.in_doubt) == ([first, third], [])
+    assert [runs.get(run_id).tenant_id for run_id in (first, third)] == ["e1", "e2"]
+    assert (refused.value.__cause__.sqlstate, Run.objects.filter(run_id=second).count()) == ("23514", 0)
+    copy = pickle.loads(pickle.dumps(lost.value))
+    assert isinstance(copy, PartlyEnqueued)
+    assert isinstance(copy, OperationalError)
+    assert (copy.enqueued, copy.in_doubt) == (copy.run_ids[::2], copy.run_ids[1:2])

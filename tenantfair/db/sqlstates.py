@@ -41,6 +41,11 @@ def sqlstate(error: BaseException) -> str | None:
     return getattr(_unwrapped(error), "sqlstate", None)
 
 
+def constraint(error: BaseException) -> str | None:
+    """Return the name of the constraint or unique index that `error` is about, if any."""
+    return getattr(getattr(_unwrapped(error), "diag", None), "constraint_name", None)
+
+
 def is_disconnect(error: BaseException) -> bool:
     """Return whether `error` reports the loss of a connection that had been open."""
     if (state := sqlstate(error)) is not None:

@@ -100,7 +100,7 @@ KINDS: Final = {
         Kind(
             "identity_behind",
             Severity.GRAVE,
-            "The next value of an identity column is in use, so the next new run or scope is refused.",
+            "The next value of an identity column is in use, so the next new row of its table is refused.",
             _FIX,
         ),
         Kind(

@@ -14,6 +14,7 @@ from tenantfair import databases, schema, sql
 from tenantfair.db import Database, wakeups
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, sqlstate
 from tenantfair.doctor.examination import changed_functions, examine
+from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError
 from tenantfair.sql import manifest
@@ -161,14 +162,13 @@ class _Repair:
 
     def _move_identities(self) -> None:
         database = self._database
-        for table, *_ in database.rows("doctor_identities"):
+        for identity in identities_behind(database):
             # Lock out writers: one that draws a number meanwhile could make setval move the sequence back.
-            database.raw(
-                f"LOCK TABLE {database.connection.ops.quote_name(table)} IN SHARE ROW EXCLUSIVE MODE"
-            )
-        for table, sequence, last, highest in database.rows("doctor_identities"):
+            table = database.connection.ops.quote_name(identity.table)
+            database.raw(f"LOCK TABLE {table} IN SHARE ROW EXCLUSIVE MODE")
+        for table, _, sequence, last, highest in identities_behind(database):
             database.execute("doctor_set_identity", {"sequence": sequence, "highest": highest})
-            self._changes.append(Change(what="identity_moved", name=table, before=last or 0, after=highest))
+            self._changes.append(Change(what="identity_moved", name=table, before=last, after=highest))
 
     def _replace_orphans(self, orphans: list[str]) -> None:
         # A ring position without a partition makes every insert of that partition fail, so it must go now.

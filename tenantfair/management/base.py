@@ -6,14 +6,14 @@ import getpass
 import unicodedata
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
-from django.db import InterfaceError, InternalError, OperationalError, ProgrammingError, connections
+from django.db import Error, InterfaceError, InternalError, OperationalError, ProgrammingError, connections
 
-from tenantfair import audit, databases, schema
+from tenantfair import audit, databases, placement, schema
 from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, quoted
 from tenantfair.db import sqlstates
@@ -197,12 +197,19 @@ class DomainCommand(BaseCommand):
             raise CommandError(message, returncode=worst.returncode) from worst
 
     def on_tenant(
-        self, options: Mapping[str, Any], tenant_id: str | None, action: Callable[[str], Answer]
+        self,
+        options: Mapping[str, Any],
+        tenant_id: str | None,
+        action: Callable[[str], Answer],
+        locate: Callable[[str | None], str] = placement.locate,
     ) -> None:
         """Print what `action` answers for `--database`, or else for the database of this tenant."""
         with exit_codes():
             given = options["database"]
             alias = alias_of(given) if given else databases.for_tenant(tenant_id)
+            # The action reports a database that is down or not migrated.
+            with suppress(Error):
+                alias = alias if given else locate(tenant_id)
         self.on_one(options, alias, action)
 
     def on_one(self, options: Mapping[str, Any], alias: str, action: Callable[[str], Answer]) -> None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from django.db import OperationalError, transaction
 
-from tenantfair import audit, databases, policy, schema
+from tenantfair import audit, databases, placement, policy, schema
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.core import values
 from tenantfair.db import Database
@@ -125,6 +125,10 @@ class _Move:
         self.result = MoveResult(held=target is not None and target.moving_from == route.source)
         if self._has_begun:
             return
+        if source is None:
+            home = placement.Records([route.tenant]).home(route.tenant, route.source)
+            if home not in {route.source, route.target}:
+                raise MoveRefused(f"the tenant is on {home!r}, not on {route.source!r}")
         if tables := self._referring_tables():
             raise transfer.reference_error(route, set(tables))
         bound = [name for name, alias in databases.backends_aliases().items() if alias == route.source]
@@ -177,7 +181,11 @@ class _Move:
         follow_ups.create_all(self.route.source_database)
         self._add(transfer.send_runs(self.route, self.route.may_leave()))
         self._add(transfer.send_periodic_tasks(self.route))
-        if running or not holds.release(self.route):
+        if running:
+            return False
+        if self.result.held:
+            transfer.drop_repeats(self.route)
+        if not holds.release(self.route):
             return False
         self._report(held=False, moved=not (self.result.key_taken or self.result.protected))
         return not self.result.key_taken

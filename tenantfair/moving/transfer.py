@@ -10,19 +10,21 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
+from django.db import IntegrityError
 from django.db.models import F, Model, Q, QuerySet, TextField
 from django.db.models.functions import Cast
 
-from tenantfair.db import Database, plans, wakeups
+from tenantfair.db import Database, plans, sqlstates, wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving.route import Route, state_of, transaction_on
 from tenantfair.runs import unique_keys
-from tenantfair.runs.states import IS_CLAIMED, NO_CLAIM
+from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states
 
 BATCH_SIZE: Final = 200
 # How many runs are in memory with their payloads at one time.
 _WHOLE_RUNS: Final = 25
+_COMPARED_IDS: Final = 2_000
 
 # Values travel as PostgreSQL's text, which keeps JSON's null, long numbers and time zones exact.
 _Row = dict[str, str | None]
@@ -51,6 +53,25 @@ def send_periodic_tasks(route: Route) -> Iterator[Counts]:
     """Move the tenant's periodic tasks. Yields after each batch."""
     for chosen in _chunks(sorted(route.periodic_tasks().values_list("pk", flat=True)), _WHOLE_RUNS):
         yield from _send(route, [], chosen, Q())
+
+
+def drop_repeats(route: Route) -> None:
+    """Delete the runs on the held target whose ids have been used on the source.
+
+    An enqueue looks on both databases, but does not see a transaction that is still open on the other.
+    """
+    waiting = Run.objects.using(route.target).filter(scope_key=route.tenant)
+    finished = Run.objects.using(route.source).filter(IS_FINISHED, scope_key=route.tenant)
+    for chosen in _chunks(ids_in_states(waiting, UNFINISHED), _COMPARED_IDS):
+        ids = dict(Run.objects.using(route.target).filter(plans.pk_in(chosen)).values_list("run_id", "pk"))
+        if repeats := [
+            ids[each] for each in finished.filter(run_id__in=ids).values_list("run_id", flat=True)
+        ]:
+            with transaction_on(route.target):
+                if route.lock(route.target).moving_from == route.source:
+                    locked = _lock(waiting.filter(plans.pk_in(repeats), IS_UNCLAIMED, finished_at=None))
+                    kept = referenced(route.target_database, Run, locked)
+                    _delete_silently(waiting.filter(plans.pk_in(pk for pk in locked if pk not in kept)))
 
 
 def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
@@ -120,8 +141,8 @@ def _deliver(route: Route) -> dict[str, Any] | None:
         keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
         reset: _Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
         for chosen in _chunks(batch["runs"], _WHOLE_RUNS):
-            _insert(route.target_database, Run, [row | reset for row in _export(_runs(route, chosen))])
-        _insert(route.target_database, PeriodicTask, batch["periodic_tasks"])
+            _insert_runs(route.target_database, [row | reset for row in _export(_runs(route, chosen))])
+        _insert(route.target_database, PeriodicTask, batch["periodic_tasks"], unless_taken="tenant, name")
         receipt = {"batch": batch["id"], "refused": _missing(route, batch["runs"])}
         route.store(target, received=received | {route.source: receipt})
         wakeups.request(route.target)
@@ -197,8 +218,21 @@ def _export(rows: QuerySet[Any]) -> list[_Row]:
     return [dict(zip((field.column for field in fields), row, strict=True)) for row in values]
 
 
-def _insert(database: Database, model: type[Model], rows: Sequence[_Row]) -> None:
-    """Insert exported rows in their order. A row that a unique index refuses is left out.
+def _insert_runs(database: Database, rows: Sequence[_Row]) -> None:
+    """Insert exported runs in their order, except those whose id or unique key is taken."""
+    try:
+        with database.savepoint():
+            _insert(database, Run, rows, unless_taken="run_id")
+    except IntegrityError as error:
+        if not unique_keys.is_violation(error):
+            raise
+        # A statement has only one conflict target. This is rare: the key was free when the batch began.
+        for row in rows if len(rows) > 1 else ():
+            _insert_runs(database, [row])
+
+
+def _insert(database: Database, model: type[Model], rows: Sequence[_Row], *, unless_taken: str) -> None:
+    """Insert exported rows in their order. A row whose columns `unless_taken` are taken is left out.
 
     The statement is built from the rows' columns, so that a new column of the model moves with them.
     """
@@ -207,10 +241,17 @@ def _insert(database: Database, model: type[Model], rows: Sequence[_Row]) -> Non
     columns = list(rows[0])
     names = ", ".join(map(database.connection.ops.quote_name, columns))
     values = ", ".join([f"({', '.join(['%s'] * len(columns))})"] * len(rows))
-    database.raw(
-        f"INSERT INTO {model._meta.db_table} ({names}) VALUES {values} ON CONFLICT DO NOTHING",  # noqa: S608
-        [row[column] for row in rows for column in columns],
-    )
+    table = model._meta.db_table
+    try:
+        database.raw(
+            f"INSERT INTO {table} ({names}) VALUES {values} ON CONFLICT ({unless_taken}) DO NOTHING",  # noqa: S608
+            [row[column] for row in rows for column in columns],
+        )
+    except IntegrityError as error:
+        if sqlstates.constraint(error) != f"{table}_pkey":
+            raise
+        remedy = "run `manage.py tenantfair_doctor --fix`, and then the move again"
+        raise MoveRefused(f"the identity of {table} on {database.alias!r} is behind; {remedy}") from error
 
 
 def _delete_silently(rows: QuerySet[Any]) -> None:

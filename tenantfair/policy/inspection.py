@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 
 from django.db.models import Q
 
-from tenantfair import databases
+from tenantfair import databases, placement
 from tenantfair.conf import MAX_CAP
 from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
@@ -79,7 +79,7 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     until it ends.
     """
     scope_key = validate_scope(tenant_id)
-    row = _read(Database(databases.for_tenant(scope_key, using)), [scope_key])[0]
+    row = _read(Database(placement.locate(scope_key, using)), [scope_key])[0]
     if not row["initialized"]:
         raise NotInitialized
     if row["mode"] != "tenant_fair":
@@ -100,9 +100,9 @@ def inspect_many(
     if count_limit is not None and not is_integer(count_limit, 1, MAX_CAP):
         raise ValueError(f"count_limit is None or an integer in 1..{MAX_CAP}, not {shown(count_limit)}")
     by_alias: dict[str, list[str]] = {}
-    wanted = dict.fromkeys(map(tenant_text, scope_keys))
-    for key in wanted:
-        by_alias.setdefault(databases.for_tenant(key, using), []).append(key)
+    wanted = placement.locate_many(map(tenant_text, scope_keys), using)
+    for key, alias in wanted.items():
+        by_alias.setdefault(alias, []).append(key)
     rows = [row for alias, keys in by_alias.items() for row in _read(Database(alias), keys, count_limit)]
     inspections = {row["scope_key"]: _decode(row) for row in rows}
     return {key: inspections[key] for key in wanted}

@@ -9,7 +9,7 @@ from typing import Final
 from django.db.models import F, OuterRef, Q, QuerySet, Subquery
 from django.db.models.lookups import GreaterThan, IsNull
 
-from tenantfair import databases
+from tenantfair import databases, placement
 from tenantfair.core.display import is_visible
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.tenants import validate_scope, validate_tenant
@@ -25,7 +25,7 @@ def is_known(tenant_id: str | None, *, using: str | None = None) -> bool:
     A scope with an override is forgotten if all its runs were pruned and none of them had ever started.
     """
     scope_key = validate_scope(tenant_id)
-    return _known(databases.for_tenant(scope_key, using)).filter(scope_key=scope_key).exists()
+    return _known(placement.locate(scope_key, using)).filter(scope_key=scope_key).exists()
 
 
 def similar_tenants(tenant_id: str, *, limit: int = 3, using: str | None = None) -> list[str]:

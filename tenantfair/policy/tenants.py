@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
@@ -10,7 +11,7 @@ from typing import Any, Final
 from django.db.models import BigIntegerField, F, Func, QuerySet, Value
 from django.db.models.functions import Now
 
-from tenantfair import audit, databases
+from tenantfair import audit, databases, placement
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import InvalidOption, StaleVersion, TenantMoved
 from tenantfair.models import Partition
@@ -73,10 +74,10 @@ def reset_override(
 
 def _write_override(scope_key: str, cap: int | None, expected: int | None, using: str | None) -> Override:
     validate_version(expected)
-    alias = databases.for_tenant(scope_key, using)
+    alias, source = _databases_of(scope_key, using)
     partition = Partition.objects.using(alias).filter(scope_key=scope_key)
     versions = partition.values_list("partition_version", flat=True)
-    with audit.attributed(alias):
+    with _editing(scope_key, {"max_active": cap}, alias, source):
         require_initialized(alias)
         if cap is not None and not expected:
             params = {"scope_key": scope_key, "cap": cap, "expected": expected}
@@ -157,16 +158,49 @@ def _write_options(
     using: str | None,
 ) -> TenantOptions:
     validate_version(expected)
-    alias = databases.for_tenant(scope_key, using)
-    if isinstance(parent, str) and databases.for_tenant(parent, using) != alias:
+    alias, source = _databases_of(scope_key, using)
+    if isinstance(parent, str) and placement.locate(parent, using) != alias:
         raise InvalidOption("parent", f"{parent!r} is on another database than {scope_key!r}")
     partitions = Partition.objects.using(alias)
     while True:
-        with suppress(_Regrouped), audit.attributed(alias):
+        with suppress(_Regrouped), _editing(scope_key, columns, alias, source):
             require_scheduler(alias)
             written = _lock_and_update(partitions, scope_key, columns, parent, expected)
             wakeups.request(alias)
             return written
+
+
+def _databases_of(scope_key: str, using: str | None) -> tuple[str, str | None]:
+    """Return the database of an edit, and the one on which the tenant still works if it is held there."""
+    if not using or not placement.can_move(scope_key, using):
+        return placement.locate(scope_key, using), None
+    records = placement.Records([scope_key])
+    if (home := records.home(scope_key, using)) == using:
+        return using, None
+    if records.on(using, scope_key) is not None:
+        return using, home
+    if placement.is_mapped(scope_key, using):
+        raise TenantMoved(home)
+    return using, None
+
+
+@contextmanager
+def _editing(scope_key: str, columns: dict[str, Any], alias: str, source: str | None) -> Iterator[None]:
+    """Open the transaction of an edit, and repeat the edit on the source of a move, which commits first."""
+    with audit.attributed(alias):
+        yield
+        if source is None or not columns:
+            return
+        with audit.attributed(source):
+            working = Partition.objects.using(source).filter(scope_key=scope_key, moved_to=None)
+            if not working.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns):
+                return
+            wakeups.request(source)
+        # Both sides have these values now, so the move must copy any later change on the source.
+        held = Partition.objects.using(alias).filter(scope_key=scope_key, move_state__has_key="copied")
+        if state := held.values_list("move_state", flat=True).first():
+            state["copied"] |= {"own_pause" if name == "paused" else name: columns[name] for name in columns}
+            held.update(move_state=state)
 
 
 def _lock_and_update(

@@ -8,17 +8,20 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
 
-from django.db import IntegrityError, transaction
+from django.db import Error, IntegrityError, transaction
 
+from tenantfair import placement
 from tenantfair.core.task_options import UniqueKey
 from tenantfair.db import Database, wakeups
-from tenantfair.exceptions import RunExists
+from tenantfair.db.transactions import Transactions
+from tenantfair.exceptions import PartlyEnqueued, RunExists
 from tenantfair.runs import unique_keys
+from tenantfair.runs.arrivals import Arrival
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, Tenantless
@@ -77,12 +80,34 @@ def create(new: NewRun, *, using: str | None = None) -> Enqueued:
     preparation = Preparation()
     columns = preparation.columns(new)
     database = preparation.database(new, columns, using)
+    if not placement.can_move(columns.tenant_id, database.alias):
+        return _insert_one(database, columns)
+    is_id_given = new.run_id is not None
+    if columns.unique_key is None and (
+        enqueued := _try_insert(database, columns, is_checked=False, is_id_given=is_id_given)
+    ):
+        return enqueued
+    arrival = Arrival(database, [columns], [columns.run_id] if is_id_given else [])
+    with arrival.writing():
+        return arrival.absorbed.get(columns.run_id) or _insert_one(database, columns)
+
+
+def _insert_one(database: Database, columns: Columns) -> Enqueued:
     if columns.unique_key is not None:
         with _duplicates_as_run_exists():
             return unique_keys.insert(database, [columns])[0]
-    enqueued_at = database.value("enqueue_run", columns._asdict())
-    if enqueued_at is None:
+    if (enqueued := _try_insert(database, columns)) is None:
         raise RunExists(columns.run_id)
+    return enqueued
+
+
+def _try_insert(
+    database: Database, columns: Columns, *, is_checked: bool = True, is_id_given: bool = False
+) -> Enqueued | None:
+    """Insert a run without a key, unless its id is taken or, without `is_checked`, it needs an `Arrival`."""
+    params = columns._asdict() | {"is_checked": is_checked, "is_id_given": is_id_given}
+    if (enqueued_at := database.value("enqueue_run", params)) is None:
+        return None
     wakeups.request(database.alias, due=[columns.run_after or columns.delay])
     return Enqueued(columns.run_id, enqueued_at, is_new=True)
 
@@ -95,7 +120,7 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
     key is taken, even by an earlier one of `runs`, gets the id of the run that has the key.
 
     Runs of tenants on several databases are all written before any is committed. The commits follow one
-    another, so if one database fails at that moment, the others may keep their runs.
+    another. If one fails and runs may exist, its error is also a `PartlyEnqueued`, which names them.
     """
     preparation = Preparation()
     prepared = [(new, preparation.columns(new)) for new in runs]
@@ -107,14 +132,32 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
     by_alias: dict[str, list[Columns]] = {}
     for new, columns in prepared:
         by_alias.setdefault(preparation.database(new, columns, using).alias, []).append(columns)
-    taken: dict[UUID, UUID] = {}
-    with ExitStack() as transactions:
-        # Always in the same order, because no server can detect a deadlock across two databases.
-        for alias in sorted(by_alias):
-            if len(by_alias) > 1:
-                transactions.enter_context(transaction.atomic(using=alias))
-            with _duplicates_as_run_exists():
-                taken |= _insert_many(Database(alias), by_alias[alias])
+    given_ids = {columns.run_id for new, columns in prepared if new.run_id is not None}
+    arrivals = {alias: Arrival(Database(alias), rows, given_ids) for alias, rows in by_alias.items()}
+    taken = {run_id: run.run_id for each in arrivals.values() for run_id, run in each.absorbed.items()}
+    transactions = Transactions(by_alias if len(by_alias) > 1 else ())
+    try:
+        with transactions.opened():
+            # Always in the same order, because no server can detect a deadlock across two databases.
+            for alias in sorted(by_alias):
+                rows = (
+                    [row for row in by_alias[alias] if row.run_id not in taken] if taken else by_alias[alias]
+                )
+                with arrivals[alias].writing(), _duplicates_as_run_exists():
+                    taken |= _insert_many(Database(alias), rows)
+    except Error as error:
+        if not (transactions.committed or transactions.in_doubt):
+            raise
+
+        def ids_on(aliases: list[str]) -> list[UUID]:
+            return [taken.get(row.run_id, row.run_id) for alias in aliases for row in by_alias[alias]]
+
+        run_ids = [taken.get(run_id, run_id) for run_id in ids]
+        partly = PartlyEnqueued.like(
+            type(error), run_ids, ids_on(transactions.committed), ids_on(transactions.in_doubt)
+        )
+        # The cause is the driver's error, as for any database error of Django's: callers read its SQLSTATE.
+        raise partly from error.__cause__ or error
     return [taken.get(run_id, run_id) for run_id in ids] if taken else ids
 
 

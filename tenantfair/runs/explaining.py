@@ -18,7 +18,7 @@ from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair import databases
+from tenantfair import databases, placement
 from tenantfair.core import values
 from tenantfair.core.display import quoted
 from tenantfair.core.reasons import NOT_DUE, WORDING, Reason
@@ -108,7 +108,7 @@ def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> 
     else `finished`. None is the tenantless scope. Raises `InvalidTenant`.
     """
     scope_key = _scope_key(tenant_id)
-    return explain_tenant_at(None, scope_key, databases.of_tenant(scope_key, using))
+    return explain_tenant_at(None, scope_key, databases.get(placement.locate(scope_key, using)))
 
 
 def explain_tenants(
@@ -118,8 +118,8 @@ def explain_tenants(
     if isinstance(tenant_ids, str):
         raise InvalidTenant("tenant_ids is a list of tenant ids, not one string")
     by_alias = defaultdict(list)
-    for scope_key in map(_scope_key, tenant_ids):
-        by_alias[databases.for_tenant(scope_key, using)].append(scope_key)
+    for scope_key, alias in placement.locate_many(map(_scope_key, tenant_ids), using).items():
+        by_alias[alias].append(scope_key)
     explanations: dict[str | None, Explanation] = {}
     for alias, scope_keys in by_alias.items():
         explanations |= _of_tenants(None, scope_keys, read_capacity(alias), Database(alias))

@@ -16,10 +16,10 @@ from typing import Any, Final
 from django.db import IntegrityError, OperationalError
 from django.db.models import F, Q
 
-from tenantfair import audit, databases, policy
+from tenantfair import audit, databases, placement, policy
 from tenantfair.core import values
 from tenantfair.db import Database, plans
-from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
+from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.options import CAP, CONFIGURABLE
@@ -33,6 +33,7 @@ _POLL_SECONDS: Final = 0.25
 # The audit entry has these limits of the tenant as `before`, and these counts as `after`.
 _LIMITS: Final = [option.column for option in (CAP, *CONFIGURABLE)]
 _RECORDED: Final = ("cancelled", "deleted", "periodic_tasks", "removed")
+_COUNTS: Final = ("cancelled", "deleted", "periodic_tasks", "running", "protected")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,7 +41,8 @@ class RemovalResult:
     """What one call did. Unless `removed` is true, the tenant is still there, paused.
 
     `running` counts the runs that are still in progress, and `protected` the rows that the project's foreign
-    keys keep. A dry run counts what it would cancel and delete.
+    keys keep. A dry run counts what it would cancel and delete. `remains_on` names a database that the call
+    does not cover and that has the tenant: `removed` is then about the given database only.
     """
 
     removed: bool = False
@@ -49,6 +51,7 @@ class RemovalResult:
     periodic_tasks: int = 0
     running: int = 0
     protected: int = 0
+    remains_on: str | None = None
 
 
 def remove_tenant(
@@ -64,7 +67,8 @@ def remove_tenant(
 
     It waits up to `timeout` (a timedelta or seconds) for running work, and not at all inside the caller's
     transaction. Call it again if the result is not `removed`. Raises `InvalidOption` for a parent with
-    members, before it changes anything. A moved tenant is also removed from the databases it has left.
+    members, before it changes anything. It is removed from every database, or with `using` from that one
+    and from those that it has left for that one.
     """
     deadline = time.monotonic() + values.seconds(timeout, what="timeout")
     with audit.acting_as_given(actor):
@@ -94,12 +98,9 @@ class _Everywhere:
     ) -> None:
         scope_key = selection.scope_key_of(tenant_id)
         first = databases.of_tenant(scope_key, using).alias
-        aliases = _linked_aliases(scope_key, first, follow=using is None)
-        if using is None:
-            # A periodic task on another database would create the tenant again at its next tick.
-            periodic = PeriodicTask.objects.filter(tenant=scope_key)
-            others = (alias for alias in databases.aliases() if alias not in aliases)
-            aliases = [*aliases, *(alias for alias in others if periodic.using(alias).exists())]
+        records = placement.Records([scope_key])
+        aliases = _left_for(scope_key, first, records) if using else _with_rows(scope_key, first, records)
+        self.remains_on = _remaining(scope_key, aliases, records)
         self.progress = progress
         # A partition is deleted after those that it links to, so that a resumed call still finds them.
         self.parts = [_Removal(scope_key, Database(alias), self._report) for alias in reversed(aliases)]
@@ -110,7 +111,7 @@ class _Everywhere:
 
     def rehearse(self) -> RemovalResult:
         """Count what would be cancelled, waited for and deleted."""
-        return _total([part.rehearse() for part in self.parts])
+        return self._total([part.rehearse() for part in self.parts])
 
     def advance(self, limit: int | None) -> RemovalResult:
         """Go as far as is possible without waiting. No hold or pause ends while a database has runs."""
@@ -121,37 +122,58 @@ class _Everywhere:
             for part in self.parts:
                 if not part.advance(limit).removed:
                     break
-        return _total([part.result for part in self.parts])
+        return self._total([part.result for part in self.parts])
 
     def _report(self) -> None:
         if self.progress is not None:
-            self.progress(_total([part.result for part in self.parts]))
+            self.progress(self._total([part.result for part in self.parts]))
+
+    def _total(self, results: list[RemovalResult]) -> RemovalResult:
+        sums = {name: sum(getattr(each, name) for each in results) for name in _COUNTS}
+        return RemovalResult(
+            removed=all(each.removed for each in results), remains_on=self.remains_on, **sums
+        )
 
 
-def _linked_aliases(scope_key: str, alias: str, *, follow: bool) -> list[str]:
-    """Return `alias` and the databases from which the tenant has moved to it, each after its target.
+def _with_rows(scope_key: str, mapped: str, records: placement.Records) -> list[str]:
+    """Return the databases that have rows of a tenant. A backend's own is another domain, and is left out."""
+    aliases = records.linked(scope_key, mapped)
+    bound = databases.backends_aliases().values()
+    # A periodic task on another database would create the tenant again at its next tick.
+    periodic = PeriodicTask.objects.filter(tenant=scope_key)
+    return aliases + [
+        alias
+        for alias in databases.aliases()
+        if alias not in aliases
+        and (
+            periodic.using(alias).exists()
+            or (scope_key and alias not in bound and records.on(alias, scope_key))
+        )
+    ]
 
-    With `follow`, also return those that it has moved to, or is about to move from.
-    """
+
+def _left_for(scope_key: str, alias: str, records: placement.Records) -> list[str]:
+    """Return `alias` and the databases that forward the tenant's runs to it, each after its target."""
     aliases = [alias]
-    if len(listed := databases.aliases()) == 1:
-        return aliases
-    for here in aliases:
-        if (row := Partition.objects.using(here).filter(scope_key=scope_key).first()) is None:
-            continue
-        ahead = (row.moved_to, row.moving_from) if follow else ()
-        for other in listed:
-            if other in aliases:
-                continue
-            left = Partition.objects.using(other).filter(scope_key=scope_key, moved_to=here)
-            if other in ahead or (other in (row.move_state or {}).get("received", {}) and left.exists()):
+    for here in aliases if placement.can_move(scope_key, alias) else ():
+        record = records.on(here, scope_key)
+        for other in databases.aliases():
+            # Those that have sent the tenant here must answer, unless it has gone back there.
+            is_needed = record and other in record.received and other != record.moved_to
+            theirs = (records.on if is_needed else records.ask)(other, scope_key)
+            if theirs and theirs.moved_to == here and other not in aliases:
                 aliases.append(other)
     return aliases
 
 
-def _total(results: list[RemovalResult]) -> RemovalResult:
-    sums = {name: sum(getattr(each, name) for each in results) for name in asdict(results[0])}
-    return RemovalResult(**sums | {"removed": all(each.removed for each in results)})
+def _remaining(scope_key: str, covered: list[str], records: placement.Records) -> str | None:
+    """Return a database outside `covered` that the tenant is on."""
+    if not placement.can_move(scope_key, covered[0]):
+        return None
+    others = [alias for alias in databases.aliases() if alias not in covered]
+    if (home := records.home(scope_key, covered[0])) in others and home in records.silent:
+        return home
+    return next((each for each in others if (row := records.ask(each, scope_key)) and not row.moved_to), None)
 
 
 class _Removal:
@@ -224,7 +246,7 @@ class _Removal:
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
                 # The legacy engine has no pause, and before the first worker nothing starts.
-                with suppress(InactiveEngine, NotInitialized):
+                with suppress(InactiveEngine, NotInitialized, TenantMoved):
                     policy.pause(self.scope_key or None, using=self.database.alias)
 
     def _drop_move_batch(self) -> None:

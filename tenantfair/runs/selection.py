@@ -10,12 +10,12 @@ from typing import Any, get_args
 from django.db import Error
 from django.db.models import Q, QuerySet
 
-from tenantfair import databases
+from tenantfair import databases, placement
 from tenantfair.compat import Task
 from tenantfair.core import values
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidRun
-from tenantfair.models import Partition, Run
+from tenantfair.models import Run
 from tenantfair.quantities import shown
 from tenantfair.runs.states import State, Transition, in_states
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
@@ -108,20 +108,14 @@ def databases_with_runs(scope_key: str) -> list[str]:
     In that order, an action on each database also reaches a run that is forwarded meanwhile. A database that
     does not answer is listed, but its links are not followed.
     """
-    aliases = [databases.for_tenant(scope_key)]
-    if len(listed := databases.aliases()) == 1:
-        return aliases
-    left = set()
-    for here in aliases:
-        try:
-            row = Partition.objects.using(here).filter(scope_key=scope_key).first()
-        except Error as error:
-            if not databases.is_unreachable(error):
-                raise
-            continue
-        if row is not None:
-            linked = {row.moved_to, row.moving_from, *(row.move_state or {}).get("received", {})}
-            aliases += [other for other in listed if other in linked and other not in aliases]
-            if row.moved_to is not None:
-                left.add(here)
-    return sorted(aliases, key=lambda alias: alias not in left)
+    mapped = databases.for_tenant(scope_key)
+    records = placement.Records([scope_key])
+    try:
+        aliases = records.linked(scope_key, mapped)
+    except Error as error:
+        if not databases.is_unreachable(error):
+            raise
+        return [mapped]
+    if len(aliases) > 1:
+        aliases.sort(key=lambda alias: not ((record := records.ask(alias, scope_key)) and record.moved_to))
+    return aliases

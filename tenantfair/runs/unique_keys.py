@@ -61,7 +61,7 @@ def find_runs(database: Database, keys: Sequence[Key]) -> dict[Key, Enqueued]:
 
 def is_violation(error: IntegrityError) -> bool:
     """Return whether `error` says that an unfinished run has the unique key."""
-    return getattr(getattr(error.__cause__, "diag", None), "constraint_name", None) == _INDEX
+    return sqlstates.constraint(error) == _INDEX
 
 
 def _insert_without_deadlock(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enqueued]:
@@ -75,7 +75,7 @@ def _insert_without_deadlock(database: Database, rows: list[Columns]) -> dict[Ke
         except OperationalError as error:
             if sqlstates.sqlstate(error) != sqlstates.DEADLOCK_DETECTED:
                 raise
-        rows = sorted(rows, key=lambda row: _key(row) if row.unique_key else ())
+        rows = sorted(rows, key=lambda row: key_of(row) if row.unique_key else ())
     return _insert_all(database, rows)
 
 
@@ -105,19 +105,20 @@ def _insert_or_find(
         for row in rows:
             if row.run_id in inserted:
                 runs[_identity(row)] = Enqueued(row.run_id, inserted[row.run_id], is_new=True)
-        runs.update(find_runs(database, [_key(row) for row in rows if row.run_id not in inserted]).items())
+        runs.update(find_runs(database, [key_of(row) for row in rows if row.run_id not in inserted]).items())
         rows = [row for row in rows if _identity(row) not in runs]
         if not rows:
             return runs
     raise RunBusy(rows[0].run_id)
 
 
-def _key(row: Columns) -> Key:
+def key_of(row: Columns) -> Key:
+    """Return the key of a new run that has one."""
     return Key(row.unique_key or "", row.tenant_id or "", row.task_path)
 
 
 def _identity(row: Columns) -> Key | UUID:
-    return row.run_id if row.unique_key is None else _key(row)
+    return row.run_id if row.unique_key is None else key_of(row)
 
 
 def _arrays(rows: Sequence[Columns] | Sequence[Key]) -> dict[str, list[object]]:

@@ -1,8 +1,12 @@
 """The admin tells of a move, and changes no limit where it would have no effect."""
 
+import pytest
+
 from tenantfair import policy
-from tests.moving.support import everything, move, partition
+from tenantfair.models import Partition
+from tests.moving.support import claim, enqueue, everything, ids_on, move, partition
 from tests.support.admin_pages import EVERYTHING, messages_of, page_of, partition_url, partitions_url, person
+from tests.support.db.many_databases import PLACED
 
 
 def act(client, action, **fields):
@@ -17,7 +21,7 @@ def test_a_tenant_that_has_left_is_not_changed(east):
     before = everything()
     form = {"max_active": 5, "weight": 1, "expected_version": partition("default").partition_version}
 
-    page = page_of(client.post(partition_url("acme"), form))
+    page = page_of(client.post(partition_url("acme") + "?database=default", form))
 
     assert "Change its limits there" in page.text
     assert "none of its runs starts on this database" in page.text
@@ -32,3 +36,39 @@ def test_a_pause_during_a_hold_outlasts_the_move(east):
 
     assert move(source=east, target="default").moved
     assert partition("default").paused
+
+
+def test_a_pause_on_the_held_target_stops_the_source(east):
+    enqueue(using=east)
+    move(source=east, target="default", hold_only=True)
+    client = person(*EVERYTHING)
+
+    act(client, "pause_scopes")
+    assert claim(east) == []
+    policy.resume("acme")
+    policy.pause("acme")
+    assert act(client, "resume_scopes") == ["1 tenant was resumed."]
+
+    assert len(claim(east)) == 1
+
+
+def test_an_override_is_added_where_the_tenant_is(east):
+    enqueue()
+    PLACED["acme"] = east
+
+    person(*EVERYTHING).post(f"{partitions_url()}add/", {"tenant": "acme", "max_active": 1})
+
+    assert (partition("default").max_active, Partition.objects.using(east).count()) == (1, 0)
+
+
+@pytest.mark.parametrize("hold_only", [False, True])
+def test_a_removal_says_when_the_tenant_stays_on_another_database(east, hold_only):
+    move(hold_only=hold_only)
+    enqueue(using=east)
+    client, url = person(*EVERYTHING, "remove_tenant"), f"{partitions_url()}acme/remove/?database=default"
+
+    assert f"is on the database {east}, and stays there" in page_of(client.get(url)).text
+    (message,) = messages_of(client.post(url, follow=True))
+
+    assert message == f"acme is still on the database {east}. Only its rows here were deleted."
+    assert (Partition.objects.count(), len(ids_on(east))) == (0, 1)

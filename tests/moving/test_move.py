@@ -4,6 +4,7 @@ import json
 from contextlib import ExitStack, contextmanager
 from copy import deepcopy
 from datetime import timedelta
+from functools import partial
 from io import StringIO
 
 import pytest
@@ -125,7 +126,7 @@ def test_the_target_waits_for_running_work_and_gets_what_comes_back(east):
     assert claim("default") == []
     assert move() == MoveResult(moved=True, runs=2)
     assert {lease.run_id for lease in claim(east)} == set(ids[1:])
-    assert runs.explain_tenant("acme").moved_to == east
+    assert runs.explain_tenant("acme", using="default").moved_to == east
 
 
 def test_a_lease_stays_with_its_database_when_the_map_changes(east):
@@ -208,9 +209,9 @@ def test_edits_of_limits_are_kept_on_either_side_or_refused(east):
 
     assert (partition(east).weight, partition(east).burst, len(claim(east))) == (4, 9, 1)
     before = everything()
-    for edit in (policy.resume, policy.reset_override, lambda tenant: policy.put_override(tenant, 1)):
+    for edit in (policy.resume, policy.reset_override, partial(policy.put_override, cap=1)):
         with pytest.raises(TenantMoved):
-            edit("acme")
+            edit("acme", using="default")
     assert everything() == before
 
 
@@ -318,7 +319,7 @@ def test_removing_a_tenant_from_its_former_database_leaves_it_on_the_new_one(eas
     run_id = enqueue()
     move()
 
-    assert runs.remove_tenant("acme", using="default").removed
+    assert runs.remove_tenant("acme", using="default") == runs.RemovalResult(removed=True, remains_on=east)
 
     assert [lease.run_id for lease in claim(east)] == [run_id]
 
@@ -327,6 +328,9 @@ def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
     with scratch_domain("west") as west:
         also_listed(settings, west)
         policy.synchronize(west)
+        policy.put_override("acme", 2)
+        with pytest.raises(MoveRefused, match="is on 'default'"):
+            move(source=east, target=west)
         move(hold_only=True)
         with pytest.raises(MoveRefused, match="finish that first"):
             move(source=east, target=west)

@@ -5,8 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from tenantfair import policy, runs
-from tenantfair.exceptions import RunBusy
+from tenantfair import doctor, policy, runs
+from tenantfair.db import Database
+from tenantfair.exceptions import MoveRefused, RunBusy
 from tenantfair.models import PeriodicTask
 from tenantfair.moving import transfer
 from tenantfair.moving.route import Route
@@ -105,3 +106,18 @@ def test_a_half_moved_tenant_can_be_removed(east, step):
     forward()
     assert (ids_on("default"), ids_on(east)) == ([], [])
     assert not findings("default") | findings(east)
+
+
+def test_an_identity_that_is_behind_on_the_target_loses_nothing(east):
+    taken = periodic("emca", using=east, enabled=False).pk
+    Database(east).raw(f"ALTER TABLE tenantfair_periodictask ALTER id RESTART WITH {taken}")
+    periodic(enabled=False)
+
+    with pytest.raises(MoveRefused, match="tenantfair_doctor --fix"):
+        move()
+    Database(east).raw(f"ALTER TABLE tenantfair_periodictask ALTER id RESTART WITH {taken}")
+    assert "identity_behind" in findings(east)
+    doctor.repair(east)
+
+    assert move().moved
+    assert sorted(PeriodicTask.objects.using(east).values_list("tenant", flat=True)) == ["acme", "emca"]

@@ -29,7 +29,7 @@ from django.utils.cache import add_never_cache_headers
 from django.utils.encoding import escape_uri_path
 from django.utils.translation import gettext as _
 
-from tenantfair import databases
+from tenantfair import databases, placement
 from tenantfair.admin.base.forms import TenantField
 from tenantfair.conf import get_settings
 from tenantfair.db.plans import index_scans_only
@@ -109,13 +109,20 @@ class DatabaseChangeList(ChangeList):
 
 
 def require_current_database(scope_key: str) -> None:
-    """Raise `ValidationError` unless `DATABASE_FOR_TENANT` assigns the tenant to the current database."""
+    """Raise `ValidationError` unless the tenant is on the current database."""
     try:
-        alias = databases.for_tenant(scope_key)
+        alias = _database_of(scope_key)
     except UnknownDatabase as error:
         raise ValidationError(_("This tenant has no known database."), code="database") from error
     if alias != current_alias():
         raise ValidationError(_("This tenant is on the database %s.") % alias, code="database")
+
+
+def _database_of(scope_key: str) -> str:
+    try:
+        return placement.locate(scope_key)
+    except Error:  # The page of that database reports it.
+        return databases.for_tenant(scope_key)
 
 
 def qualified_id(object_id: object) -> str:
@@ -268,7 +275,7 @@ class DatabaseAdminMixin(ModelAdmin[M]):
             tenant = self.key_of(unquote(object_id))
         if tenant is not None:
             with suppress(UnknownDatabase):  # The form reports it.
-                return databases.for_tenant(tenant)
+                return _database_of(tenant)
         if named is not None:
             return named
         # Django's breadcrumbs and menus carry no parameter, so they stay on the referrer's database.

@@ -9,8 +9,7 @@ from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied, ValidationError
-from django.db.models import QuerySet
-from django.db.models.functions import Coalesce
+from django.db.models import Q, QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext, ngettext_lazy
@@ -85,18 +84,22 @@ def _write_pauses(
     except ValidationError as error:
         page.message_user(request, error.messages[0], messages.ERROR)
         return
-    if queryset.filter(moved_to__isnull=False).exists():
+    # While a move holds a tenant, `paused` is always set, and its pause may be that of the source.
+    unchanged = Q(paused=paused, moved_to=None, moving_from=None)
+    write = policy.pause if paused else policy.resume
+    changed = moved = 0
+    for partition in queryset.exclude(unchanged).order_by("scope_key"):
+        try:
+            written = write(to_tenant(partition.scope_key), using=current_alias())
+        except TenantMoved:
+            moved += 1
+            continue
+        changed += 1
+        page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
+    if moved:
         page.message_user(
             request, _("Tenants that have moved to another database were left alone."), messages.WARNING
         )
-    # While a move holds a tenant, `paused` is always set and the operator's pause is in `own_pause`.
-    here = queryset.filter(moved_to__isnull=True).alias(is_paused=Coalesce("own_pause", "paused"))
-    partitions = list(here.exclude(is_paused=paused).order_by("scope_key"))
-    write = policy.pause if paused else policy.resume
-    for partition in partitions:
-        written = write(to_tenant(partition.scope_key), using=current_alias())
-        page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
-    changed = len(partitions)
     if paused:
         text = ngettext("%d tenant was paused.", "%d tenants were paused.", changed)
     else:
@@ -219,7 +222,15 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         if has_begun:
             step = removal_step(tenant, limit=RUNS_PER_REQUEST, using=using)
             if step.removed:
-                page.message_user(request, _("The tenant %s was removed.") % name, messages.SUCCESS)
+                if step.remains_on is None:
+                    page.message_user(request, _("The tenant %s was removed.") % name, messages.SUCCESS)
+                else:
+                    text = _(
+                        "%(tenant)s is still on the database %(database)s. Only its rows here were deleted."
+                    )
+                    page.message_user(
+                        request, text % {"tenant": name, "database": step.remains_on}, messages.WARNING
+                    )
                 return HttpResponseRedirect(page.url("changelist"))
             page.message_user(request, _why_not_yet(step), messages.WARNING)
         remaining = remove_tenant(tenant, dry_run=True, using=using)
@@ -227,9 +238,15 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         text = _("%s has members. Remove them or give them another parent first.") % name
         page.message_user(request, text, messages.ERROR)
         return HttpResponseRedirect(tenant_url)
+    if remaining.remains_on is None:
+        question = _("%s will be removed, with its runs, limits and periodic tasks.") % name
+    else:
+        question = _(
+            "%(tenant)s is on the database %(database)s, and stays there. Only its rows here will be deleted."
+        ) % {"tenant": name, "database": remaining.remains_on}
     context = {
         "title": _("Remove tenant"),
-        "question": _("%s will be removed, with its runs, limits and periodic tasks.") % name,
+        "question": question,
         "facts": [
             (_("runs to cancel"), remaining.cancelled),
             (_("running runs to wait for"), remaining.running),

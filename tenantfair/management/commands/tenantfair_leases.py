@@ -10,7 +10,7 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 from django.db.models import QuerySet
 
-from tenantfair import leases, policy
+from tenantfair import leases, placement, policy
 from tenantfair.conf import MAX_CAP
 from tenantfair.core.display import scope_label
 from tenantfair.core.values import run_id
@@ -87,7 +87,7 @@ class Command(DomainCommand):
             return
         with exit_codes():
             tenant_id = None if options["tenant"] is None else typed_tenant(options["tenant"])
-        self.on_tenant(options, tenant_id, answer)
+        self.on_tenant(options, tenant_id, answer, placement.locate_leases)
 
     def _selection(self, options: Mapping[str, Any], alias: str) -> dict[str, Any]:
         among: QuerySet[Run] = Run.objects.all()

@@ -46,7 +46,9 @@ class Command(ConfirmedCommand):
         checked_alias(alias)
         remove = partial(runs.remove_tenant, tenant, timeout=options["timeout"], using=options["database"])
         plan = remove(dry_run=True)
-        if plan.removed:
+        if plan.remains_on is not None:
+            self.warn(f"Warning: {quoted(tenant)} is on {plan.remains_on}, and stays there.")
+        elif plan.removed:
             self.warn(f"Warning: there is no tenant {quoted(tenant)}.{suggestion(tenant, alias)}")
         if plan.removed or options["dry_run"]:
             summary = "nothing to remove" if plan.removed else f"would {_describe(plan, tenant)}"
@@ -57,7 +59,7 @@ class Command(ConfirmedCommand):
             remove, RemovalResult(), partial(_progress, plan), options
         )
         summary = (
-            f"{'removed' if result.removed else 'did not remove'} {quoted(tenant)}: cancelled"
+            f"{'removed' if result.removed else 'did not remove'} {_object(result, tenant)}: cancelled"
             f" {counted(result.cancelled)}, deleted {_rows(result)}"
         )
         if result.removed:
@@ -78,10 +80,14 @@ def _rows(result: RemovalResult) -> str:
     return f"{counted(result.deleted)} and {counted(result.periodic_tasks, 'periodic task')}"
 
 
+def _object(result: RemovalResult, tenant: str) -> str:
+    return quoted(tenant) if result.remains_on is None else f"only this database's rows of {quoted(tenant)}"
+
+
 def _describe(plan: RemovalResult, tenant: str) -> str:
     return (
-        f"remove {quoted(tenant)}: cancel {counted(plan.cancelled)}, wait for {plan.running:,} running,"
-        f" delete {_rows(plan)}"
+        f"remove {_object(plan, tenant)}: cancel {counted(plan.cancelled)}, wait for"
+        f" {plan.running:,} running, delete {_rows(plan)}"
     )
 
 

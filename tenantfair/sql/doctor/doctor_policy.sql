@@ -100,13 +100,6 @@ broken AS (
     FROM identity
     WHERE NOT identity.exists
     UNION ALL
-    SELECT
-        'identity_behind',
-        identity.name || ' goes on at ' || coalesce(identity.last + 1, 1) || ' and has ' || identity.highest
-    FROM identity
-    WHERE identity.is_readable
-        AND coalesce(identity.last, 0) < identity.highest
-    UNION ALL
     -- The deltas of open transactions are not visible here.
     SELECT
         'notes_left',

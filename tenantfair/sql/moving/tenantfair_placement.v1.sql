@@ -14,9 +14,9 @@ AS $tenantfair_caller_may$
     )
 $tenantfair_caller_may$;
 
--- Returns a row for each of the tenants that has a partition. `linked` names the other databases of its moves.
+-- Returns a row for each of the tenants that has a partition. `received` names the databases that have sent it here.
 CREATE OR REPLACE FUNCTION tenantfair_placement(p_scope_keys text[])
-    RETURNS TABLE (scope_key text, moved_to text, moving_from text, linked text[])
+    RETURNS TABLE (scope_key text, moved_to text, moving_from text, held_on text, received text[])
     LANGUAGE plpgsql
     STABLE
     SECURITY DEFINER
@@ -37,15 +37,8 @@ BEGIN
         part.scope_key,
         part.moved_to,
         part.moving_from,
-        ARRAY(
-            SELECT link.name
-            FROM (
-                VALUES (part.moved_to), (part.moving_from), (part.move_state ->> 'held_on'::text)
-                UNION ALL
-                SELECT jsonb_object_keys(part.move_state -> 'received'::text)
-            ) AS link (name)
-            WHERE link.name IS NOT NULL
-        )
+        part.move_state ->> 'held_on'::text,
+        ARRAY(SELECT jsonb_object_keys(part.move_state -> 'received'::text))
     FROM tenantfair_partition AS part
     WHERE part.scope_key = ANY (p_scope_keys);
 END

@@ -1,0 +1,46 @@
+"""Commits transactions on several databases one after another, and notes how far that got."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+
+from django.db import Error, InterfaceError, transaction
+
+from tenantfair.db import sqlstates
+from tenantfair.db.database import Database
+
+
+class Transactions:
+    """One atomic block for each alias.
+
+    `committed` lists the aliases whose block has succeeded, and `in_doubt` one whose commit got no answer.
+    """
+
+    def __init__(self, aliases: Iterable[str]) -> None:
+        self._aliases = list(aliases)
+        self.committed: list[str] = []
+        self.in_doubt: list[str] = []
+
+    @contextmanager
+    def opened(self) -> Iterator[None]:
+        """Open all blocks. At the end, the first that fails rolls back those that are still open."""
+        with ExitStack() as stack:
+            # Savepoints in the caller's transactions end last, so that a failed commit undoes them too.
+            for alias in sorted(self._aliases, key=lambda alias: (not Database(alias).in_transaction, alias)):
+                stack.enter_context(self._atomic(alias))
+            yield
+
+    @contextmanager
+    def _atomic(self, alias: str) -> Iterator[None]:
+        is_committing = False
+        is_outermost = not Database(alias).in_transaction
+        try:
+            with transaction.atomic(using=alias):
+                yield
+                is_committing = is_outermost
+        except Error as error:
+            if is_committing and (isinstance(error, InterfaceError) or sqlstates.is_disconnect(error)):
+                self.in_doubt.append(alias)
+            raise
+        self.committed.append(alias)

@@ -766,13 +766,17 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     body md5 b6d016f86d29615d602325a24d6dc0a2
 
 -- FUNCTION tenantfair_placement(p_scope_keys text[])
---     RETURNS TABLE(scope_key text, moved_to text, moving_from text, linked text[])
+--     RETURNS TABLE(scope_key text,
+--         moved_to text,
+--         moving_from text,
+--         held_on text,
+--         received text[])
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET enable_bitmapscan=off
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 7d25b01d9257175d9babe9178e2cc208
+--     body md5 f25bed2eeaf6f85f89042d2249745d8a
 
 -- FUNCTION tenantfair_plan_loans(p_demand integer,
 --         p_limit integer,

@@ -2,20 +2,24 @@
 
 A worker refuses to start on a mismatch, which would otherwise show only later, as wrong counts or unclaimed
 runs. Objects that a project adds to the app's tables are ignored.
+
+A migration of a later release is a mismatch too, unless its name ends with `_fits_NNNN`. Code that has the
+migration of that number may go on.
 """
 
 from __future__ import annotations
 
 import pkgutil
+import re
 from collections import Counter
 from collections.abc import Iterator
 from importlib import import_module
+from itertools import filterfalse
 from typing import Any, Final, NamedTuple
 
 from django.apps import apps
 from django.db import connections, migrations, router
 from django.db.migrations.loader import MigrationLoader
-from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
 from django.db.models import UniqueConstraint
 
@@ -26,6 +30,7 @@ from tenantfair.sql import manifest
 
 APP: Final = "tenantfair"
 MIN_SERVER_VERSION: Final = 150_000
+INSTALL_LATER_VERSION: Final = "Install the version of tenantfair that this database was migrated with."
 
 # The argument types of each function, as schema_shape.sql prints them.
 FUNCTIONS: Final = {
@@ -134,8 +139,8 @@ def remedy(alias: str) -> str:
         Database(alias).require_postgresql()
     except SchemaMismatch as mismatch:
         return mismatch.remedy
-    if _unknown_migrations(alias):
-        return "Install the version of tenantfair that this database was migrated with."
+    if not all(map(_fits, later_migrations(alias))):
+        return INSTALL_LATER_VERSION
     if pending_migrations(alias):
         return f"Run `manage.py migrate tenantfair --database={alias}`."
     return f"Run `manage.py tenantfair_doctor --reinstall --fix --database={alias}`; it names what is left."
@@ -152,7 +157,7 @@ def _server_problems(database: Database) -> Iterator[Problem]:
 
 
 def _migration_problems(alias: str) -> Iterator[Problem]:
-    for name in _unknown_migrations(alias):
+    for name in filterfalse(_fits, later_migrations(alias)):
         text = f"found migration {name} applied, which this version does not have"
         yield Problem("migration", name, text, blocks_queries=True)
     for name in pending_migrations(alias):
@@ -246,25 +251,33 @@ def shipped_migrations() -> list[str]:
     return sorted(module.name for module in pkgutil.iter_modules(package.__path__) if module.name[0] != "_")
 
 
-def _applied_migrations(alias: str) -> set[str] | None:
+def applied_migrations(alias: str) -> set[str] | None:
     """Return the applied migrations, or None if the app's tables were created without migrations."""
     if MigrationLoader.migrations_module(APP)[1]:
         return None  # MIGRATION_MODULES turns our migrations off, or replaces them
-    recorded = MigrationRecorder(connections[alias]).applied_migrations()
-    applied = {name for label, name in recorded if label == APP}
+    # Not through Django's recorder, which lists all tables first. A worker asks every few seconds.
+    database = Database(alias)
+    is_recorded = database.value("table_exists", {"table": "django_migrations"})
+    applied = {name for (name,) in database.rows("applied_migrations")} if is_recorded else set()
     # TEST["MIGRATE"] = False turns migrations off only while the test database is created.
     return None if not applied and has_tables(alias) else applied
 
 
 def pending_migrations(using: str) -> list[str]:
     """Return which of this version's migrations have not run on the alias `using`."""
-    applied = _applied_migrations(using)
+    applied = applied_migrations(using)
     return [] if applied is None else [name for name in shipped_migrations() if name not in applied]
 
 
-def _unknown_migrations(alias: str) -> list[str]:
-    applied = _applied_migrations(alias)
+def later_migrations(using: str) -> list[str]:
+    """Return the migrations that have run on the alias `using` and that this version does not have."""
+    applied = applied_migrations(using)
     return [] if applied is None else sorted(applied.difference(shipped_migrations()))
+
+
+def _fits(later_migration: str) -> bool:
+    promise = re.search(r"_fits_(\d{4})$", later_migration)
+    return promise is not None and promise[1] <= shipped_migrations()[-1][:4]
 
 
 def prepare_unmigrated(using: str, **_: Any) -> None:

@@ -210,6 +210,17 @@ def test_a_database_of_a_later_version_asks_for_that_version(alias: str) -> None
     assert schema.remedy(alias) == "Install the version of tenantfair that this database was migrated with."
 
 
+@pytest.mark.parametrize(
+    ("name", "fits"), [("0999_x_fits_0011", True), ("0999_x_fits_0998", False), ("0999_fits_0011_x", False)]
+)
+def test_a_later_migration_can_promise_that_this_version_fits(alias: str, name: str, fits: bool) -> None:
+    execute(
+        alias, f"INSERT INTO django_migrations (app, name, applied) VALUES ('tenantfair', '{name}', now())"
+    )
+
+    assert (schema.problems(alias) == []) == fits
+
+
 def test_a_renamed_schema_leaves_functions_that_look_elsewhere(alias: str) -> None:
     execute(alias, "ALTER SCHEMA tf_shape RENAME TO tf_moved")
     execute(alias, "SET search_path = tf_moved")

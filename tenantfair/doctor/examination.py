@@ -114,6 +114,8 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
 
 def changed_functions(database: Database) -> list[str]:
     """Return the names of the installed functions whose body is not the shipped one."""
+    if schema.later_migrations(database.alias):
+        return []  # only the later version knows what they should be
     installed = schema.function_sources(database)
     shipped = manifest.functions()
     return sorted(name for name, body in installed.items() if name in shipped and body != shipped[name].body)

@@ -83,9 +83,9 @@ def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_M
     """Recreate all functions and triggers in one transaction, and return the problems that this solved.
 
     This also enables the triggers and binds the functions to their current schema. `repair` counts the runs
-    that were written while triggers were missing. Raises `SchemaMismatch` if a migration is pending or a
-    table or column is missing, `RepairBlocked` after waiting `lock_timeout_ms` for a lock, and `RuntimeError`
-    inside a transaction.
+    that were written while triggers were missing. Raises `SchemaMismatch` if a migration is pending or
+    of a later version, or a table or column is missing, `RepairBlocked` after waiting `lock_timeout_ms` for a
+    lock, and `RuntimeError` inside a transaction.
     """
     database = databases.default(using)
     before = _problems(database)
@@ -93,6 +93,9 @@ def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_M
     is_beyond_repair = any(problem.kind in {"table", "column"} for problem in before)
     if schema.pending_migrations(database.alias) or is_beyond_repair:
         raise SchemaMismatch([problem.text for problem in before], schema.remedy(database.alias))
+    if later := schema.later_migrations(database.alias):
+        text = f"found migration {later[-1]} applied, whose functions this version would overwrite"
+        raise SchemaMismatch([text], schema.INSTALL_LATER_VERSION)
     broken_triggers = {problem.name for problem in before if problem.kind == "trigger"}
     with _repair_transaction(database):
         database.execute("set_lock_timeout", [f"{lock_timeout_ms}ms"])

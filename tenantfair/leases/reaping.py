@@ -22,6 +22,7 @@ from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs.log_facts import report_poisoned
+from tenantfair.runs.sparing import spare_leases
 
 logger = logging.getLogger("tenantfair.leases")
 
@@ -78,6 +79,7 @@ def reap(
 
     It is refused without an actor, while the domain is paused, and until `policy.put_reaper()` has opened
     both gates. Runs that another session has locked are skipped. Claims wait until the transaction ends.
+    Leases that an outage may have aged are first given a short time to be renewed, and are not reaped yet.
     Raises `InvalidOption` for a bad `limit` or `among`, and for an actor that is not printable text.
     """
     validate_selection(limit, among)
@@ -105,6 +107,7 @@ def _reap_one(database: Database, limit: int, among: QuerySet[Any] | None) -> Re
     """Reap on one database, in one transaction."""
     if not limit:
         return ReapResult()
+    spare_leases(database)
     with database.read_committed():
         # With the lock, no reap commits after a pause or the closing of a gate has returned.
         database.execute("share_policy")

@@ -52,6 +52,9 @@ class WorkerStatus(DerivedState):
     # Null if the worker only polls.
     is_listening = models.BooleanField(_("listening"), null=True)
     is_draining = models.BooleanField(_("draining"), default=False)
+    # The digest of its settings for the domain, and its RETENTION in seconds. Null in a worker of 0.2.0.
+    settings_digest = models.TextField(null=True, editable=False)  # noqa: DJ001
+    retention = models.JSONField(null=True, editable=False)
     drain_requested_at = models.DateTimeField(_("asked to drain at"), null=True)
     started_at = models.DateTimeField(_("started at"), db_default=Now())
     seen_at = models.DateTimeField(_("last seen"), db_default=Now())

@@ -60,6 +60,12 @@ class Policy(models.Model):
     )
     reaper_enabled = models.BooleanField(_("reaper enabled"), db_default=False)
     reaper_dry_run_only = models.BooleanField(_("reaper limited to dry runs"), db_default=True)
+    # Digests of the settings that workers have written here: the one in force, and the last few in the order
+    # of their first use (decision 0047).
+    settings_digest = models.TextField(null=True, editable=False)  # noqa: DJ001 - null if no worker wrote them
+    settings_history = models.JSONField(null=True, editable=False)
+    # A lease that was not renewed after this time has had its grace after a possible outage (decision 0035).
+    leases_spared_up_to = models.DateTimeField(null=True, editable=False)
     initialized_at = models.DateTimeField(_("initialised at"), null=True)
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import timedelta
@@ -65,11 +66,23 @@ class Status:
     run_ids: list[UUID]
     is_listening: bool | None
     is_draining: bool
+    settings_digest: str
+    retention: Mapping[str, float]
 
 
 def report(status: Status, *, uptime: timedelta, using: str) -> bool:
     """Write a worker's row, and return whether the worker has been asked to drain."""
-    return send_report(Database(using), "worker_report", vars(status) | {"uptime": uptime}) == (True,)
+    params = vars(status) | {"uptime": uptime, "retention": json.dumps(dict(status.retention))}
+    return send_report(Database(using), "worker_report", params) == (True,)
+
+
+def longest_retention(ages: Mapping[str, float], *, using: str) -> dict[str, float]:
+    """Raise each age to the longest of any live worker, so that none prunes what another is to keep."""
+    others: list[Any] = []
+    if Database(using).value("may_read_workers"):
+        reported = WorkerStatus.objects.using(using).live().filter(retention__isnull=False)
+        others = list(reported.values_list("retention", flat=True).distinct())
+    return {state: max(each.get(state, 0) for each in (ages, *others)) for state in ages}
 
 
 def delete(status_id: UUID, *, using: str) -> None:

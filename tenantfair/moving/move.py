@@ -20,6 +20,7 @@ from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import holds, transfer
 from tenantfair.moving.route import Route, listed
 from tenantfair.runs import follow_ups
+from tenantfair.runs.sparing import spare_leases
 from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.tenants import TenantKey, validate_tenant
 
@@ -175,6 +176,7 @@ class _Move:
         return self._has_begun
 
     def _send_and_release(self) -> bool:
+        spare_leases(self.route.source_database)
         # Counted first: a run that comes back as a retry must be on the target before that is released.
         running = self._count_running()
         self._report(running=running, key_taken=0, protected=0)

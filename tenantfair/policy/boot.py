@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
-from typing import Any
+from hashlib import sha256
+from typing import Any, Final, Literal
 
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
@@ -12,9 +14,14 @@ from tenantfair import audit, databases, schema
 from tenantfair.conf import Settings, get_settings, require_default_cap
 from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine
-from tenantfair.models import Policy
+from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
 from tenantfair.quantities import rate_columns
+
+_DIGESTS_KEPT: Final = 20
+
+# How a worker's settings relate to those in force. See `standing()`.
+Standing = Literal["in_force", "newer", "older", "superseded"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -28,7 +35,7 @@ class SyncResult:
 
 
 def synchronize(using: str | None = None) -> SyncResult:
-    """Write the settings to the policy. A worker calls this before its first claim.
+    """Write the settings to the policy, as a starting worker does, but whatever settings other workers have.
 
     The configured cap replaces the default cap only if the setting has changed since it was last written. The
     lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
@@ -41,21 +48,55 @@ def synchronize(using: str | None = None) -> SyncResult:
     `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. If another session has locked a claimed
     run, the switch changes nothing and raises `OperationalError` (55P03); a starting worker tries again.
     """
-    return databases.on_each(_synchronize, using)[databases.aliases(using)[0]]
+    results = databases.on_each(lambda alias: _synchronize(alias, get_settings()), using)
+    return results[databases.aliases(using)[0]]
 
 
-def _synchronize(alias: str) -> SyncResult:
-    settings = get_settings()
+def adopt_settings(alias: str, settings: Settings) -> None:
+    """Do what `synchronize()` does, and note that a worker with these settings has written them."""
+    _synchronize(alias, settings, settings_digest(settings))
+
+
+def settings_digest(settings: Settings) -> str:
+    """Return a short name for the values that the settings give to the policy."""
+    values = [settings.engine, settings.default_max_active_runs, _columns(settings)]
+    return sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:8]
+
+
+def standing(alias: str, settings: Settings) -> Standing | None:
+    """Compare `settings` with those that a worker last wrote, by the order of their first use.
+
+    They are "superseded" while a live worker has newer ones. None says that there is nothing to compare, or
+    that the role may not see the other workers. Raises `InactiveEngine` like `synchronize()`.
+    """
+    row, digest = Policy.objects.using(alias).filter(id=1).first(), settings_digest(settings)
+    if row is None or row.settings_digest is None:
+        return None
+    if row.settings_digest == digest:
+        return "in_force"
+    _require_engine(row, settings)
+    history = row.settings_history or []
+    if digest not in history or not Database(alias).value("may_read_workers"):
+        return None
+    newer = history[history.index(digest) + 1 :]
+    if WorkerStatus.objects.using(alias).live().filter(settings_digest__in=newer).exists():
+        return "superseded"
+    return "older" if row.settings_digest in newer else "newer"
+
+
+def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> SyncResult:
     cap = require_default_cap(settings) if settings.engine == "tenant_fair" else None
     schema.verify(alias)
     database = Database(alias)
     stored = Policy.objects.using(alias).filter(id=1).first()
-    if stored is not None and not _drift(stored, settings, cap):
+    if stored is not None and digest in (None, stored.settings_digest) and not _drift(stored, settings, cap):
         return SyncResult(changed=False, switched=False, adopted=0, policy=describe(stored))
     with audit.acting_as("settings"), audit.attributed(alias):
         database.execute("restore_policy_row")
         locked = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
         drift = _drift(locked, settings, cap)
+        if drift or digest is not None:
+            _note_writer(alias, locked, digest)
         if not drift:
             return SyncResult(changed=stored is None, switched=False, adopted=0, policy=describe(locked))
         if locked.initialized_at is not None or cap is not None:
@@ -73,11 +114,21 @@ def _synchronize(alias: str) -> SyncResult:
     return SyncResult(changed=True, switched=switched, adopted=adopted, policy=policy)
 
 
-def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
-    """Return the columns that differ from the settings. `cap` is None for the legacy engine."""
-    if cap is None and row.admission_mode != Policy.Mode.LEGACY:
+def _note_writer(alias: str, row: Policy, digest: str | None) -> None:
+    history = row.settings_history or []
+    if digest is not None and digest not in history:
+        history = [*history, digest][-_DIGESTS_KEPT:]
+    Policy.objects.using(alias).filter(id=1).update(settings_digest=digest, settings_history=history)
+
+
+def _require_engine(row: Policy, settings: Settings) -> None:
+    if settings.engine == "legacy" and row.admission_mode != Policy.Mode.LEGACY:
         raise InactiveEngine(row.admission_mode)
-    wanted: dict[str, Any] = {
+
+
+def _columns(settings: Settings) -> dict[str, Any]:
+    """Return the columns that always follow the settings."""
+    return {
         "lease_seconds": settings.lease_seconds,
         "lease_recovery": settings.lease_recovery,
         "max_attempts": settings.max_attempts,
@@ -86,7 +137,12 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
         "queue_caps": settings.queue_caps,
         **rate_columns(settings.default_rate),
     }
-    drift = {column: value for column, value in wanted.items() if getattr(row, column) != value}
+
+
+def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
+    """Return the columns that differ from the settings. `cap` is None for the legacy engine."""
+    _require_engine(row, settings)
+    drift = {column: value for column, value in _columns(settings).items() if getattr(row, column) != value}
     if cap is not None:
         if row.admission_mode != Policy.Mode.TENANT_FAIR:
             drift["admission_mode"] = Policy.Mode.TENANT_FAIR

@@ -25,6 +25,7 @@ from tenantfair.db.deadlines import Deadline
 from tenantfair.db.prepared import uuid_array
 from tenantfair.execution.connections import disconnect_waiting
 from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.sparing import spare_leases
 from tenantfair.sql import statement
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections
@@ -124,6 +125,9 @@ class Availability:
             if (since := self._silent_since) is not None:
                 was_down = self._last_outage > since
                 self._recover(time.monotonic() - since, held_tokens, lease_seconds, was_down=was_down)
+                # The outage may have begun before this worker did.
+                with self._connections.deadline("recovery"):
+                    spare_leases(self._database)
         except BaseException:
             self.in_doubt = True
             raise

@@ -13,9 +13,11 @@ from django.db import Error, InterfaceError, OperationalError
 from tenantfair import policy, schema
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
+from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.limits import Limits
 from tenantfair.worker.pool import ThreadPool, ThreadShare
 from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.waiting import Wakeup, backoff, is_logged
@@ -39,6 +41,14 @@ class DatabaseState:
         self.dispatcher_wakeup = Wakeup()
         self.maintenance_wakeup = Wakeup()
         self.threads = ThreadShare(pool, self.dispatcher_wakeup)
+        self.limits = Limits(config)
+        # The length of the domain's leases, which other workers' settings may decide.
+        self.lease_seconds = config.settings.lease_seconds
+        # The migrations that were applied when the schema was last verified.
+        self._migrations: set[str] | None = None
+        # Whether the boot has waited for the database, and until when it has spared other workers' leases.
+        self.has_met_outage = False
+        self._spared_until = -math.inf
         # Whether the boot has succeeded, and whether the services have been started since.
         self.is_ready = self.is_served = False
         # Why the database does not fit the settings or the code. Nothing is claimed while it is set.
@@ -58,7 +68,8 @@ class DatabaseState:
     @property
     def is_busy(self) -> bool:
         """Whether a worker that ends when idle has to wait for this database."""
-        return self.is_served and (self.is_maintaining or self.threads.has_work) and not self.is_away
+        has_work = self.is_maintaining or self.threads.has_work or time.monotonic() < self._spared_until
+        return self.is_served and has_work and not self.is_away
 
     def prepare(self, *, is_start: bool = False) -> None:
         """Verify the schema and synchronize the policy, on a new connection whose lock waits are bounded."""
@@ -67,12 +78,28 @@ class DatabaseState:
             self.connections.own(server_options=_BOOT_OPTIONS),
             self.connections.deadline("schema check", factor=_BOOT_DEADLINE_FACTOR),
         ):
-            schema.verify(config.using)
-            policy.synchronize(config.using)
+            self._verify_schema()
+            self.limits.write(may_go_back=is_start and not self.has_met_outage)
+            self.lease_seconds = policy.get_default(using=config.using).lease_seconds
             if is_start:
                 preflight.check_rights(config)
                 check_maintenance_rights(config)
                 preflight.check_server(config)
+                seconds = spare_leases(self.connections.database, after_outage=self.has_met_outage)
+                self._spared_until = time.monotonic() + seconds
+
+    def watch(self) -> None:
+        """Notice migrations and other workers' settings. Raises what `prepare()` does if they do not fit."""
+        if schema.applied_migrations(self.config.using) != self._migrations:
+            self._verify_schema()
+        self.limits.watch()
+        self.lease_seconds = policy.get_default(using=self.config.using).lease_seconds
+
+    def _verify_schema(self) -> None:
+        # Read first, so that a migration that commits meanwhile is noticed the next time.
+        migrations = schema.applied_migrations(self.config.using)
+        schema.verify(self.config.using)
+        self._migrations = migrations
 
 
 class Databases:
@@ -148,6 +175,7 @@ class Databases:
                     isinstance(error, OperationalError | InterfaceError) or sqlstates.is_unavailable(error)
                 ):
                     raise
+                state.has_met_outage |= sqlstates.sqlstate(error) != sqlstates.LOCK_NOT_AVAILABLE
                 failures += 1
                 if is_logged(failures):
                     self._log_boot_failure(error)
@@ -187,6 +215,14 @@ class Databases:
         """Claim no more, because the process has to end."""
         self.retiring_since = self.retiring_since or time.monotonic()
         self.stop_claiming()
+
+    def give_up(self, state: DatabaseState, error: BaseException) -> None:
+        """Claim nothing on a database until it fits again. The worker ends if none of its databases does."""
+        # Log it now with its remedy, because running tasks may take long or be cut off.
+        if state.misfit is None:
+            self.log.critical("domain_unfit", "No more is claimed: %s", error)
+        state.misfit = error
+        self.stop_if_all_unfit()
 
     def stop_if_all_unfit(self) -> None:
         """Stop claiming, and set `fatal`, if no database fits."""

@@ -163,3 +163,16 @@ def test_migrating_to_nothing_works_afterwards(alias: str) -> None:
     doctor.reinstall(alias)
     migrate(alias, "zero")
     assert not schema.has_tables(alias)
+
+
+def test_the_functions_of_a_later_version_are_neither_reported_nor_overwritten(alias: str) -> None:
+    with connections[alias].cursor() as cursor:
+        cursor.execute(
+            "INSERT INTO django_migrations (app, name, applied)"
+            " VALUES ('tenantfair', '0999_fits_0013', now());"
+            " CREATE OR REPLACE FUNCTION tenantfair_actor() RETURNS text LANGUAGE sql AS 'SELECT ''later'''"
+        )
+
+    assert "function_body" not in {finding.id for finding in doctor.examine(alias).findings}
+    with pytest.raises(SchemaMismatch, match="would overwrite"):
+        doctor.reinstall(alias)

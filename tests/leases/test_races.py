@@ -32,7 +32,7 @@ def before_the_statement(marker, work):
     done = []
 
     def wrapper(execute, sql, *rest):
-        if marker in sql and not done:
+        if marker in sql and "leases_spared_up_to" not in sql and not done:
             done.append(elsewhere(work))
         return execute(sql, *rest)
 

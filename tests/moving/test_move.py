@@ -45,7 +45,7 @@ from tests.moving.support import (
 from tests.support.db.domains import scratch_alias, scratch_domain
 from tests.support.db.many_databases import PLACED, down
 from tests.support.db.rows import sessions
-from tests.support.factories import FINISHED, LONG_AGO, STATES, lease_of, run_in
+from tests.support.factories import FINISHED, LONG_AGO, STATES, lease_of, run_in, worker_status
 
 
 def stored(alias, table, condition="true"):
@@ -152,6 +152,13 @@ def test_a_lease_that_is_renewed_at_the_last_moment_keeps_the_target_held(east):
 
     assert not move(progress=renew).moved
     assert partition(east).moving_from == "default"
+
+
+def test_a_lease_that_an_outage_may_have_aged_counts_as_running(east):
+    run = run_in("claimed")
+    worker_status(worker_id=run.claimed_by, seen_at=run.claimed_at)
+
+    assert move() == MoveResult(held=True, running=1)
 
 
 @pytest.mark.parametrize("recovery", ["automatic", "manual"])

@@ -190,6 +190,9 @@ CREATE TABLE tenantfair_policy (
     lease_recovery text DEFAULT 'automatic'::text NOT NULL,
     reaper_enabled boolean DEFAULT false NOT NULL,
     reaper_dry_run_only boolean DEFAULT true NOT NULL,
+    settings_digest text,
+    settings_history jsonb,
+    leases_spared_up_to timestamp with time zone,
     CONSTRAINT tenantfair_policy_shape CHECK (tenantfair_policy_shape(id, (admission_mode)::text, max_active, configured_max_active, lease_seconds, max_attempts, scan_budget, policy_version, scan_ring_position, scan_laps, scan_fruitless, initialized_at)),
     CONSTRAINT tenantfair_policy_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
@@ -305,6 +308,8 @@ CREATE TABLE tenantfair_workerstatus (
     drain_requested_at timestamp with time zone,
     started_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     seen_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    settings_digest text,
+    retention jsonb,
     CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (id)
 );
 
@@ -1075,4 +1080,4 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 a3b2d4f935a74aa2289ef606d8919125
 
--- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "scan_ring_position": 0, "reaper_dry_run_only": true, "configured_max_active": null}
+-- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null}

@@ -13,7 +13,9 @@ from django.utils import timezone
 
 from tenantfair.claim import claim_due
 from tenantfair.claim.records import ClaimBatch, Lease
+from tenantfair.conf import get_settings
 from tenantfair.models import Policy, Run, WorkerStatus
+from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.states import DatabaseClock
 
 STATES = (
@@ -111,6 +113,7 @@ def policy_in_force(**columns: Any) -> Policy:
         "configured_max_active": 10,
         "policy_version": 1,
         "initialized_at": DatabaseClock(),
+        "settings_digest": settings_digest(get_settings()),
         **columns,
     }
     policy, _ = Policy.objects.update_or_create(id=1, defaults=values)

@@ -27,3 +27,16 @@ def test_a_heartbeat_follows_the_domain_to_a_shorter_lease() -> None:
 
     heartbeat.stop()
     beating.result(timeout=LONGEST_WAIT_SECONDS)
+
+
+def test_a_heartbeat_does_not_wait_for_its_own_interval_to_notice() -> None:
+    policy_in_force(lease_seconds=30)
+    context = worker_context(heartbeat_seconds=NEVER)
+    lease = hold(context, claimed_lease()).lease
+    heartbeat = Heartbeat(context)
+    heartbeat._schedule_renewal()
+
+    context.state.watch()
+    heartbeat._step()
+
+    assert Run.objects.get().claimed_at > lease.claimed_at

@@ -360,9 +360,4 @@ class Dispatcher(Service):
         return False
 
     def _give_up(self, error: TenantFairError) -> None:
-        """Claim nothing until the database fits again. The worker ends if none of its databases does."""
-        # Log it now with its remedy, because running tasks may take long or be cut off.
-        if self.context.state.misfit is None:
-            self.log.critical("domain_unfit", "No more is claimed: %s", error)
-        self.context.state.misfit = error
-        self.context.databases.stop_if_all_unfit()
+        self.context.databases.give_up(self.context.state, error)

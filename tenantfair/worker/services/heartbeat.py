@@ -61,7 +61,8 @@ class Heartbeat(Service):
         return min(self._due_at - time.monotonic(), _SKIPPED_SECONDS if self._skipped else _CHECK_SECONDS)
 
     def _step(self) -> None:
-        if is_due := time.monotonic() >= self._due_at:
+        is_shortened = self.context.state.lease_seconds < self._leases.lease_seconds and not self._failures
+        if is_due := is_shortened or time.monotonic() >= self._due_at:
             action = self.renew
         elif self._skipped:
             action = self.renew_skipped

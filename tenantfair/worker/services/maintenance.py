@@ -20,7 +20,7 @@ from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
-from tenantfair.monitoring import survey
+from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
@@ -110,6 +110,9 @@ class Maintenance(Service):
     def _step(self) -> None:
         if self.config.until_idle:
             self._step_until_idle()
+            return
+        if self.context.state.misfit is not None:
+            self._next_step_in = min(self.config.interval, _LONGEST_PAUSE)
             return
         self._attempt(self._check_job)
         # Entries that failed on a read-only session would back off beyond the end of the outage.
@@ -248,7 +251,7 @@ class Retention:
         return self._next_at - time.monotonic()
 
     def _batches(self, ages: dict[str, float]) -> Iterator[None]:
-        for state, seconds in ages.items():
+        for state, seconds in workers.longest_retention(ages, using=self._using).items():
             for deleted in prune_in_batches(
                 state, timedelta(seconds=seconds), _PRUNE_BATCH, using=self._using
             ):

@@ -1,6 +1,7 @@
 """Writes the worker's row and its activity, and reads requests to drain (decision 0040).
 
-No other thread waits for it, except briefly at exit, and its failures do not affect the worker's health.
+At each beat it also looks for migrations and for other workers' settings. No other thread waits for it,
+except briefly at exit, and its failures do not affect the worker's health.
 """
 
 from __future__ import annotations
@@ -20,8 +21,11 @@ from tenantfair import __version__
 from tenantfair.core.errors import bounded
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
+from tenantfair.exceptions import InactiveEngine, SchemaMismatch
 from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
+from tenantfair.policy.boot import settings_digest
+from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker.context import Context
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.listener import Listener
@@ -53,6 +57,7 @@ class Reporter(Service):
         self._activity = context.activity
         self._id = uuid4()
         self._host = socket.gethostname().encode(errors="replace").decode()
+        self._settings_digest = settings_digest(self.config.settings)
         self._started_at = time.monotonic()
         self._written: workers.Status | None = None
         self._failing: set[Job] = set()
@@ -81,6 +86,7 @@ class Reporter(Service):
             self._attempt(self._write_row)
             self._activity.seal()
             self._attempt(self._store_activity)
+            self._attempt(self._watch)
         elif not self._failing and self._status() != self._written:
             self._attempt(self._write_row)
         if now >= self._prune_at:
@@ -106,9 +112,23 @@ class Reporter(Service):
             run_ids=[held.lease.run_id for held in context.leases.unconcluded()],
             is_listening=self._listener.hears.is_set() if self._listener else None,
             is_draining=context.state.dispatcher_wakeup.is_stopped or context.state.misfit is not None,
+            settings_digest=self._settings_digest,
+            retention=config.settings.retention,
         )
 
+    def _watch(self) -> None:
+        state, databases = self.context.state, self.context.databases
+        # The dispatcher verifies a database that does not fit.
+        if state.misfit is None and not databases.is_stopped:
+            try:
+                state.watch()
+            except (InactiveEngine, SchemaMismatch) as error:
+                databases.give_up(state, error)
+
     def _write_row(self) -> None:
+        if self._write_row in self._failing:
+            # Other processes take a report as a sign that no lease has aged in an outage.
+            spare_leases(self.context.database)
         status, uptime = self._status(), timedelta(seconds=time.monotonic() - self._started_at)
         if workers.report(status, uptime=uptime, using=self.config.using):
             # Not `add()`: a signal that follows the request must not count as the second one.

@@ -7,12 +7,13 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection
 from django.db.models.signals import post_delete
+from django.test import override_settings
 from django.utils import timezone
 
 from tenantfair import runs
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.models import PeriodicTick, Run
+from tenantfair.models import PeriodicTick, Run, WorkerStatus
 from tenantfair.periodic import RowTicker, SettingsTicker, fire_due, from_settings
 from tenantfair.worker import Worker
 from tenantfair.worker.databases import check_maintenance_rights
@@ -213,3 +214,16 @@ def test_a_role_without_rights_on_the_new_tables_still_works(monkeypatch, caplog
     events = [getattr(record, "event", None) for record in caplog.records]
     assert "periodic_not_granted" in events
     assert "timekeeper_failed" not in events
+
+
+def test_no_worker_prunes_what_another_live_one_is_to_keep(settings):
+    finished("completed", 5)
+    finished("failed", 5)
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": timedelta(days=30)}}
+    with running(Worker(interval=0.05)):
+        until(WorkerStatus.objects.exists, "the worker reports")
+        ages = dict.fromkeys(["completed", "failed"], timedelta(days=1))
+        with override_settings(TENANTFAIR={**settings.TENANTFAIR, "RETENTION": ages}):
+            assert run_until_idle() == 0
+
+    assert Run.objects.get().status == "completed"

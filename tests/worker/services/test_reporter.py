@@ -6,10 +6,11 @@ from datetime import timedelta
 
 import pytest
 from django.db import OperationalError, connection, transaction
+from django.db.migrations.recorder import MigrationRecorder
 from django.utils import timezone
 
-from tenantfair import __version__, audit, monitoring
-from tenantfair.exceptions import InvalidOption, WorkerNotFound
+from tenantfair import __version__, audit, monitoring, schema
+from tenantfair.exceptions import InvalidOption, SchemaMismatch, WorkerNotFound
 from tenantfair.models import AuditEntry, Run, WorkerStatus
 from tenantfair.monitoring import activity
 from tenantfair.worker import Worker
@@ -200,3 +201,24 @@ def test_a_role_without_rights_works_and_is_told_the_grant_once(monkeypatch, cap
         finally:
             cursor.execute("DROP OWNED BY unreported; DROP ROLE unreported")
     assert events(caplog) == ["report_not_granted"]
+
+
+@pytest.mark.parametrize("name", ["0999_later", "0999_later_fits_0998"])
+def test_an_idle_worker_stops_after_a_migration_that_it_does_not_fit(name, caplog):
+    recorder, verified = MigrationRecorder(connection), []
+    verify = schema.verify
+    with pytest.MonkeyPatch.context() as patch, running(worker()) as code:
+        until(WorkerStatus.objects.exists, "the worker has started")
+        patch.setattr(schema, "verify", lambda alias: verified.append(verify(alias)))
+        try:
+            recorder.record_applied("tenantfair", "0998_compatible_fits_0013")
+            until(lambda: verified, "the worker has looked")
+            until_completed(quick_run())
+
+            recorder.record_applied("tenantfair", name)
+            with pytest.raises(SchemaMismatch, match=name):
+                code.result(LONGEST_WAIT_SECONDS)
+        finally:
+            recorder.migration_qs.filter(app="tenantfair", name__startswith="099").delete()
+
+    assert [record.event for record in caplog.records if record.levelname != "INFO"] == ["domain_unfit"]

@@ -1,0 +1,1 @@
+SELECT name FROM django_migrations WHERE app = 'tenantfair'

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from django.conf import settings
@@ -20,19 +20,35 @@ def tenant_connection() -> Any:
     if not hasattr(settings, "TENANT_APPS") and not hasattr(settings, "TENANT_TYPES"):
         return None
     connection = connections[getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)]
-    return connection if hasattr(connection, "set_tenant") else None
+    return connection if has_schemas(connection) else None
+
+
+def has_schemas(connection: Any) -> bool:
+    """Return whether `connection` belongs to the database backend of django-tenants."""
+    return hasattr(connection, "set_tenant")
+
+
+@contextmanager
+def in_schema(connection: Any, schema: str) -> Iterator[None]:
+    """Run the block with a django-tenants connection in `schema`."""
+    with _restored(connection):
+        connection.set_schema(schema)
+        yield
 
 
 @contextmanager
 def schema_restored() -> Iterator[Any]:
     """Yield `tenant_connection()`, and put it back into its present schema after the block."""
     connection = tenant_connection()
-    if connection is None:
-        yield None
-        return
+    with nullcontext() if connection is None else _restored(connection):
+        yield connection
+
+
+@contextmanager
+def _restored(connection: Any) -> Iterator[None]:
     tenant, include_public = connection.tenant, connection.include_public_schema
     try:
-        yield connection
+        yield
     finally:
         if connection.tenant is not tenant:
             connection.set_tenant(tenant, include_public)

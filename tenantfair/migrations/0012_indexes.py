@@ -12,6 +12,20 @@ class Migration(migrations.Migration):
 
     operations = [
         ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                models.F("status"),
+                models.Func(
+                    models.F("finished_at"),
+                    template="(%(expressions)s AT TIME ZONE 'UTC')",
+                    output_field=models.DateTimeField(),
+                ),
+                models.F("id"),
+                name="tenantfair_run_prunable",
+                condition=models.Q(finished_at__isnull=False),
+            ),
+        ),
+        ReplaceIndexConcurrently(
             model_name="partition",
             index=models.Index(
                 name="tenantfair_partition_isolated",

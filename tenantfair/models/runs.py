@@ -21,6 +21,15 @@ TASK_PREFIX_LENGTH: Final = 255
 TASK_PREFIX: Final = Left("task_path", TASK_PREFIX_LENGTH)
 
 
+def in_utc(moment: F | Value) -> Func:
+    """Return a time in UTC. Without USE_TZ, a local time is ambiguous while the clocks are put back."""
+    return Func(moment, template="(%(expressions)s AT TIME ZONE 'UTC')", output_field=models.DateTimeField())
+
+
+# The key of the index for pruning. An expression keeps its queries off the index of all finished runs.
+FINISHED_IN_UTC: Final = in_utc(F("finished_at"))
+
+
 class Run(models.Model):
     """One durable piece of background work."""
 
@@ -172,6 +181,13 @@ class Run(models.Model):
             models.Index(
                 name="tenantfair_run_finished",
                 fields=["finished_at", "id"],
+                condition=Q(finished_at__isnull=False),
+            ),
+            models.Index(
+                F("status"),
+                FINISHED_IN_UTC,
+                F("id"),
+                name="tenantfair_run_prunable",
                 condition=Q(finished_at__isnull=False),
             ),
             models.Index(

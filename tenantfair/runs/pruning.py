@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Final, cast
+from functools import partial
+from itertools import chain
+from typing import Final, TypeAlias
 
 from django.db import IntegrityError, transaction
-from django.db.models import (
-    DateTimeField,
-    Func,
-    JSONField,
-    Model,
-    ProtectedError,
-    Q,
-    QuerySet,
-    RestrictedError,
-)
-from django.db.models.deletion import Collector
+from django.db.models import Func, JSONField, ProtectedError, Q, RestrictedError, Value
+from django.db.models.lookups import GreaterThan, GreaterThanOrEqual, LessThan
 from django.db.models.signals import post_delete
 
 from tenantfair import databases
 from tenantfair.core import values
-from tenantfair.db import Database
+from tenantfair.db import Database, deleting, plans
 from tenantfair.models import Run
+from tenantfair.models.runs import FINISHED_IN_UTC, in_utc
 
+# When a run finished, and its primary key.
+_Position: TypeAlias = tuple[datetime, int]
+
+_STATUSES: Final = (Run.Status.COMPLETED, Run.Status.FAILED, Run.Status.CANCELLED)
 _LARGEST_BATCH: Final = 10_000
 # How many runs are in memory with their payloads at one time.
 _WHOLE_RUNS: Final = 10
@@ -57,22 +55,44 @@ def prune(
     """
     values.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
 
-    def prune_on(alias: str) -> _Pruning:
-        pruning = _Pruning(alias, older_than, batch_size, dry_run=dry_run)
-        while pruning.step():
-            pass
-        return pruning
+    def prune_on(alias: str) -> list[_Pruning]:
+        moment = cutoff(older_than, using=alias)
+        prunings = [_Pruning(alias, status, moment, batch_size, dry_run=dry_run) for status in _STATUSES]
+        for pruning in prunings:
+            while not pruning.is_at_end:
+                pruning.step()
+        return prunings
 
-    done = databases.on_each(prune_on, using).values()
+    done = list(chain.from_iterable(databases.on_each(prune_on, using).values()))
     return PruneResult(sum(each.deleted for each in done), sum(each.protected for each in done))
 
 
-def prune_in_batches(status: str, older_than: timedelta, batch_size: int, *, using: str) -> Iterator[int]:
-    """Prune the runs of one final status as `prune()` does; yield how many each batch has deleted."""
-    pruning = _Pruning(using, older_than, batch_size, status=status)
-    while pruning.step():
-        yield pruning.deleted
-        pruning.deleted = 0
+class Rounds:
+    """Prunes the runs of one final status again and again, as `prune()` does.
+
+    Old runs stay if they are protected or locked. A round tries only one batch of those again, so its cost
+    does not grow with their number.
+    """
+
+    def __init__(self, status: str, batch_size: int, *, using: str) -> None:
+        self._using = using
+        self._pruning = partial(_Pruning, using, status, batch_size=batch_size)
+        # How far any round has come, and how far the runs that stayed have been tried again.
+        self._reached: _Position | None = None
+        self._retried: _Position | None = None
+
+    def batches(self, older_than: timedelta) -> Iterator[int]:
+        """Do one round; yield how many runs each batch has deleted."""
+        moment = cutoff(older_than, using=self._using)
+        pruning = self._pruning(moment, after=self._retried)
+        while (deleted := pruning.step()) and not pruning.is_at_end:
+            yield deleted
+        self._retried = None if pruning.is_at_end else pruning.passed
+        yield deleted
+        pruning.passed = self._reached = max(filter(None, (self._reached, pruning.passed)), default=None)
+        while not pruning.is_at_end:
+            yield pruning.step()
+            self._reached = pruning.passed
 
 
 def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
@@ -107,7 +127,7 @@ class Deletion:
         """Delete the runs with these primary keys. A refused batch is halved to find the protected runs."""
         try:
             with transaction.atomic(using=self.database.alias):
-                free = self.runs.filter(self.condition, pk__in=keys)
+                free = plans.without_indexes(self.runs.filter(self.condition)).filter(pk__in=keys)
                 locked = list(free.select_for_update(skip_locked=True).values_list("pk", flat=True))
                 self._remove(locked)
                 # Check deferred foreign keys now, while it is known which rows they concern.
@@ -129,69 +149,47 @@ class Deletion:
     def _remove(self, keys: Sequence[int]) -> None:
         """Delete runs, and keep Django from loading a batch of payloads for relations and signals."""
         documents = [field.name for field in Run._meta.fields if isinstance(field, JSONField)]
-        if self.dry_run:
-            trial = _Trial(using=self.database.alias)
-            trial.collect(self.runs.filter(pk__in=keys).defer(*documents))
-            trial.delete_without_signals()
-        elif post_delete.has_listeners(Run):
+        if post_delete.has_listeners(Run) and not self.dry_run:
             # A receiver may read the payloads, and a deleted row can no longer supply deferred ones.
             for start in range(0, len(keys), _WHOLE_RUNS):
-                self.runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]).delete()
+                deleting.delete(self.runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]))
         else:
-            self.runs.filter(pk__in=keys).defer(*documents).delete()
+            deleting.delete(self.runs.filter(pk__in=keys).defer(*documents), send_signals=not self.dry_run)
 
 
 class _Pruning(Deletion):
-    """Visits each old run once, in the order in which they finished."""
+    """Visits the runs of one status that finished before `moment`, once each and oldest first."""
 
     def __init__(
-        self, alias: str, older_than: timedelta, batch_size: int, *, dry_run: bool = False, status: str = ""
+        self,
+        alias: str,
+        status: str,
+        moment: datetime,
+        batch_size: int,
+        *,
+        after: _Position | None = None,
+        dry_run: bool = False,
     ) -> None:
-        old = Q(finished_at__lt=cutoff(older_than, using=alias)) & (Q(status=status) if status else Q())
+        old = Q(LessThan(FINISHED_IN_UTC, _in_utc(moment)), status=status)
         super().__init__(Database(alias), old, dry_run=dry_run)
         self.batch_size = batch_size
-        self._passed: tuple[datetime, int] | None = None
+        self.passed = after
+        self.is_at_end = False
 
-    def step(self) -> bool:
-        """Delete the next batch. Return False if there is none."""
+    def step(self) -> int:
+        """Try the next batch, and return how many of its runs were deleted."""
         old = self.runs.filter(self.condition)
-        if self._passed is not None:
-            moment, pk = self._passed
-            later = Q(finished_at__gt=moment) | Q(finished_at=moment, pk__gt=pk)
-            # The redundant lower bound lets PostgreSQL use the index.
-            old = old.filter(later, finished_at__gte=moment)
-        page = old.order_by("finished_at", "pk").values_list(_InUtc("finished_at"), "pk")
-        rows = list(page[: self.batch_size])
-        if not rows:
-            return False
-        moment, pk = rows[-1]
-        self._passed = moment.replace(tzinfo=UTC), pk
-        self.delete([pk for _, pk in rows])
-        return True
+        if self.passed is not None:
+            moment, pk = _in_utc(self.passed[0]), self.passed[1]
+            later = Q(GreaterThan(FINISHED_IN_UTC, moment)) | Q(pk__gt=pk)
+            old = old.filter(GreaterThanOrEqual(FINISHED_IN_UTC, moment), later)
+        rows = list(old.order_by(FINISHED_IN_UTC, "pk").values_list(FINISHED_IN_UTC, "pk")[: self.batch_size])
+        self.is_at_end, before = len(rows) < self.batch_size, self.deleted
+        if rows:
+            self.passed = rows[-1][0].replace(tzinfo=UTC), rows[-1][1]
+            self.delete([pk for _, pk in rows])
+        return self.deleted - before
 
 
-class _InUtc(Func):
-    """A time in UTC. Without USE_TZ, a local time is ambiguous while the clocks are put back."""
-
-    template = "%(expressions)s AT TIME ZONE 'UTC'"
-    output_field = DateTimeField()
-
-
-class _Trial(Collector):
-    """A deletion for a dry run, which is rolled back and so must send no signals."""
-
-    def delete_without_signals(self) -> None:
-        """Delete and update what was collected, in the order of `delete()`, and send no signals."""
-        self.sort()
-        for rows in self.fast_deletes:
-            rows._raw_delete(using=self.using)
-        for (field, value), batches in self.field_updates.items():
-            for batch in batches:
-                instances = cast("Iterable[Model]", batch)
-                rows = batch if isinstance(batch, QuerySet) else self._rows(field.model, instances)
-                rows.update(**{field.name: value})
-        for model, collected in self.data.items():
-            self._rows(model, collected)._raw_delete(using=self.using)
-
-    def _rows(self, model: type[Model], instances: Iterable[Model]) -> QuerySet[Model]:
-        return model._base_manager.using(self.using).filter(pk__in=[one.pk for one in instances])
+def _in_utc(moment: datetime) -> Func:
+    return in_utc(Value(moment))

@@ -18,7 +18,7 @@ from django.db.models import F, Q
 
 from tenantfair import audit, databases, placement, policy
 from tenantfair.core import values
-from tenantfair.db import Database, plans
+from tenantfair.db import Database, deleting, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
@@ -290,13 +290,14 @@ class _Removal:
             with self.database.short_transaction():
                 # The caller's transaction may have changes that are not in the tenant's count yet.
                 self.database.execute("fold_counts")
-                periodic_tasks = self.periodic.delete()[1].get(PeriodicTask._meta.label, 0)
+                periodic_tasks = self.periodic.count()
+                deleting.delete(self.periodic)
                 if self.partition.exists():
                     leave_group(self.scope_key, using=self.database.alias)
                     self._refuse_parent()
                     # This write nudges the tenant, so the next claim deletes its nudges and alarms.
                     self.partition.update(paused=F("paused"))
-                    self.partition.delete()
+                    deleting.delete(self.partition)
                 result = replace(self.result, removed=True, periodic_tasks=periodic_tasks)
                 self._record(result)
         except IntegrityError:

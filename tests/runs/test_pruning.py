@@ -17,6 +17,7 @@ from tenantfair import runs
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import PruneResult
+from tenantfair.runs.pruning import Rounds
 from tenantfair.runs.states import database_now
 from tests.support.db.rows import assert_exact, result, sessions
 from tests.support.db.threads import in_django_thread
@@ -116,6 +117,66 @@ def test_runs_that_the_host_refers_to_are_skipped_and_counted(notes: str, batch_
     assert runs.prune(older_than=DAY, batch_size=batch_size) == PruneResult(0, 2)
     with sessions() as connect:
         assert_exact(connect())
+
+
+def finish_many(status: str, count: int, age: str) -> None:
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "INSERT INTO tenantfair_run (tenant_id, task_path, status, finished_at)"
+            " SELECT 'acme', 'a.b', %s, now() - %s::interval + n * interval '1 ms'"
+            " FROM generate_series(1, %s) n",
+            [status, age, count],
+        )
+
+
+def round_of(rounds: Rounds) -> tuple[int, int]:
+    """Return how many runs one round has deleted, and how many rows it has read."""
+    read = (
+        "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class"
+        " WHERE starts_with(relname, 'tenantfair_run')"
+    )
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute(read)
+        (before,) = cursor.fetchone()
+        deleted = sum(rounds.batches(DAY))
+        cursor.execute(read)
+        return deleted, cursor.fetchone()[0] - before
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize(
+    ("pruned", "kept"), [("completed", "failed"), ("failed", "cancelled"), ("cancelled", "completed")]
+)
+def test_an_idle_round_reads_none_of_the_runs_that_are_kept(pruned: str, kept: str) -> None:
+    """The statistics are from before the other status was there."""
+    finish_many(pruned, 3000, "1 hour")
+    with connection.cursor() as cursor:
+        cursor.execute("ANALYZE tenantfair_run")
+    finish_many(kept, 3000, "9 days")
+
+    deleted, read = round_of(Rounds(pruned, 200, using="default"))
+
+    assert deleted == 0
+    assert read < 10
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("notes", ["NOT DEFERRABLE"], indirect=True)
+def test_a_round_tries_one_batch_of_the_protected_runs_and_all_new_ones(notes: str) -> None:
+    finish_many("completed", 40, "9 days")
+    finish_many("completed", 3000, "1 hour")
+    with connection.cursor() as cursor:
+        cursor.execute("INSERT INTO host_note SELECT id FROM tenantfair_run; ANALYZE tenantfair_run")
+    rounds = Rounds("completed", 2, using="default")
+    _, read_at_first = round_of(rounds)
+
+    assert round_of(rounds)[1] < read_at_first / 10
+    finish_many("completed", 5, "2 days")
+    assert round_of(rounds)[0] == 5
+
+    with connection.cursor() as cursor:
+        cursor.execute("DELETE FROM host_note WHERE run_id = (SELECT min(run_id) FROM host_note)")
+    assert sum(round_of(rounds)[0] for _ in range(21)) == 1
 
 
 @pytest.mark.django_db

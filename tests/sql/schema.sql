@@ -250,6 +250,7 @@ CREATE INDEX tenantfair_run_finished ON tenantfair_run USING btree (finished_at,
 CREATE INDEX tenantfair_run_history ON tenantfair_run USING btree (scope_key, id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_run_lane ON tenantfair_run USING btree (scope_key, queue_name, priority, wake_at, id) WHERE ((num_nulls(tenant_admitted_at) = 1) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, id) WHERE (poisoned_at IS NOT NULL);
+CREATE INDEX tenantfair_run_prunable ON tenantfair_run USING btree (status, (finished_at AT TIME ZONE 'UTC'::text), id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_scope_failures ON tenantfair_run USING btree (scope_key, COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));

@@ -24,8 +24,7 @@ from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
-from tenantfair.runs import follow_ups
-from tenantfair.runs.pruning import prune_in_batches
+from tenantfair.runs import follow_ups, pruning
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.context import Context
@@ -223,6 +222,7 @@ class Retention:
 
     def __init__(self, using: str) -> None:
         self._using = using
+        self._rounds: dict[str, pruning.Rounds] = {}
         self._round: Iterator[None] | None = None
         self._next_at = 0.0
 
@@ -252,9 +252,8 @@ class Retention:
 
     def _batches(self, ages: dict[str, float]) -> Iterator[None]:
         for state, seconds in workers.longest_retention(ages, using=self._using).items():
-            for deleted in prune_in_batches(
-                state, timedelta(seconds=seconds), _PRUNE_BATCH, using=self._using
-            ):
+            rounds = self._rounds.setdefault(state, pruning.Rounds(state, _PRUNE_BATCH, using=self._using))
+            for deleted in rounds.batches(timedelta(seconds=seconds)):
                 metrics.increment("tenantfair_pruned_runs_total", deleted, state=state)
                 yield
 

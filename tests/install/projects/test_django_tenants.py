@@ -31,9 +31,12 @@ FILES = {
     """,
     "customers/__init__.py": "",
     "customers/models.py": """
+        from django.db import models
         from django_tenants.models import DomainMixin, TenantMixin
         class Customer(TenantMixin): pass
         class Domain(DomainMixin): pass
+        class Job(models.Model):
+            run = models.ForeignKey("tenantfair.Run", models.CASCADE)
     """,
     "customers/tests.py": """
         from django.test import TestCase
@@ -56,6 +59,13 @@ FILES = {
         from django.db import models
         class Note(models.Model):
             text = models.TextField()
+        class Link(models.Model):
+            name = models.TextField()
+            cascades = models.ForeignKey("tenantfair.Run", models.CASCADE, null=True, related_name="+")
+            forgets = models.ForeignKey("tenantfair.Run", models.SET_NULL, null=True, related_name="+")
+            protects = models.ForeignKey("tenantfair.Run", models.PROTECT, null=True, related_name="+")
+            job = models.ForeignKey("customers.Job", models.CASCADE, null=True)
+            schedule = models.ForeignKey("tenantfair.PeriodicTask", models.CASCADE, null=True)
     """,
     "recipe.py": """
         from functools import wraps
@@ -129,15 +139,19 @@ FILES = {
             return enqueue_around()
     """,
     "scenes.py": """
+        from datetime import timedelta
+        from django.conf import settings
         from django.core.management import call_command
         from django.db import connection, transaction
+        from django.db.models.signals import post_delete
+        from django.utils import timezone
         from django_tenants.utils import schema_context
-        from customers.models import Customer
+        from customers.models import Customer, Job
         from notes import tasks
-        from notes.models import Note
+        from notes.models import Link, Note
         from tenantfair import claim, runs, schema as our_schema
         from tenantfair.compat import signals
-        from tenantfair.models import Run
+        from tenantfair.models import PeriodicTask, Run
         from tenantfair.testing import drain
         from tenantfair.worker import Worker
 
@@ -199,6 +213,53 @@ FILES = {
             connection.close()
             return len(claim.claim_due(1).leases)
 
+        def linked_runs():
+            old = {"status": "completed", "finished_at": timezone.now() - timedelta(days=9)}
+            def new():
+                return Run.objects.create(tenant_id="old", task_path="a.b", **old)
+            for schema in ("acme", "globex"):
+                with schema_context(schema):
+                    Link.objects.all().delete()
+                    for way in ("cascades", "forgets", "protects"):
+                        Link.objects.create(name=way, **{way: new()})
+                    Link.objects.create(name="job", job=Job.objects.create(run=new()))
+
+        def left():
+            found = [Run.objects.filter(tenant_id="old").count(), Job.objects.count()]
+            for schema in ("acme", "globex"):
+                with schema_context(schema):
+                    found.append(sorted(Link.objects.filter(forgets=None).values_list("name", flat=True)))
+            return found
+
+        def delete_linked_runs():
+            found, heard, age = {}, [], timedelta(days=1)
+            def hear(instance, **_):
+                heard.append(f"{connection.schema_name} {instance.name}")
+            def prune(**options):
+                result = runs.prune(older_than=age, **options)
+                return [result.deleted, result.protected, connection.schema_name]
+
+            linked_runs()
+            post_delete.connect(hear, sender=Link)
+            found["dry run"] = prune(dry_run=True), left()[:2], list(heard)
+            with schema_context("globex"):
+                found["prune"] = prune(), left(), sorted(heard)
+            post_delete.disconnect(hear, sender=Link)
+
+            linked_runs()
+            settings.TENANTFAIR["RETENTION"] = {"completed": age}
+            Worker(until_idle=True).run()
+            found["retention"] = left()
+
+            linked_runs()
+            found["protected"] = runs.remove_tenant("old").protected, left()
+            task = PeriodicTask.objects.create(tenant="old", name="n", task="notes.tasks.where", every=60)
+            for schema in ("acme", "globex"):
+                with schema_context(schema):
+                    Link.objects.filter(name="protects").update(protects=None, schedule=task)
+            found["removed"] = runs.remove_tenant("old").removed, left()
+            return found
+
         def with_the_recipe():
             return run(
                 ("acme", "stay_in_acme"), ("acme", "where"), ("globex", "where"),
@@ -232,7 +293,7 @@ def test_migrate_schemas_passes_with_tenants(project, settings):
 
 def test_a_tenant_is_created_and_migrated_back_inside_a_transaction(project):
     assert project.evaluate("create_a_tenant_in_a_transaction") == {
-        "created": ["django_migrations", "notes_note"],
+        "created": ["django_migrations", "notes_link", "notes_note"],
         "problems": [],
         "rolled back": [],
     }
@@ -261,6 +322,18 @@ def test_the_backend_runs_each_task_in_the_schema_it_was_enqueued_in(project):
         "gone where": "tenantfair.exceptions.InvalidTenant",
         "drained": [["of acme", "Customer"], "globex"],
         "heard": ["acme", "globex"],
+    }
+
+
+def test_pruning_and_removal_follow_the_foreign_keys_of_every_schema(project):
+    left = [2, 0, ["forgets", "protects"], ["forgets", "protects"]]
+    heard = ["acme cascades", "acme job", "globex cascades", "globex job"]
+    assert project.evaluate("delete_linked_runs") == {
+        "dry run": [[6, 2, "public"], [8, 2], []],
+        "prune": [[6, 2, "globex"], left, heard],
+        "retention": left,
+        "protected": [2, left],
+        "removed": [True, [0, 0, ["forgets"], ["forgets"]]],
     }
 
 

@@ -22,9 +22,10 @@ def spare_leases(database: Database, *, after_outage: bool = False) -> float:
             database.one("last_reports") if database.value("may_read_workers") else ([], None)
         )
         params = {"workers": workers, "reported_at": reported_at, "of_anyone": after_outage}
-        count, seconds = database.one("spare_leases", params)
-    if not count:
-        return 0.0
+        count, seconds, spared_at = database.one("spare_leases", params)
+        if not count:
+            return 0.0
+        database.execute("note_spared", {"spared_at": spared_at})
     message = "%d leases may have aged in an outage; their workers get %g s to renew them"
     log.warning("leases_spared", message, count, seconds)
     return float(seconds)

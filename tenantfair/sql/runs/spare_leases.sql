@@ -1,5 +1,5 @@
--- Gives the leases that an outage may have aged half a lease, or 30 s at most, to be renewed. Returns their number and
--- those seconds.
+-- Gives the leases that an outage may have aged half a lease, or 30 s at most, to be renewed. Returns their number,
+-- those seconds, and their new claimed_at as text.
 --
 -- A lease is left alone if it has been spared since its last renewal, or if a worker reported half a lease after that
 -- renewal: the database then took writes, and the holder did not use it.
@@ -27,10 +27,6 @@ spared AS (
     UPDATE tenantfair_run
     SET claimed_at = (SELECT spared_at FROM bound)
     WHERE id = ANY (ARRAY (SELECT id FROM endangered))
-),
-noted AS (
-    UPDATE tenantfair_policy
-    SET leases_spared_up_to = greatest(leases_spared_up_to, (SELECT spared_at FROM bound))
-    WHERE id = 1 AND EXISTS (SELECT FROM endangered)
 )
-SELECT count(*), (SELECT extract(epoch FROM grace)::float8 FROM bound) FROM endangered
+SELECT count(*), (SELECT extract(epoch FROM grace)::float8 FROM bound), (SELECT to_json(spared_at) #>> '{}' FROM bound)
+FROM endangered

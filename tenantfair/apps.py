@@ -46,7 +46,7 @@ class TenantFairConfig(AppConfig):
         from tenantfair import checks, compat, metrics, policy, schema
         from tenantfair.db import integrations
         from tenantfair.models import PeriodicTask
-        from tenantfair.periodic.from_rows import validate_row
+        from tenantfair.periodic.rows import validate_row
 
         PeriodicTask.validate_row = validate_row
         integrations.restrict_to_postgresql()

@@ -71,6 +71,16 @@ groups:
           summary: Runs on {{ $labels.database }} are poisoned.
           description: Their task may kill its worker. Retry or cancel them in the admin.
 
+      - alert: TenantfairTicksFailing
+        expr: >-
+          sum(increase(tenantfair_periodic_ticks_total{result="failed"}[1h])) > 10
+          or sum(increase(tenantfair_periodic_runs_total{result="blocked"}[1h])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Periodic tasks get no runs.
+          description: The log events periodic_failed and periodic_blocked name them.
+
       - alert: TenantfairListenerDown
         expr: max by (database) (tenantfair_listeners{state="down"}) > 0
         for: 15m

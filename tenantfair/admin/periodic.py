@@ -27,7 +27,7 @@ from tenantfair.core import payloads
 from tenantfair.core.display import printable, quoted
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask
-from tenantfair.periodic.entries import InvalidEntry, read_schedule
+from tenantfair.periodic.entries import LONGEST_CRON, InvalidEntry, read_schedule
 from tenantfair.policy.similar import is_known
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class PeriodicTaskForm(_PeriodicTaskForm):
             "Minute, hour, day of month, month and day of week. 0 6 * * * is every day at 6:00."
         ),
         required=False,
-        max_length=500,
+        max_length=LONGEST_CRON,
         widget=text_input(),
     )
     every = WholeNumberField(

@@ -188,7 +188,7 @@ def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     messages: list[CheckMessage] = []
     for name, raw in ({} if settings is None else settings.periodic).items():
         try:
-            read_named(name, raw)
+            read_named(name, raw).run()
         except InvalidEntry as error:
             messages.append(_error("tenantfair.E011", f"TENANTFAIR['PERIODIC'][{name!r}]: {error}"))
     return messages

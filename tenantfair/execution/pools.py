@@ -177,6 +177,6 @@ def _fitted(stated: Any, threads: int) -> dict[str, Any]:
     # All threads may wait at once while the pool grows.
     fitted = {**(stated if isinstance(stated, Mapping) else {}), "max_waiting": 0}
     if _stated_size(stated) is None:
-        # One more for the `tenants` callable of a periodic task.
+        # One to spare, for the project's own threads.
         fitted["max_size"] = max(threads + 1, _DEFAULT_SIZE)
     return fitted

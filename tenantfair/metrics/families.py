@@ -113,7 +113,12 @@ FAMILIES: Final = (
     Family(
         name="tenantfair_periodic_ticks_total",
         help="Ticks of periodic tasks that were fired or skipped here, and attempts that failed.",
-        labels={"result": ("fired", "skipped", "failed")},
+        labels={"result": ("fired", "absorbed", "blocked", "skipped", "failed")},
+    ),
+    Family(
+        name="tenantfair_periodic_runs_total",
+        help="Runs that ticks have enqueued here, and those that they have left out.",
+        labels={"result": ("new", "absorbed", "blocked", "dropped")},
     ),
     Family(
         name="tenantfair_pruned_runs_total",

@@ -19,6 +19,7 @@ class Migration(migrations.Migration):
         migrations.AddField("policy", "leases_spared_up_to", models.DateTimeField(editable=False, null=True)),
         migrations.AddField("workerstatus", "settings_digest", models.TextField(editable=False, null=True)),
         migrations.AddField("workerstatus", "retention", models.JSONField(editable=False, null=True)),
+        migrations.AddField("periodictick", "absent", models.JSONField(null=True)),
         migrations.AddField("periodictick", "progress", models.JSONField(null=True)),
         migrations.AddField("periodictask", "found_at", models.DateTimeField(editable=False, null=True)),
         migrations.AddField(

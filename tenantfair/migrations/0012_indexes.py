@@ -26,6 +26,14 @@ class Migration(migrations.Migration):
             ),
         ),
         ReplaceIndexConcurrently(
+            model_name="periodictask",
+            index=models.Index(
+                name="tenantfair_periodic_turn",
+                fields=["tenant", "check_at"],
+                condition=models.Q(enabled=True),
+            ),
+        ),
+        ReplaceIndexConcurrently(
             model_name="partition",
             index=models.Index(
                 name="tenantfair_partition_isolated",

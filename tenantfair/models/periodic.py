@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, ClassVar
 
 from django.db import models, router, transaction
@@ -11,6 +11,8 @@ from django.db.models.functions import Now
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.conf import get_settings
+from tenantfair.core import payloads
+from tenantfair.exceptions import InvalidPayload
 
 
 class PeriodicTick(models.Model):
@@ -20,6 +22,8 @@ class PeriodicTick(models.Model):
     last_tick_at = models.DateTimeField(null=True)
     # When each schedule of the entry was first seen. A new schedule has not missed any earlier tick.
     schedules = models.JSONField(default=dict)
+    # Those of `schedules` that a worker has run without. One that comes back starts anew.
+    absent = models.JSONField(null=True)
     # How far a tick has come that some tenants have not had yet.
     progress = models.JSONField(null=True)
 
@@ -65,6 +69,9 @@ class PeriodicTask(models.Model):
         verbose_name_plural = _("periodic tasks")
         indexes: ClassVar = [
             models.Index(name="tenantfair_periodic_due", fields=["check_at"], condition=Q(enabled=True)),
+            models.Index(
+                name="tenantfair_periodic_turn", fields=["tenant", "check_at"], condition=Q(enabled=True)
+            ),
         ]
         constraints: ClassVar = [
             models.UniqueConstraint(name="tenantfair_periodic_name", fields=["tenant", "name"]),
@@ -76,8 +83,14 @@ class PeriodicTask(models.Model):
     def save(self, **options: Any) -> None:
         """Save the row without the fields that workers write, so that an old copy cannot repeat a tick.
 
-        A row whose schedule changes, or that is enabled again, starts anew from now.
+        A row whose schedule changes, or that is enabled again, starts anew from now. Raises
+        `InvalidPayload` for arguments that are too large or too deep for any run.
         """
+        if options.get("update_fields") is not None:
+            options["update_fields"] = list(options["update_fields"])
+        for name, error in self._unbounded_arguments().items():
+            if options.get("update_fields") is None or name in options["update_fields"]:
+                raise error
         fields = self._meta.concrete_fields
         is_new = getattr(self, "pk", None) is None
         if is_new and not self._state.adding:  # a copy starts with no ticks
@@ -90,7 +103,7 @@ class PeriodicTask(models.Model):
             return
         if (names := options.get("update_fields")) is None:
             names = [field.name for field in fields if field.editable and not field.primary_key]
-        names = options["update_fields"] = list(names)
+            options["update_fields"] = names
         timing = {
             name: getattr(self, name) for name in ("cron", "every", "timezone", "enabled") if name in names
         }
@@ -102,7 +115,20 @@ class PeriodicTask(models.Model):
                 stored.exclude(last_error="").update(check_at=Now(), last_error="")
             super().save(**options)
 
+    def clean_fields(self, exclude: Collection[str] | None = None) -> None:
+        """Validate the fields, except arguments that Django cannot walk through. `clean()` refuses those."""
+        super().clean_fields({*(exclude or ()), *self._unbounded_arguments()})
+
     def clean(self) -> None:
         """Raise `ValidationError` unless a worker can fire this row."""
         columns = {field.name: getattr(self, field.name) for field in self._meta.concrete_fields}
         type(self).validate_row(columns, self._state.db or get_settings().database)
+
+    def _unbounded_arguments(self) -> dict[str, InvalidPayload]:
+        errors = {}
+        for name in ("args", "kwargs"):
+            try:
+                payloads.require_bounded(vars(self).get(name), what=name)
+            except InvalidPayload as error:
+                errors[name] = error
+        return errors

@@ -66,9 +66,17 @@ def begin(route: Route, *, hold_only: bool) -> bool:
             route.store(source, held_on=route.target)
         else:
             _set_hold(route, source, moved_to=route.target, moving_from=None)
-            route.store(source, sent=0, held_on=None, copied=None, keeps_slots=None)
+            route.store(source, sent=0, held_on=None, copied=None, keeps_slots=None, leaving=True)
             _record(route, "move_started", route.source)
     return True
+
+
+def record_departure(route: Route) -> None:
+    """Record the time from which the tenant's ticks belong to the target. The marker has been committed."""
+    # By the later of the two clocks, because each database fires ticks by its own.
+    params = {"scope_keys": [route.tenant], "not_before": route.target_database.now()}
+    with transaction_on(route.source):
+        route.source_database.execute("record_departure", params)
 
 
 def release(route: Route) -> bool:

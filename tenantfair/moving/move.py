@@ -176,6 +176,7 @@ class _Move:
         return self._has_begun
 
     def _send_and_release(self) -> bool:
+        holds.record_departure(self.route)
         spare_leases(self.route.source_database)
         # Counted first: a run that comes back as a retry must be on the target before that is released.
         running = self._count_running()

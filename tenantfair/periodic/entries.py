@@ -15,16 +15,18 @@ from django.utils.module_loading import import_string
 from tenantfair import databases
 from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
-from tenantfair.core.task_options import require_arguments_fit
+from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.periodic.schedules import Cron, Every, Schedule
 from tenantfair.quantities import as_seconds, shown
-from tenantfair.runs.new import NewRun, Preparation, run_defaults
+from tenantfair.runs.new import Columns, NewRun, Preparation, run_defaults
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
 # A tick that is older than this when a worker finds it was missed.
 GRACE: Final = timedelta(seconds=60)
+# An expression that lists every minute, hour, day, month and day of week has 391.
+LONGEST_CRON: Final = 500
 _KEYS: Final = ("task", "cron", "every", "tenant", "tenants", "args", "kwargs", "timezone", "missed")
 _LONGEST_NAME: Final = 200
 _SHORTEST_INTERVAL: Final = 0.1
@@ -63,17 +65,28 @@ class Entry:
         aliases = databases.aliases()
         return aliases[:1] if self.tenants is None and self.tenant is TENANTLESS else aliases
 
-    def database_of(self, tenant: str | Tenantless) -> str:
-        """Return the alias that holds the runs of `tenant`."""
-        return databases.for_tenant(None if tenant is TENANTLESS else tenant, self.database)
+    @property
+    def has_key_function(self) -> bool:
+        """Whether `run()` calls the project's code."""
+        return options_of(self.task).unique_key is not None
 
-    def skips(self, tick: datetime, now: datetime) -> bool:
-        """Return whether `tick` is skipped if a worker first sees it at `now`."""
-        return self.skips_missed and now - tick > GRACE
+    def skips(self, tick: datetime, seen_at: datetime) -> bool:
+        """Return whether `tick` is skipped if no worker has looked between it and `seen_at`."""
+        return self.skips_missed and seen_at - tick > GRACE
 
-    def run(self, tenant: str | Tenantless, tick: datetime | None = None) -> NewRun:
-        """Return the run of one tenant for `tick`."""
-        return NewRun(task=self.task, args=self.args, kwargs=self.kwargs, tenant_id=tenant, run_after=tick)
+    def run(self, tick: datetime | None = None) -> Columns:
+        """Return the run of `tenant` for `tick`, or raise `InvalidEntry`."""
+        new = NewRun(
+            task=self.task, args=self.args, kwargs=self.kwargs, tenant_id=self.tenant, run_after=tick
+        )
+        try:
+            return Preparation().columns(new)._replace(tick=tick)
+        except InvalidPayload as error:
+            raise InvalidEntry("args", f"and 'kwargs' do not fit the task: {error}") from None
+        except InvalidRun as error:
+            raise InvalidEntry("task", f"cannot be enqueued: {error}") from None
+        except (Exception, SystemExit) as error:  # the task's own unique_key function
+            raise InvalidEntry("args", f"and 'kwargs' are refused with {type(error).__name__}") from error
 
 
 def read_named(name: object, raw: object) -> Entry:
@@ -89,7 +102,10 @@ def read_named(name: object, raw: object) -> Entry:
 
 
 def read(raw: Mapping[str, Any]) -> Entry:
-    """Return the entry that `raw` describes, or raise `InvalidEntry`. Imports its task and its callable."""
+    """Return the entry that `raw` describes, or raise `InvalidEntry`.
+
+    It imports the task and the callable, but calls neither. `Entry.run()` completes the checks.
+    """
     if (missed := raw.get("missed", "once")) not in ("once", "skip"):
         raise InvalidEntry("missed", f"must be 'once' or 'skip', not {shown(missed)}")
     entry = Entry(
@@ -117,6 +133,8 @@ def read_schedule(raw: Mapping[str, Any]) -> Schedule:
         return Every(timedelta(seconds=seconds))
     if not isinstance(cron, str):
         raise InvalidEntry("cron", f"must be text such as '0 6 * * *', not {shown(cron)}")
+    if len(cron) > LONGEST_CRON:
+        raise InvalidEntry("cron", f"must have at most {LONGEST_CRON} characters")
     try:
         return Cron(cron, zone)
     except ValueError as error:
@@ -180,10 +198,5 @@ def _check_arguments(entry: Entry) -> None:
     task = entry.task
     try:
         require_arguments_fit(task.func, task.takes_context + len(entry.args), tuple(entry.kwargs))
-        Preparation().columns(entry.run(entry.tenant))
-    except (TypeError, InvalidPayload) as error:
+    except TypeError as error:
         raise InvalidEntry("args", f"and 'kwargs' do not fit the task: {error}") from None
-    except InvalidRun as error:
-        raise InvalidEntry("task", f"cannot be enqueued: {error}") from None
-    except Exception as error:  # the task's own unique_key function
-        raise InvalidEntry("args", f"and 'kwargs' are refused with {type(error).__name__}") from error

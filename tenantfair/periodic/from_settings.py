@@ -5,189 +5,292 @@ from __future__ import annotations
 import json
 import math
 import time
-from collections.abc import Callable, Iterable
-from concurrent.futures import Future
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Iterable, Mapping
+from concurrent import futures
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from django.core.exceptions import ObjectDoesNotExist
-from django.db import transaction
 
-from tenantfair import metrics, runs
+from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
-from tenantfair.db import sqlstates
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
-from tenantfair.periodic.entries import Entry, read_named
+from tenantfair.periodic import owners
+from tenantfair.periodic.entries import Entry, InvalidEntry, read_named, read_schedule
+from tenantfair.periodic.fan_out import Pass, Progress
+from tenantfair.periodic.inserting import is_lock_timeout, without_waiting
 from tenantfair.periodic.schedules import INSTANT
-from tenantfair.periodic.ticker import Ticker
-from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
+from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker
+from tenantfair.tenants import TENANTLESS, validate_tenant
 
-Tenants = list[str | Tenantless]
-Start = Callable[[Callable[[], Tenants]], Future[Tenants]]
-
-# How soon to look again at a tick whose tenants are being listed, or that another worker has locked.
-_SOON: Final = 0.1
 _LONGEST_BACKOFF: Final = 60
-# How long a `tenants` callable may run before it is reported.
-_STALL_SECONDS: Final = 60.0
+# After a lock or an outage the entry is still valid, and must fire soon after the end of it.
+_LONGEST_BACKOFF_IF_VALID: Final = 4
+# After this many passes over tenants that are owed a tick, which take 2.6 s, they are reported.
+_QUIET_PASSES: Final = 5
+_ABSENCE_SECONDS: Final = 5.0
 
 
 @dataclass(slots=True)
-class _FanOut:
-    """A due tick, and the call that lists its tenants."""
+class _Work:
+    """A tick that this worker is firing, and the call that prepares its pass."""
 
     tick: datetime
-    tenants: Future[Tenants]
-    report_at: float = field(default_factory=lambda: time.monotonic() + _STALL_SECONDS)
+    call: Call[Pass]
+    # Whether the pass is over the tenants that are owed the tick.
+    is_retry: bool
+    earlier_passes: int
+    has_failures: bool = False
+    # Set when the pass is over: when to begin the next one, by `time.monotonic()`.
+    retry_at: float | None = None
 
 
 class SettingsTicker(Ticker):
-    """Fires the entries whose runs belong to the database `using`.
-
-    `start` runs a function that lists tenants and returns its future. The default runs it in this thread.
-    """
+    """Fires the entries whose runs belong to the database `using`, a piece of each in turn."""
 
     def __init__(self, using: str, *, worker_id: str = "", start: Start | None = None) -> None:
-        super().__init__(using, worker_id=worker_id)
-        self._start = start or self._call_here
-        self._fan_outs: dict[str, _FanOut] = {}
+        super().__init__(using, worker_id=worker_id, start=start)
+        self._works: dict[str, _Work] = {}
         # By name: the number of consecutive failures, and when to try again by `time.monotonic()`.
         self._failures: dict[str, tuple[int, float]] = {}
+        # Since when each name has had its schedule, as far as this worker knows.
+        self._since: dict[tuple[str, str], datetime] = {}
+        self._mark_absent_at = 0.0
 
     @property
-    def is_listing(self) -> bool:
-        """Whether a due tick still waits for its tenants."""
-        return bool(self._fan_outs)
+    def is_waiting(self) -> bool:
+        """Whether a due tick still waits for a call."""
+        return any(not work.call.is_collected for work in self._works.values())
 
-    def fire(self, now: datetime | None = None, *, only_listing: bool = False) -> float:
-        """Fire what is due at `now`, or by the database's clock; return the seconds until more may be.
+    def fire(self, now: datetime | None = None) -> float:
+        """Fire a piece of each tick that is due at `now`, or by the database's clock.
 
-        `only_listing` limits it to the ticks that wait for their tenants.
+        Returns the seconds until more may be due, which is 0 if a tick can go on.
         """
         configured = get_settings().periodic
+        entries = {
+            name: raw for name, raw in configured.items() if isinstance(name, str) and name.isprintable()
+        }
+        self._mark_absent(entries)
         if not configured:
             return math.inf
-        names = [name for name in configured if isinstance(name, str) and name.isprintable()]
-        rows = self._fetch("periodic_ticks", names=names)
+        with without_waiting(self._database):
+            rows = self._fetch("periodic_ticks", names=list(entries))
         now = now or rows[0]["clock"]
+        self._look(now)
         stored = {row["name"]: row for row in rows}
-        wait = math.inf
-        for name, raw in configured.items():
-            failures, retry_at = self._failures.get(name, (0, 0.0))
-            if time.monotonic() < retry_at or (only_listing and name not in self._fan_outs):
-                continue
-            try:
-                wait = min(wait, self._fire_entry(name, read_named(name, raw), stored.get(name), now))
-            except Exception as error:  # one entry must not stop the others
-                self._fan_outs.pop(name, None)
-                if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
-                    failures = 0  # the entry is valid, and must fire soon after the lock is gone
-                backoff = min(2**failures, _LONGEST_BACKOFF)
-                self._failures[name] = failures + 1, time.monotonic() + backoff
-                self._report_failure(repr(name), error)
+        return min(self._fire_safely(name, raw, stored.get(name), now) for name, raw in configured.items())
+
+    def _mark_absent(self, entries: Mapping[str, Any]) -> None:
+        """Mark the schedules that these settings lack, so that the time without them is not an outage."""
+        if time.monotonic() >= self._mark_absent_at and (entries or self._may_write):
+            self._mark_absent_at = time.monotonic() + _ABSENCE_SECONDS
+            schedules = {name: _schedule_of(raw) for name, raw in entries.items()}
+            self._since = {key: since for key, since in self._since.items() if key in schedules.items()}
+            with without_waiting(self._database):
+                self._fetch("periodic_mark_absent", schedules=json.dumps(schedules))
+
+    @cached_property
+    def _may_write(self) -> bool:
+        """Whether the role has the rights of PERIODIC, which it does not need without entries."""
+        return "PERIODIC" not in dict(self._database.rows("periodic_rights"))
+
+    def _fire_safely(self, name: str, raw: object, stored: dict[str, Any] | None, now: datetime) -> float:
+        failures, retry_at = self._failures.get(name, (0, 0.0))
+        if (wait := retry_at - time.monotonic()) > 0:
+            return wait
+        try:
+            wait = self._fire_entry(name, read_named(name, raw), stored, now)
+        except Exception as error:  # one entry must not stop the others
+            self._works.pop(name, None)
+            if is_lock_timeout(error):
+                failures, wait = 0, 1.0
             else:
-                if name not in self._fan_outs:
-                    self._failures.pop(name, None)
+                longest = _LONGEST_BACKOFF_IF_VALID if databases.is_unreachable(error) else _LONGEST_BACKOFF
+                failures, wait = failures + 1, min(2**failures, longest)
+            self._failures[name] = failures, time.monotonic() + wait
+            self._report_failure(repr(name), error)
+        else:
+            if name not in self._works:
+                self._failures.pop(name, None)
         return wait
 
     def _fire_entry(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> float:
-        """Fire the entry's latest due tick, if any, and return the seconds until it should be looked at."""
+        """Go on with the entry's due tick, if any, and return the seconds until it should be looked at."""
         if self._using not in entry.aliases():
             return math.inf
-        start = self._open_from(name, entry, stored, now)
-        fan_out = self._fan_outs.get(name)
-        if fan_out is not None and fan_out.tick < start and fan_out.tenants.done():
-            del self._fan_outs[name]  # another worker has fired it
-            fan_out = None
-        tick = fan_out.tick if fan_out else entry.schedule.latest(start, now)
+        since = self._scheduled_since(name, entry, stored, now)
+        last = None if stored is None else stored["last_tick_at"]
+        start = since if last is None else max(since, last + INSTANT)
+        progress = _progress(stored, entry, since)
+        work = self._works.get(name)
+        tick = _due_tick(entry, progress, work, start, now)
+        until_next = (entry.schedule.after(max(now, start - INSTANT)) - now).total_seconds()
+        if work is not None and work.tick != tick:
+            if not self._has_returned(work.call):
+                return SOON
+            del self._works[name]  # another worker has fired it, or a later tick takes its place
+            work = None
         if tick is None:
-            return (entry.schedule.first_from(start) - now).total_seconds()
-        tenants: Tenants | None
-        if fan_out is None and entry.skips(tick, now):
-            tenants = None
-        elif entry.tenants is None:
-            tenants = [entry.tenant] if entry.database_of(entry.tenant) == self._using else []
-        else:
-            if fan_out is None:
-                fan_out = _FanOut(tick, self._start(partial(self._list_tenants, name, entry, entry.tenants)))
-                self._fan_outs[name] = fan_out
-            if not fan_out.tenants.done():
-                if time.monotonic() >= fan_out.report_at:
-                    fan_out.report_at = math.inf
-                    self._report_stall(repr(name))
-                return _SOON
-            tenants = fan_out.tenants.result()
-        if not self._record(name, entry, tick, tenants):
-            return _SOON
-        self._fan_outs.pop(name, None)
-        return max((entry.schedule.after(tick) - now).total_seconds(), _SOON)
+            return until_next
+        if work is None and tick >= start and entry.skips(tick, self._seen_at(name, now)):
+            return until_next if self._skip(name, entry, tick, since) else SOON
+        if work is not None and work.retry_at is not None and (wait := work.retry_at - time.monotonic()) > 0:
+            return min(wait, until_next)
+        if work is None or work.retry_at is not None:
+            owed = progress.owed if progress and progress.tick == tick and progress.is_passed else None
+            call = Call(
+                repr(name), self._start(f"entry {name}", partial(self._prepare, name, entry, tick, owed))
+            )
+            work = self._works[name] = _Work(
+                tick, call, owed is not None, work.earlier_passes + 1 if work else 0
+            )
+            futures.wait([call.future], PATIENCE)
+        if not self._has_returned(work.call):
+            return SOON
+        return 0 if self._fire_piece(name, entry, work, since) else SOON
 
-    def _open_from(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> datetime:
-        """Return the earliest time at which a tick may still fire. A new schedule starts now."""
+    def _scheduled_since(
+        self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime
+    ) -> datetime:
+        """Return the earliest time at which a tick may fire. A schedule that is new or back starts now."""
         schedule = str(entry.schedule)
-        if stored is None or schedule not in json.loads(stored["schedules"]):
-            (stored,) = self._fetch("periodic_register", name=name, schedule=schedule, now=now)
-        seen = datetime.fromisoformat(json.loads(stored["schedules"])[schedule]).astimezone(UTC)
-        last: datetime | None = stored["last_tick_at"]
-        return seen if last is None else max(seen, last + INSTANT)
+        known = self._since.get((name, schedule))
+        recorded = None if stored is None else json.loads(stored["schedules"]).get(schedule)
+        since: datetime
+        if stored is None or recorded is None or schedule in json.loads(stored["absent"]):
+            with without_waiting(self._database):
+                (row,) = self._fetch("periodic_register", name=name, schedule=schedule, since=known or now)
+            since = row["since"]
+        else:
+            since = datetime.fromisoformat(recorded).astimezone(UTC)
+        self._since[name, schedule] = since = min(since, known or since)
+        return since
 
-    def _record(self, name: str, entry: Entry, tick: datetime, tenants: Tenants | None) -> bool:
-        """Record `tick` and enqueue its runs; return False if another worker has taken it.
+    def _seen_at(self, name: str, now: datetime) -> datetime:
+        """Return since when this worker could have fired the entry."""
+        failures, _ = self._failures.get(name, (0, 0.0))
+        return now if failures else self._watching_since
 
-        `tenants` is None for a tick that is skipped.
-        """
-        with transaction.atomic(using=self._using):
-            if not self._fetch("periodic_take_tick", name=name, tick=tick):
+    def _skip(self, name: str, entry: Entry, tick: datetime, since: datetime) -> bool:
+        """Record a missed tick without runs. Return False if another worker is ahead."""
+        with without_waiting(self._database):
+            rows = self._fetch("periodic_lock_tick", name=name)
+            if not rows or not _may_begin(tick, rows[0], former := _progress(rows[0], entry, since)):
                 return False
-            runs.enqueue_many((entry.run(tenant, tick) for tenant in tenants or ()), using=self._using)
-        # Every database records the tick, so that a tenant that moves there does not get it again.
-        if tenants or entry.database_of(entry.tenant) == self._using:
-            self._report_tick(repr(name), tick, None if tenants is None else len(tenants))
+            self._fetch("periodic_store_tick", name=name, tick=tick, progress=None)
+        self._report_end(name, entry, former)
+        if self._using == entry.aliases()[0]:
+            self._report_skip(repr(name), tick)
         return True
 
-    def _list_tenants(self, name: str, entry: Entry, tenants: Callable[[], Iterable[object]]) -> Tenants:
-        """Return the valid ids of this database that the callable gives, each once and in its order."""
-        valid: dict[str | Tenantless, None] = {}
-        errors: list[Exception] = []
-        try:
-            with in_public_schema():
-                returned = tenants()
-                if isinstance(returned, (str, bytes)):
-                    raise TypeError("the tenants callable must return an iterable of ids, not one id")
-                listed = list(returned)
-        except Exception:
-            raise
-        except BaseException as error:  # such as SystemExit, which must not end the worker
-            raise RuntimeError(f"the tenants callable raised {type(error).__name__}") from error
-        for tenant in listed:
-            try:
-                key: str | Tenantless = TENANTLESS if tenant is TENANTLESS else validate_tenant(tenant)
-                if entry.database_of(key) == self._using:
-                    valid[key] = None
-            except (InvalidTenant, UnknownDatabase) as error:
-                errors.append(error)
-            except (LookupError, ObjectDoesNotExist) as error:
-                # The map does not know this tenant. Other errors may be transient: the tick stays open.
-                errors.append(InvalidTenant(f"DATABASE_FOR_TENANT raised {type(error).__name__}"))
-        if errors:
-            message = "Periodic task %s leaves out %d invalid tenant ids; the first: %s"
+    def _fire_piece(self, name: str, entry: Entry, work: _Work, since: datetime) -> bool:
+        """Commit the next piece with its progress. Return False if another session has locked the entry."""
+        tenants = work.call.result()
+        with without_waiting(self._database):
+            if not (rows := self._fetch("periodic_lock_tick", name=name)):
+                return False
+            progress = former = _progress(rows[0], entry, since)
+            if _may_begin(work.tick, rows[0], former):
+                progress = Progress(work.tick)
+            if progress is None or (progress.tick, progress.is_passed) != (work.tick, work.is_retry):
+                del self._works[name]  # another worker has ended this pass
+                return True
+            outcomes = tenants.insert_piece(self._database, progress)
+            self._fetch("periodic_store_tick", name=name, tick=work.tick, progress=progress.dumps())
+        if former is not progress:
+            self._report_end(name, entry, former)
+        self._report_runs(repr(name), outcomes)
+        work.has_failures |= any(outcome.result == "failed" for outcome in outcomes)
+        if progress.is_done:
+            del self._works[name]
+            self._report_end(name, entry, progress)
+        elif tenants.is_over:
+            longest = _LONGEST_BACKOFF if work.has_failures else _LONGEST_BACKOFF_IF_VALID
+            work.retry_at = time.monotonic() + min(SOON * (2 ** min(work.earlier_passes, 10) - 1), longest)
+            if work.earlier_passes == _QUIET_PASSES:
+                self._report_busy(repr(name), work.tick, len(progress.owed))
+        return True
+
+    def _report_end(self, name: str, entry: Entry, progress: Progress | None) -> None:
+        """Report a tick that all tenants have had, or that the next one has replaced."""
+        if progress is None:
+            return
+        if progress.owed:
+            metrics.increment("tenantfair_periodic_runs_total", len(progress.owed), result="dropped")
+            message = "Periodic task %s drops its tick of %s for %d tenants, because the next one is due"
             label = repr(name)
-            self.log.error("periodic_bad_tenant", message, label, len(errors), errors[0], periodic=label)
-        return list(valid)
+            self.log.warning(
+                "periodic_dropped", message, label, progress.tick, len(progress.owed), periodic=label
+            )
+        # Every database records the tick. One of them reports a list without tenants.
+        if progress.counts or (entry.tenants and not progress.owed and self._using == entry.aliases()[0]):
+            self._report_tick(repr(name), progress.tick, progress.counts)
 
-    def _report_stall(self, name: str) -> None:
-        metrics.increment("tenantfair_periodic_ticks_total", result="failed")
-        message = (
-            "Periodic task %s has waited %g s for its tenants callable, and fires no tick until that returns"
-        )
-        self.log.error("periodic_stalled", message, name, _STALL_SECONDS, periodic=name)
+    def _prepare(self, name: str, entry: Entry, tick: datetime, owed: Collection[str] | None) -> Pass:
+        """Call the project's code, and return the pass over this database's tenants, or those `owed`."""
+        mapped: dict[str, str | None] = {}
+        errors: list[Exception] = []
+        for tenant in [entry.tenant] if entry.tenants is None else _listed(entry.tenants):
+            try:
+                scope_key = "" if tenant is TENANTLESS else validate_tenant(tenant)
+                if owed is None or scope_key in owed:
+                    mapped[scope_key] = self._map.get(scope_key, entry.database)
+            except (InvalidTenant, UnknownDatabase, LookupError, ObjectDoesNotExist) as error:
+                # The map does not know this tenant. Other errors may be transient: the tick stays open.
+                if entry.tenants is None:
+                    raise
+                errors.append(error)
+        if errors and owed is None:
+            first = errors[0]
+            if not isinstance(first, (InvalidTenant, UnknownDatabase)):
+                first = InvalidTenant(f"DATABASE_FOR_TENANT raised {type(first).__name__}")
+            message = "Periodic task %s leaves out %d invalid tenant ids; the first: %s"
+            self.log.error(
+                "periodic_bad_tenant", message, repr(name), len(errors), first, periodic=repr(name)
+            )
+        if entry.database is not None:
+            return Pass(entry.run(tick), mapped)
+        return Pass(entry.run(tick), *owners.split(self._using, mapped, tick))
 
-    def _call_here(self, list_tenants: Callable[[], Tenants]) -> Future[Tenants]:
-        done: Future[Tenants] = Future()
-        # A query that fails must not break the transaction of a test.
-        with transaction.atomic(using=self._using):
-            done.set_result(list_tenants())
-        return done
+
+def _schedule_of(raw: object) -> str | None:
+    try:
+        return str(read_schedule(raw)) if isinstance(raw, Mapping) else None
+    except InvalidEntry:
+        return None
+
+
+def _progress(row: dict[str, Any] | None, entry: Entry, since: datetime) -> Progress | None:
+    """Return the tick that is under way, unless it is from before an absence of the entry."""
+    if row is None or row["progress"] is None:
+        return None
+    progress = Progress.loads(row["progress"])
+    return progress if entry.schedule.after(progress.tick) >= since else None
+
+
+def _due_tick(
+    entry: Entry, progress: Progress | None, work: _Work | None, start: datetime, now: datetime
+) -> datetime | None:
+    """Return the tick to work on. A first pass is always finished; what is owed gives way to a new tick."""
+    if progress is not None and not progress.is_passed:
+        return progress.tick
+    if work is not None and work.tick >= start:
+        return work.tick
+    return entry.schedule.latest(start, now) or (progress.tick if progress else None)
+
+
+def _may_begin(tick: datetime, row: dict[str, Any], progress: Progress | None) -> bool:
+    is_new = row["last_tick_at"] is None or row["last_tick_at"] < tick
+    return is_new and (progress is None or progress.is_passed)
+
+
+def _listed(tenants: Callable[[], Iterable[object]]) -> list[object]:
+    with in_public_schema():
+        returned = tenants()
+        if isinstance(returned, (str, bytes)):
+            raise TypeError("the tenants callable must return an iterable of ids, not one id")
+        return list(returned)

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
 INSTANT: Final = timedelta(microseconds=1)
+_SECOND: Final = timedelta(seconds=1)
+_HOUR: Final = timedelta(hours=1)
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -72,7 +75,21 @@ class Cron(Schedule):
             raise ValueError("no date matches it") from None
 
     def after(self, moment: datetime) -> datetime:
-        ticks = (tick.astimezone(UTC) for tick in CronSim(self.expression, moment.astimezone(self.zone)))
+        tick, before = self._next(moment, self.zone), moment - _HOUR
+        old, new = self._offset(before), self._offset(tick)
+        follows_clocks = any(field.startswith("*") for field in self.expression.split()[:2])
+        if follows_clocks and (new - old) % _HOUR:
+            # cronsim steps by hours, and can pass a tick where the clocks move by less, as on Lord Howe.
+            seconds = range((tick - before) // _SECOND)
+            last = bisect_left(seconds, True, key=lambda n: self._offset(before + n * _SECOND) == new) - 1
+            return min(tick, self._next(max(moment, before + last * _SECOND), timezone(new)))
+        return tick
+
+    def _offset(self, moment: datetime) -> timedelta:
+        return moment.astimezone(self.zone).utcoffset() or timedelta(0)
+
+    def _next(self, moment: datetime, zone: tzinfo) -> datetime:
+        ticks = (tick.astimezone(UTC) for tick in CronSim(self.expression, moment.astimezone(zone)))
         # During the second pass of a repeated hour, cronsim starts with the ticks of the first pass.
         return next(tick for tick in ticks if tick > moment)
 

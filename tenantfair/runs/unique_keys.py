@@ -53,6 +53,18 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     return [runs[_identity(row)] for row in rows]
 
 
+def insert_unless_taken(database: Database, rows: Sequence[Columns]) -> list[UUID]:
+    """Insert the rows whose keys are free, and return the id of the new or the existing run of each row.
+
+    This is for ticks, which have written nothing that the existing run could miss. It bounds no wait.
+    """
+    runs = _insert_or_find(database, list(rows), None)
+    run_ids = [runs[_identity(row)].run_id for row in rows]
+    due = {row.run_after for row, run_id in zip(rows, run_ids, strict=True) if row.run_id == run_id}
+    wakeups.request(database.alias, due=due)
+    return run_ids
+
+
 def find_runs(database: Database, keys: Sequence[Key]) -> dict[Key, Enqueued]:
     """Return the unfinished run of each key that has one."""
     rows = database.rows("find_keyed_runs", _arrays(keys)) if keys else []

@@ -44,6 +44,8 @@ class WorkerConfig:
     owns_process: bool = False
     # The process that replaces this one when it ends. Without one, the process replaces itself.
     supervisor_pid: int | None = None
+    # When the first process of this command started, by `time.monotonic()`, which all processes share.
+    began_at: float | None = None
 
     @property
     def has_several(self) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any, Final
 
 from django.db import Error, OperationalError, connections
@@ -55,6 +55,12 @@ def _project_options(alias: str) -> Mapping[str, Any]:
     """Return the OPTIONS of `alias` from the settings, even if the worker's connection is installed."""
     options: Mapping[str, Any] = connections.settings[alias]["OPTIONS"]
     return options
+
+
+@contextmanager
+def _installed(connection: BaseDatabaseWrapper) -> Iterator[BaseDatabaseWrapper]:
+    with dedicated.installed(connection), closing(connection):
+        yield connection
 
 
 class WorkerConnections:
@@ -105,18 +111,18 @@ class WorkerConnections:
             self._prepares = pid == connection.connection.info.backend_pid
         self.session_settings = {"search_path": search_path} | ({"role": role} if role else {})
 
-    @contextmanager
-    def own(self, alias: str | None = None, *, server_options: str = "") -> Iterator[BaseDatabaseWrapper]:
+    def own(
+        self, alias: str | None = None, *, server_options: str = ""
+    ) -> AbstractContextManager[BaseDatabaseWrapper]:
         """Install a new connection as this thread's `connections[alias]`, and close it after the block.
 
         `server_options` are added to ours, if the server accepts those.
         """
-        mine = self._wrapper(alias or self.alias, server_options)
-        with dedicated.installed(mine):
-            try:
-                yield mine
-            finally:
-                mine.close()
+        return _installed(self._wrapper(alias or self.alias, server_options))
+
+    def for_project(self, alias: str) -> AbstractContextManager[BaseDatabaseWrapper]:
+        """Do what `own()` does, without the server options that suit only our own statements."""
+        return _installed(dedicated.create(alias, self._options(_project_options(alias), "", is_own=False)))
 
     @contextmanager
     def deadline(

@@ -89,6 +89,7 @@ class Worker:
         max_rss: int | None = None,
         owns_process: bool = False,
         supervisor_pid: int | None = None,
+        began_at: float | None = None,
     ) -> None:
         preflight.require_posix()
         settings = get_settings()
@@ -114,6 +115,7 @@ class Worker:
             max_rss=max_rss,
             owns_process=owns_process,
             supervisor_pid=supervisor_pid,
+            began_at=began_at,
         )
         self.config = preflight.limit_to_pools(config)
         # Set once `run()` has ended.

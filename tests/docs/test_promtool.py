@@ -37,6 +37,8 @@ HEALTHY = {
     'task_outcomes_total{outcome="abandoned"}': "7+0",
     'claim_calls_total{result="ok"}': "0+60",
     'claim_calls_total{result="error"}': "3+0",
+    'periodic_ticks_total{result="failed"}': "4+0",
+    'periodic_runs_total{result="blocked"}': "2+0",
     "fences_lost_total": "20+0",
     "lost_wakeups_total": "1+0",
 }
@@ -54,6 +56,7 @@ INCIDENTS = {
     "TenantfairWorkersBehind": {'longest_wait_seconds{cause="workers_full"}': "0+60"},
     "TenantfairLeasesExpired": {"expired_leases": "1+0"},
     "TenantfairRunsPoisoned": {'runs{state="poisoned"}': "1+0"},
+    "TenantfairTicksFailing": {'periodic_runs_total{result="blocked"}': "0+1"},
     "TenantfairListenerDown": {'listeners{state="down"}': "1+0"},
     "TenantfairRunsFailing": {'task_outcomes_total{outcome="failed"}': "0+10"},
     "TenantfairRunsAbandoned": {'task_outcomes_total{outcome="abandoned"}': "0+1"},

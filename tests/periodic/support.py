@@ -1,9 +1,13 @@
 """Tasks, callables and shorthands for the tests of periodic tasks."""
 
+from collections import Counter
+from contextlib import contextmanager
 from datetime import UTC, datetime
+from unittest import mock
 
 from django.db import connection
 
+from tenantfair import metrics
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.models import PeriodicTask, Run
@@ -11,6 +15,8 @@ from tests.support.worker_parts import GATES
 
 HERE = "tests.periodic.support"
 REPORT = f"{HERE}.report"
+# What `listed()` returns.
+LISTED = []
 
 
 @task
@@ -24,6 +30,32 @@ def single():
     return None
 
 
+@task_options(unique_key=lambda: 1 / 0)
+@task
+def keyed_badly():
+    return None
+
+
+def wait_for_key(gate):
+    GATES[f"{gate} asked"].set()
+    GATES.wait(gate)
+    return "only"
+
+
+@task_options(unique_key=wait_for_key)
+@task
+def keyed_slowly(gate):
+    return None
+
+
+@task(takes_context=True)
+def read_tick(context):
+    seen = [*(context.state or []), str(context.tick)]
+    if len(seen) == 1:
+        context.yield_(state=seen)
+    return seen
+
+
 def not_a_task():
     raise AssertionError("must never be called")
 
@@ -32,8 +64,8 @@ def three():
     return ["acme", "globex", 7]
 
 
-def many():
-    return (f"tenant-{number}" for number in range(10_000))
+def listed():
+    return list(LISTED)
 
 
 def untidy():
@@ -91,3 +123,17 @@ def row(**changes):
 def fired():
     """Return the tenant and the tick of each run that has not started."""
     return list(Run.objects.order_by("pk").values_list("tenant_id", "wake_at"))
+
+
+@contextmanager
+def counting():
+    """Yield the increments of the two periodic counters in the block, by result."""
+    counted = {"runs": Counter(), "ticks": Counter()}
+
+    def increment(name, amount=1, **labels):
+        counted[name.split("_")[2]][labels["result"]] += amount
+        real(name, amount, **labels)
+
+    real = metrics.increment
+    with mock.patch.object(metrics, "increment", increment):
+        yield counted

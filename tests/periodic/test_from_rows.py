@@ -1,6 +1,8 @@
 """Rows of PeriodicTask give one run a tick, whatever is done to them between ticks."""
 
 import json
+from collections import Counter
+from concurrent.futures import Future
 from datetime import timedelta
 
 import pytest
@@ -9,8 +11,9 @@ from django.core.exceptions import ValidationError
 from django.db import connection
 from django.utils import timezone
 
+from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.periodic import fire_due
+from tenantfair.periodic import RowTicker, fire_due, from_rows
 from tenantfair.sql import statement
 from tests.periodic.support import HERE, at, daily, fired, row
 
@@ -123,3 +126,113 @@ def test_an_idle_look_reads_a_few_pages_of_many_rows():
         cursor.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement('periodic_next_row')}")
         plan = cursor.fetchone()[0][0]["Plan"]
     assert plan["Shared Hit Blocks"] + plan["Shared Read Blocks"] < 20
+
+
+def many_rows(tenants, each, **changes):
+    columns = {"open_from": at("2090-01-01 06:00"), "check_at": at("2090-01-01 06:00")} | daily(**changes)
+    PeriodicTask.objects.bulk_create(
+        PeriodicTask(**columns | {"tenant": tenant, "name": str(n)})
+        for tenant in tenants
+        for n in range(each)
+    )
+
+
+def test_the_rows_of_one_tenant_do_not_crowd_out_anothers():
+    many_rows(["loud"], 1000, every=1)
+    many_rows(["a-quiet", "quiet"], 1, every=1)
+    ticker = RowTicker("default")
+    for second in range(5):
+        ticker.fire(at("2090-01-01 06:00") + timedelta(seconds=second))
+    assert Counter(tenant for tenant, _ in fired()) == {"loud": 125, "a-quiet": 5, "quiet": 5}
+
+
+def test_each_tenant_has_a_turn_before_any_has_its_next(monkeypatch):
+    monkeypatch.setattr(from_rows, "_BATCH", 4)
+    many_rows("abcdefghijkl", 3)
+    fire("2090-01-01 06:00")
+    assert "".join(tenant for tenant, _ in fired()) == "abcdefghijkl" * 3
+
+
+@pytest.mark.parametrize("is_same_worker", [True, False])
+def test_a_backlog_that_was_found_in_time_fires_whole(is_same_worker):
+    many_rows("ab", 100, missed="skip")
+    ticker, now = RowTicker("default"), at("2090-01-01 06:00")
+    while ticker.fire(now) == 0:
+        now += timedelta(seconds=50)
+        ticker = ticker if is_same_worker else RowTicker("default")
+    assert len(fired()) == 200
+
+
+def test_a_backlog_that_was_found_late_is_skipped_whole():
+    many_rows("ab", 100, missed="skip")
+    fire("2090-01-01 06:02")
+    assert fired() == []
+    assert set(PeriodicTask.objects.values_list("check_at", flat=True)) == {at("2090-01-02 06:00")}
+
+
+def test_a_batch_reads_a_few_pages_however_many_rows_are_due():
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "INSERT INTO tenantfair_periodictask"
+            " (tenant, name, task, cron, timezone, missed, args, kwargs, enabled, last_error)"
+            " SELECT n / 5000, n, '', '', '', '', '[]', '{}', true, '' FROM generate_series(1, 20000) n"
+        )
+        cursor.execute("ANALYZE tenantfair_periodictask")
+        params = {"now": at("2090-01-01"), "start": "", "limit": 100, "tenants": ["1"], "share": 25}
+        for name in ("periodic_oldest_tenants", "periodic_next_tenants", "periodic_read_rows"):
+            explain = f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement(name)}"
+            cursor.execute(explain, params | {"longest_cron": 1})
+            plan = cursor.fetchone()[0][0]["Plan"]
+            assert plan["Shared Hit Blocks"] + plan["Shared Read Blocks"] < 120, name
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("change", [{"enabled": False}, {"last_tick_at": at("2090-01-01 06:00")}])
+def test_a_row_that_changes_while_its_key_is_computed_does_not_fire_as_it_was(change):
+    row(task=f"{HERE}.single")
+    key, calls = Future(), []
+    ticker = RowTicker("default", start=lambda _, call: calls.append(call) or key)
+    ticker.fire(at("2090-01-01 06:00"))
+    PeriodicTask.objects.update(**change)
+    key.set_result(calls.pop()())
+    ticker.fire(at("2090-01-01 06:00"))
+    assert (fired(), ticker.is_waiting) == ([], False)
+
+
+def test_a_key_function_that_raises_costs_only_its_row():
+    bad, good = row(task=f"{HERE}.keyed_badly"), row(task=f"{HERE}.single", name="good")
+    fire("2090-01-01 06:00")
+    for each in (bad, good):
+        each.refresh_from_db()
+    assert (len(fired()), bad.last_tick_at, good.last_error) == (1, None, "")
+    assert "ZeroDivisionError" in bad.last_error
+
+
+def test_a_cron_expression_has_at_most_500_characters():
+    longest = "0," * 245 + "00 * * * *"
+    PeriodicTask(name="a", **daily(cron=longest)).full_clean()
+    with pytest.raises(ValidationError) as raised:
+        PeriodicTask(name="a", **daily(cron=f"0{longest}")).full_clean()
+    assert raised.value.message_dict.keys() == {"cron"}
+
+    row(cron="0," * 150_000 + longest)
+    fire("2090-01-01 06:00")
+    assert PeriodicTask.objects.get().last_error == "'cron' must have at most 500 characters"
+
+
+def test_very_deep_arguments_get_typed_errors():
+    deep = []
+    for _ in range(100_000):
+        deep = [deep]
+    task = PeriodicTask(name="a", **daily(args=deep))
+    with pytest.raises(ValidationError) as raised:
+        task.full_clean()
+    assert raised.value.message_dict.keys() == {"args"}
+    with pytest.raises(InvalidPayload, match="nested"):
+        task.save()
+
+    row()
+    with connection.cursor() as cursor:
+        cursor.execute("UPDATE tenantfair_periodictask SET args = %s", ["[" * 12_000 + "]" * 12_000])
+    fire("2090-01-01 06:00")
+    assert "nested" in PeriodicTask.objects.values_list("last_error", flat=True).get()

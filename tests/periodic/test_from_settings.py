@@ -4,14 +4,13 @@ from concurrent.futures import Future
 from datetime import timedelta
 
 import pytest
-from django.db import connection
-from django.test.utils import CaptureQueriesContext
+from django.urls import reverse
 
 from tenantfair import checks, runs
 from tenantfair.models import PeriodicTick, Run
-from tenantfair.periodic import SettingsTicker, fire_due, from_settings
+from tenantfair.periodic import SettingsTicker, fan_out, fire_due
 from tenantfair.testing import drain
-from tests.periodic.support import HERE, at, configure, daily, fired, row
+from tests.periodic.support import HERE, LISTED, at, configure, counting, daily, fired, read_tick, row
 
 pytestmark = pytest.mark.django_db
 
@@ -69,7 +68,7 @@ def test_two_deployments_fire_each_tick_once_and_a_new_schedule_has_no_past(sett
 def test_a_tick_whose_enqueue_fails_stays_open(settings, monkeypatch):
     configure(settings, a=daily())
     with monkeypatch.context() as patch:
-        patch.setattr(runs, "enqueue_many", lambda *_, **__: 1 / 0)
+        patch.setattr(fan_out, "insert_some", lambda *_, **__: 1 / 0)
         fire("2020-01-01 06:00")
     assert PeriodicTick.objects.get().last_tick_at is None
     fire("2020-01-01 06:05")
@@ -96,15 +95,16 @@ def test_the_error_of_a_callable_is_logged_at_a_bounded_length(settings, caplog)
 
 
 def test_a_callable_that_does_not_return_is_reported_once_and_still_fires(settings, caplog, monkeypatch):
-    monkeypatch.setattr(from_settings, "_STALL_SECONDS", 0)
-    configure(settings, a=daily(tenants=f"{HERE}.three"))
-    listing = Future()
-    ticker = SettingsTicker("default", start=lambda _: listing)
+    monkeypatch.setattr("tenantfair.periodic.ticker._STALL_SECONDS", 0)
+    configure(settings, a=daily(tenants=f"{HERE}.listed"))
+    listing, calls = Future(), []
+    ticker = SettingsTicker("default", start=lambda _, call: calls.append(call) or listing)
     for _ in range(3):
         ticker.fire(at("2020-01-01 06:00"))
     assert [each.event for each in caplog.records] == ["periodic_stalled"]
 
-    listing.set_result(["acme"])
+    LISTED[:] = ["acme"]
+    listing.set_result(calls.pop()())
     ticker.fire(at("2020-01-01 06:05"))
     assert fired() == [("acme", at("2020-01-01 06:00"))]
 
@@ -117,12 +117,86 @@ def test_bad_and_repeated_tenant_ids_are_left_out(settings, caplog):
     assert "secret" not in caplog.text
 
 
-def test_a_fan_out_is_one_bulk_enqueue(settings):
-    configure(settings, a=daily(tenants=f"{HERE}.many"))
-    with CaptureQueriesContext(connection) as queries:
-        fire("2020-01-01 06:00")
-    assert len(queries) < 20
-    assert Run.objects.values("tenant_id").distinct().count() == Run.objects.count() == 10_000
+def test_an_entry_that_comes_back_waits_for_its_next_tick(settings):
+    for entries, time in (({"a": daily()}, "01 05:00"), ({}, "01 05:30"), ({"a": daily()}, "01 07:00")):
+        configure(settings, **entries)
+        fire(f"2020-01-{time}")
+    assert fired() == []
+    fire("2020-01-02 09:00")
+    assert fired() == [("acme", at("2020-01-02 06:00"))]
+
+
+def test_a_schedule_that_is_changed_back_waits_for_its_next_tick(settings):
+    for cron, time in (("0 6 * * *", "05:00"), ("0 9 * * *", "05:30"), ("0 6 * * *", "07:00")):
+        configure(settings, a=daily(cron=cron))
+        fire(f"2020-01-01 {time}")
+    assert fired() == []
+
+
+@pytest.mark.parametrize("broken", [{"task": f"{HERE}.gone"}, {"cron": "x"}])
+def test_an_entry_that_is_broken_for_a_while_keeps_its_tick(settings, broken):
+    for changes, time in (({}, "05:00"), (broken, "06:00"), ({}, "07:00")):
+        configure(settings, a=daily(**changes))
+        fire(f"2020-01-01 {time}")
+    assert fired() == [("acme", at("2020-01-01 06:00"))]
+
+
+def test_a_worker_without_an_entry_costs_one_that_has_it_no_tick(settings):
+    having = SettingsTicker("default")
+    for time in ("05:59:59", "06:00:01"):
+        configure(settings)
+        fire(f"2020-01-01 {time}")
+        configure(settings, a=daily())
+        having.fire(at(f"2020-01-01 {time}"))
+    assert fired() == [("acme", at("2020-01-01 06:00"))]
+
+
+def test_a_poisoned_run_that_has_the_key_is_reported_at_each_tick(settings, caplog):
+    caplog.set_level("INFO", "tenantfair.worker")
+    configure(settings, a=daily(task=f"{HERE}.single", tenants=f"{HERE}.three"))
+    task = row(task=f"{HERE}.single", tenant="row")
+    fire("2090-01-01 06:00")
+    stuck = Run.objects.filter(tenant_id__in=["acme", "row"])
+    stuck.update(wake_at=None, poisoned_at=at("2020-01-01"), poison_reason="max_claim_attempts_exceeded")
+    runs.cancel(Run.objects.get(tenant_id="7").run_id)
+    caplog.clear()
+
+    with counting() as counted:
+        fire("2090-01-02 06:00")
+
+    assert counted == {
+        "runs": {"new": 1, "absorbed": 1, "blocked": 2},
+        "ticks": {"fired": 1, "blocked": 1},
+    }
+    blocked = [each.getMessage()[-36:] for each in caplog.records if each.event == "periodic_blocked"]
+    assert blocked == [str(run.run_id) for run in stuck.order_by("tenant_id")]
+    assert ": 1 runs, and 2 left out" in caplog.text
+    assert ": 0 runs, and 1 left out" in caplog.text
+    task.refresh_from_db()
+    assert blocked[1] in task.last_error
+
+    runs.cancel(blocked[1])
+    fire("2090-01-03 06:00")
+    task.refresh_from_db()
+    assert (task.last_error, fired()[-1]) == ("", ("row", at("2090-01-03 06:00")))
+
+
+def test_a_task_reads_its_tick_in_each_attempt(settings, admin_client):
+    configure(settings, a=daily(task=f"{HERE}.read_tick"))
+    row(task=f"{HERE}.read_tick", tenant="row")
+    other = runs.enqueue(read_tick, tenant_id="other")
+    drain(now=at("2090-01-01 08:00"))
+
+    tick = at("2090-01-01 06:00")
+    views = {run.tenant_id: runs.get(run.run_id) for run in Run.objects.all()}
+    assert {tenant: (view.tick, view.result) for tenant, view in views.items()} == {
+        "acme": (tick, [str(tick)] * 2),
+        "row": (tick, [str(tick)] * 2),
+        "other": (None, ["None"] * 2),
+    }
+    for run in Run.objects.all():
+        page = admin_client.get(reverse("admin:tenantfair_run_change", args=[run.pk]))
+        assert ("field-tick_shown" in page.text) == (run.run_id != other)
 
 
 def test_drain_fires_and_runs_ticks_only_when_given_a_time(settings):
@@ -160,6 +234,8 @@ def test_the_repeated_hour_fires_in_the_zone_of_the_project(settings, use_tz):
         (daily(cron="61 * * * *"), "bad minute"),
         (daily(cron="0 0 30 2 *"), "'cron'"),
         (daily(cron="0 0 6 * * *"), "five fields"),
+        (daily(cron="0," * 250 + "0 * * * *"), "at most 500 characters"),
+        (daily(task=f"{HERE}.keyed_badly"), "ZeroDivisionError"),
         (daily(cron=None), "'every'"),
         (daily() | {"every": 5}, "not both"),
         *((daily(every=every), "'every'") for every in (0, -1, True, "60", float("nan"), 1e30)),

@@ -51,6 +51,18 @@ def test_the_latest_tick_is_the_one_that_a_walk_ends_at(schedule, day):
         assert schedule.latest(at(f"{day} 00:00"), end) == expected
 
 
+@pytest.mark.parametrize(("start", "end"), [("2027-10-02", "2027-10-04"), ("2027-04-03", "2027-04-05")])
+def test_no_tick_is_dropped_where_the_clocks_move_by_half_an_hour(start, end):
+    zone = ZoneInfo("Australia/Lord_Howe")
+    hours = [tick.astimezone(zone).hour for tick in ticks(Cron("0 */6 * * *", zone), start, end)]
+    assert hours == [12, 18, 0, 6] * 2
+
+
+def test_a_step_stays_within_its_range_and_a_day_of_week_needs_no_such_date():
+    assert Cron("0 0 1-1/2 * *", BERLIN).after(at("2027-01-01")) == at("2027-01-31 23:00")
+    assert Cron("0 0 31 2 MON", BERLIN).after(at("2027-01-01")) == at("2027-01-31 23:00")
+
+
 def test_the_latest_tick_is_found_after_years():
     latest = Cron("* * * * *", BERLIN).latest(at("2001-01-01 00:00"), at("2030-05-05 10:10:30"))
     assert latest == at("2030-05-05 10:10")

@@ -154,11 +154,13 @@ CREATE TABLE tenantfair_periodictask (
     CONSTRAINT tenantfair_periodic_name UNIQUE (tenant, name)
 );
 CREATE INDEX tenantfair_periodic_due ON tenantfair_periodictask USING btree (check_at) WHERE enabled;
+CREATE INDEX tenantfair_periodic_turn ON tenantfair_periodictask USING btree (tenant, check_at) WHERE enabled;
 
 CREATE TABLE tenantfair_periodictick (
     name text NOT NULL,
     last_tick_at timestamp with time zone,
     schedules jsonb NOT NULL,
+    absent jsonb,
     progress jsonb,
     CONSTRAINT tenantfair_periodictick_pkey PRIMARY KEY (name)
 );

@@ -107,7 +107,7 @@ class Command(BaseCommand):
             options["reload"] = django_settings.DEBUG and not ends_by_itself
         can_repeat = self._owns_process and is_own_command_line()
         if options["processes"] is not None:
-            _supervise(options, repeat_command_line=can_repeat)
+            _supervise(process, options, repeat_command_line=can_repeat)
             return
         if process.link is None and can_repeat:
             options["max_tasks"] = process.allow_replacing(options["max_tasks"])
@@ -160,6 +160,7 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             max_rss=options["max_rss"],
             owns_process=process.is_replaceable,
             supervisor_pid=process.link.supervisor_pid if process.link else None,
+            began_at=process.began_at,
         )
 
 
@@ -177,9 +178,9 @@ def _run_until_changed(process: WorkerProcess, reloader: Reloader, options: dict
     return reloader.supervise(lambda: _run(process, worker), worker.stop)
 
 
-def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
+def _supervise(process: WorkerProcess, options: dict[str, Any], *, repeat_command_line: bool) -> None:
     _require_settings()
-    command, environment = command_line(), own_environment()
+    command, environment = command_line(), own_environment() | process.inheritance
     if not repeat_command_line:
         if "DJANGO_SETTINGS_MODULE" not in environment:
             raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)

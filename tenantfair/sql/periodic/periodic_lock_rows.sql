@@ -1,10 +1,9 @@
--- Locks a batch of due rows. Other workers take the next ones.
-SELECT
-    id, task, cron, every, tenant, args::text, kwargs::text, timezone, missed,
-    open_from AT TIME ZONE 'UTC' AS open_from,
-    last_tick_at AT TIME ZONE 'UTC' AS last_tick_at
-FROM tenantfair_periodictask
-WHERE enabled AND check_at <= %(now)s
-ORDER BY check_at
-LIMIT %(batch)s
-FOR NO KEY UPDATE SKIP LOCKED
+-- Locks those of the rows that nobody has written since they were read, or has locked now.
+SELECT unchanged.id
+FROM unnest(%(id)s::bigint[], %(version)s::text[]) AS wanted (id, version)
+CROSS JOIN LATERAL (
+    SELECT id
+    FROM tenantfair_periodictask
+    WHERE id = wanted.id AND xmin::text = wanted.version
+    FOR NO KEY UPDATE SKIP LOCKED
+) AS unchanged

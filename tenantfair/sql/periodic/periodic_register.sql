@@ -1,6 +1,11 @@
--- Records when an entry was first seen with a schedule. If two workers do so, the first write wins.
+-- Records since when an entry has had a schedule, and returns that time. If two workers do so, the first write wins.
+-- A schedule that was absent starts anew.
 INSERT INTO tenantfair_periodictick AS tick (name, schedules)
-VALUES (%(name)s, jsonb_build_object(%(schedule)s::text, least(%(now)s::timestamptz, clock_timestamp())))
+VALUES (%(name)s, jsonb_build_object(%(schedule)s::text, least(%(since)s::timestamptz, clock_timestamp())))
 ON CONFLICT (name) DO UPDATE
-SET schedules = excluded.schedules || tick.schedules
-RETURNING last_tick_at AT TIME ZONE 'UTC' AS last_tick_at, schedules::text AS schedules
+SET schedules = CASE
+        WHEN tick.absent ? %(schedule)s::text THEN tick.schedules || excluded.schedules
+        ELSE excluded.schedules || tick.schedules
+    END,
+    absent = tick.absent - %(schedule)s::text
+RETURNING (schedules ->> %(schedule)s::text)::timestamptz AT TIME ZONE 'UTC' AS since

@@ -3,7 +3,9 @@ SELECT
     clock_timestamp() AT TIME ZONE 'UTC' AS clock,
     tick.name,
     tick.last_tick_at AT TIME ZONE 'UTC' AS last_tick_at,
-    tick.schedules::text AS schedules
+    tick.schedules::text AS schedules,
+    coalesce(tick.absent, '{}')::text AS absent,
+    tick.progress::text AS progress
 FROM (SELECT) AS always
 LEFT JOIN tenantfair_periodictick AS tick
     ON tick.name = ANY(%(names)s::text[])

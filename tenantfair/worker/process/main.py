@@ -21,6 +21,8 @@ from tenantfair.worker.process.exit import (
 from tenantfair.worker.process.supervisor import SupervisorLink
 
 _SWITCH_SECONDS: Final = 0.001
+# Tells a child or a successor when the command started, so that a batch does not fire later ticks.
+_BEGAN_AT: Final = "TENANTFAIR_BEGAN_AT"
 
 
 class WorkerProcess:
@@ -32,8 +34,14 @@ class WorkerProcess:
 
     def __init__(self) -> None:
         self.link = SupervisorLink.inherited()
+        self.began_at = float(os.environ.pop(_BEGAN_AT, "") or time.monotonic())
         self._replacer: Replacer | None = None
         self._worker: Worker | None = None
+
+    @property
+    def inheritance(self) -> dict[str, str]:
+        """The environment variables for the processes that go on with this command."""
+        return {_BEGAN_AT: repr(self.began_at)}
 
     @property
     def is_replaceable(self) -> bool:
@@ -55,7 +63,7 @@ class WorkerProcess:
     def allow_replacing(self, max_tasks: int | None) -> int | None:
         """Let the process replace itself, and return what its predecessors have left of `max_tasks`."""
         tasks_left = take_over(max_tasks)
-        self._replacer = Replacer()
+        self._replacer = Replacer(self.inheritance)
         self._replacer.when_frozen(self._end_frozen)
         return tasks_left
 

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from django.db import connections
 
@@ -29,16 +29,13 @@ from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import missing_grants
+from tenantfair.worker.helpers import STATEMENT_SECONDS, Helpers, within_deadline
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.waiting import is_logged
-
-T = TypeVar("T")
 
 # However long the poll interval is, a new row is found well before its first tick counts as missed.
 _LONGEST_PAUSE: Final = 5.0
 _BATCH_PAUSE: Final = 0.02
-# Far above the other threads' deadline, because a large fan-out is one transaction.
-_DEADLINE_SECONDS: Final = 120.0
 # How long after the worker's start, or after a failed step, the survey goes on.
 _SURVEY_DELAY: Final = 10.0
 _PRUNE_BATCH: Final = 200
@@ -71,12 +68,13 @@ class Maintenance(Service):
     def __init__(self, context: Context) -> None:
         super().__init__(context, context.state.maintenance_wakeup)
         using, worker_id = self.config.using, self.config.worker_id
-        self._entries = SettingsTicker(using, worker_id=worker_id, start=_in_thread)
-        self._rows = RowTicker(using, worker_id=worker_id)
-        self._retention = Retention(using)
-        self._forwarder = Forwarder(context.connections)
+        self._helpers = Helpers(self.config, context.connections)
+        self._entries = SettingsTicker(using, worker_id=worker_id, start=self._helpers.start)
+        self._rows = RowTicker(using, worker_id=worker_id, start=self._helpers.start)
+        self._retention = Retention(context.connections, self._helpers)
+        self._forwarder = Forwarder(context.connections, self._helpers)
         self._check_job = Job("Firing periodic tasks", self._check_connection)
-        self._entries_job = Job("Firing periodic tasks", self._entries.fire)
+        self._entries_job = Job("Firing periodic tasks", lambda: self._entries.fire(self._began_at))
         self._rows_job = Job("Firing periodic tasks", self._fire_rows)
         self._prune_job = Job("Pruning", self._retention.step)
         self._jobs = [
@@ -93,6 +91,8 @@ class Maintenance(Service):
         self._survey_at = time.monotonic() + _SURVEY_DELAY
         self._is_read_only = False
         self._has_caught_up = False
+        # In a worker that ends when idle, the database's time at the start. No later tick fires.
+        self._began_at: datetime | None = None
         self._next_step_in: float | None = 0.0
 
     def run(self) -> None:
@@ -100,7 +100,8 @@ class Maintenance(Service):
         try:
             super().run()
         finally:
-            # The project's receivers of deletions may have used other aliases.
+            self._helpers.cancel()
+            self._retention.stop()
             connections.close_all()
 
     def _pause(self) -> float | None:
@@ -121,8 +122,9 @@ class Maintenance(Service):
     def _attempt(self, job: Job) -> float:
         """Take one step of `job`. Return the seconds until its next one, or infinity if it fails."""
         connection = self.context.database.connection
+        self._helpers.relieve()
         try:
-            with Deadline(lambda: connection.connection, _DEADLINE_SECONDS):
+            with Deadline(lambda: connection.connection, STATEMENT_SECONDS):
                 pause = job.step()
         except Exception as error:  # from the database, or from the project's receivers of deletions
             connection.close()
@@ -131,6 +133,11 @@ class Maintenance(Service):
                 message = "%s failed and will be tried again: %s"
                 self.log.warning("timekeeper_failed", message, job.title, bounded(error))
             return math.inf
+        finally:
+            # The import of a task may have queried another database, and nothing watches that connection.
+            for other in connections.all(initialized_only=True):
+                if other is not connection:
+                    other.close()
         job.failures = 0
         return math.inf if pause is None else pause
 
@@ -150,16 +157,22 @@ class Maintenance(Service):
         self.context.state.dispatcher_wakeup.request()
 
     def _fire_all(self) -> None:
-        self._attempt(self._entries_job)
-        while self._attempt(self._rows_job) == 0 and not self.is_stopping:
-            pass
-        finish = Job("Firing periodic tasks", partial(self._entries.fire, only_listing=True))
-        while self._entries.is_listing and self._wakeup.wait(_BATCH_PAUSE):
-            if self._attempt(finish) == math.inf:
+        self._attempt(Job("Firing periodic tasks", self._find_start))
+        pause = 0.0
+        while self._began_at is not None and self._wakeup.wait(pause):
+            pauses = self._attempt(self._entries_job), self._attempt(self._rows_job)
+            pause = min(*pauses, _BATCH_PAUSE)
+            jobs = (self._entries, self._entries_job), (self._rows, self._rows_job)
+            if pause and not any(ticker.is_waiting and not job.failures for ticker, job in jobs):
                 break
 
     def _follow_up_all(self) -> None:
         follow_ups.create_all(self.context.database)
+
+    def _find_start(self) -> None:
+        now = self.context.database.now()
+        began = self.config.began_at
+        self._began_at = now if began is None else now - timedelta(seconds=time.monotonic() - began)
 
     def _forward_all(self) -> None:
         self._attempt(Job("Forwarding runs", self._forwarder.begin))
@@ -168,9 +181,9 @@ class Maintenance(Service):
             self._attempt(collect)
 
     def _prune_all(self) -> None:
-        pause = self._attempt(self._prune_job)
-        while self._retention.is_pruning and self._wakeup.wait(pause):
-            pause = self._attempt(self._prune_job)
+        self._attempt(self._prune_job)
+        while self._retention.is_pruning and self._wakeup.wait(_BATCH_PAUSE):
+            self._attempt(Job("Pruning", self._retention.collect))
 
     # Jobs
 
@@ -189,7 +202,7 @@ class Maintenance(Service):
             if grant is not None:
                 message = "This worker does not fire PeriodicTask rows. To use them, restart it after: %s"
                 self.log.info("periodic_not_granted", message, grant)
-        return self._rows.fire() if self._may_fire_rows else math.inf
+        return self._rows.fire(self._began_at) if self._may_fire_rows else math.inf
 
     def _follow_up(self) -> float:
         # Cleared first, so that an error ends the pass.
@@ -218,37 +231,57 @@ class Maintenance(Service):
 
 
 class Retention:
-    """Prunes by `TENANTFAIR["RETENTION"]`, in rounds of small batches. Workers skip each other's batches."""
+    """Prunes by `TENANTFAIR["RETENTION"]`, in rounds of small batches. Workers skip each other's batches.
 
-    def __init__(self, using: str) -> None:
-        self._using = using
+    A round runs in a helper thread, because deleting a run calls the project's receivers.
+    """
+
+    def __init__(self, own: WorkerConnections, helpers: Helpers) -> None:
+        self._connections = own
+        self._using = own.alias
+        self._helpers = helpers
         self._rounds: dict[str, pruning.Rounds] = {}
-        self._round: Iterator[None] | None = None
+        self._round: Future[None] | None = None
         self._next_at = 0.0
+        self._stopped = threading.Event()
 
     @property
     def is_pruning(self) -> bool:
-        """Whether a round has begun and not ended."""
+        """Whether a round has begun, and `collect()` has not seen its end."""
         return self._round is not None
 
+    def collect(self) -> None:
+        """Forget the round if it has ended, and raise its error."""
+        if self._round is not None and self._round.done():
+            ended, self._round = self._round, None
+            ended.result()
+
     def step(self) -> float:
-        """Prune one batch if it is time to, and return the seconds until the next one."""
+        """Begin a round if it is time to, and return the seconds until the next one."""
+        self.collect()
         ages = get_settings().retention
-        if not ages:
-            self._round = None
+        if not ages or self._round is not None:
             return math.inf
-        began = time.monotonic()
-        if began >= self._next_at:
-            # Set first, so that an error ends the round.
-            batches, self._round = self._round or self._batches(ages), None
+        if time.monotonic() >= self._next_at:
             shortest, longest = _PRUNE_ROUND_SECONDS
-            self._next_at = began + min(max(min(ages.values()), shortest), longest)
-            for _ in batches:
-                # Pausing as long as the batch took leaves at least half of the time to claims.
-                now = time.monotonic()
-                self._round, self._next_at = batches, now + max(now - began, _SHORTEST_PRUNE_PAUSE)
-                break
+            self._next_at = time.monotonic() + min(max(min(ages.values()), shortest), longest)
+            self._round = self._helpers.start("pruning", partial(self._prune, ages))
         return self._next_at - time.monotonic()
+
+    def stop(self) -> None:
+        """End the round after its current batch, and wait for that."""
+        self._stopped.set()
+        if self._round is not None and not self._round.cancelled():
+            self._round.exception()
+
+    def _prune(self, ages: dict[str, float]) -> None:
+        with self._connections.own() as connection, connection.execute_wrapper(within_deadline):
+            began = time.monotonic()
+            for _ in self._batches(ages):
+                # Pausing as long as the batch took leaves at least half of the time to claims.
+                if self._stopped.wait(max(time.monotonic() - began, _SHORTEST_PRUNE_PAUSE)):
+                    break
+                began = time.monotonic()
 
     def _batches(self, ages: dict[str, float]) -> Iterator[None]:
         for state, seconds in workers.longest_retention(ages, using=self._using).items():
@@ -261,8 +294,9 @@ class Retention:
 class Forwarder:
     """Forwards the runs of moved tenants in rounds. Each target has its own thread, and delays no other."""
 
-    def __init__(self, own: WorkerConnections) -> None:
+    def __init__(self, own: WorkerConnections, helpers: Helpers) -> None:
         self._connections = own
+        self._helpers = helpers
         self._rounds: dict[str, Future[None]] = {}
         self._failures: Counter[str] = Counter()
         self._next_at = 0.0
@@ -296,7 +330,9 @@ class Forwarder:
         routes = forwarding.pending(self._connections.alias)
         for target in {route.target for route in routes}.difference(self._rounds):
             to_target = [route for route in routes if route.target == target]
-            self._rounds[target] = _in_thread(partial(self._send, to_target))
+            self._rounds[target] = self._helpers.start(
+                f"forwarding to {target}", partial(self._send, to_target)
+            )
 
     def _send(self, routes: Sequence[Route]) -> None:
         with self._watched_connections():
@@ -319,23 +355,3 @@ class Forwarder:
                 session = partial(getattr, connection, "connection")
                 deadlines.append(stack.enter_context(Deadline(session, self._connections.deadline_seconds)))
             yield
-
-
-def _in_thread(call: Callable[[], T]) -> Future[T]:
-    """Start a `tenants` callable or a forwarding round in a thread, where it delays no other step."""
-    future: Future[T] = Future()
-
-    def run() -> None:
-        try:
-            try:
-                returned = call()
-            finally:
-                connections.close_all()
-        except BaseException as error:  # raised again by `future.result()`
-            future.set_exception(error)
-        else:
-            future.set_result(returned)
-
-    # A daemon, unlike the threads of an executor: a callable that hangs must not keep the process alive.
-    threading.Thread(target=run, name="tenantfair-tenants", daemon=True).start()
-    return future

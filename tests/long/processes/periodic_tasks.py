@@ -5,12 +5,14 @@ The test creates a file named after the step. The one worker that succeeds in de
 
 import os
 import signal
+import time
 from pathlib import Path
 
-from tenantfair import runs
 from tenantfair.compat import task
-from tenantfair.periodic import RowTicker, SettingsTicker, from_rows
+from tenantfair.db import Database
+from tenantfair.periodic import fan_out
 from tenantfair.periodic.ticker import Ticker
+from tenantfair.runs import unique_keys
 from tests.long.processes import ledger
 
 
@@ -34,16 +36,22 @@ def die_after(owner, name, step):
     setattr(owner, name, call)
 
 
-die_after(SettingsTicker, "_fetch", lambda rows, ticker, statement: rows and statement)
-die_after(runs, "enqueue_many", lambda *_: "enqueued")
-die_after(RowTicker, "_fetch", lambda rows, ticker, statement: statement)
-die_after(from_rows, "create", lambda *_: "enqueued")
-die_after(Ticker, "_report_tick", lambda *_: "committed")
+die_after(Database, "dicts", lambda _, database, statement, *params: statement)
+die_after(Database, "execute", lambda _, database, statement, *params: statement)
+die_after(unique_keys, "insert_unless_taken", lambda *_: "enqueued")
+die_after(Ticker, "_report_runs", lambda *_: "committed")
+# Three tenants make two pieces.
+fan_out._PIECE_RUNS = 2
 
 
 @task
 def report():
     return None
+
+
+@task
+def linger():
+    time.sleep(0.3)
 
 
 def tenants():

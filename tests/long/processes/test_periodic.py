@@ -9,7 +9,7 @@ TASKS = "tests.long.processes.periodic_tasks"
 RARELY = 10**9
 
 
-def survive(stage, steps, make_due, table, tenants):
+def survive(stage, steps, make_due, has_fired, tenants):
     for _ in range(3):
         stage.start_worker(ready=False)
 
@@ -26,7 +26,7 @@ def survive(stage, steps, make_due, table, tenants):
         (stage.folder / step).touch()
         until(lambda: stage.query(make_due), "a tick is made due")
         until(lambda: len(alive()) == 2, f"a worker dies at {step}")
-        until(lambda: stage.query(f"SELECT 1 FROM {table} WHERE last_tick_at IS NOT NULL"), "the tick fires")
+        until(lambda: stage.query(f"SELECT 1 FROM {has_fired}"), "the tick fires")
         assert runs() == dict.fromkeys(tenants, ticks), step
         stage.start_worker(ready=False)
 
@@ -47,8 +47,9 @@ def test_an_entry_of_the_settings(make_stage):
             schedules = (SELECT jsonb_object_agg(key, '2000-01-01T00:00Z') FROM jsonb_each(schedules))
         RETURNING name
     """
-    steps = ["listing", "periodic_take_tick", "enqueued", "committed"]
-    survive(stage, steps, make_due, "tenantfair_periodictick", ["acme", "globex", "initech"])
+    steps = ["listing", "periodic_store_tick", "enqueued", "committed"]
+    has_fired = "tenantfair_periodictick WHERE last_tick_at IS NOT NULL AND progress IS NULL"
+    survive(stage, steps, make_due, has_fired, ["acme", "globex", "initech"])
 
 
 def test_a_row(stage):
@@ -64,5 +65,16 @@ def test_a_row(stage):
         SET last_tick_at = NULL, open_from = '2000-01-01', check_at = '2000-01-01'
         RETURNING id
     """
-    steps = ["periodic_advance_row", "enqueued", "committed"]
-    survive(stage, steps, make_due, "tenantfair_periodictask", ["acme"])
+    steps = ["periodic_store_rows", "enqueued", "committed"]
+    survive(stage, steps, make_due, "tenantfair_periodictask WHERE last_tick_at IS NOT NULL", ["acme"])
+
+
+def test_a_recycled_batch_ends_although_ticks_come_faster_than_their_runs_end(make_stage):
+    stage = make_stage(PERIODIC={"a": {"task": f"{TASKS}.linger", "every": 0.1, "tenant": "acme"}})
+    stage.query(
+        "INSERT INTO tenantfair_periodictick (name, schedules) VALUES ('a', %s)",
+        '{"every 0.1": "2000-01-01"}',
+    )
+    worker = stage.start_worker("--batch", "--processes", "1", "--max-tasks", "1", ready=False)
+    assert worker.exit_code() == 0
+    assert stage.query("SELECT status FROM tenantfair_run") == [{"status": "completed"}]

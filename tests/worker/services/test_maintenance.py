@@ -1,6 +1,7 @@
 """A worker fires periodic tasks and prunes beside its claims."""
 
 import itertools
+import time
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -67,18 +68,57 @@ def test_a_slow_callable_stops_neither_claims_nor_other_ticks(settings):
 def test_ticks_go_on_after_the_connection_is_lost():
     row(every=1)
     with running(Worker(interval=0.05, worker_id="cut")), connection.cursor() as cursor:
-
-        def cut():
-            cursor.execute(
-                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
-                " WHERE datname = current_database() AND application_name = 'cut'"
-                " AND query LIKE '%tenantfair_periodictask WHERE enabled%'"
-            )
-            return cursor.fetchall()
-
-        until(cut, "the maintenance session is ended")
+        until(Run.objects.exists, "a tick fires")
+        cursor.execute(
+            "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity"
+            " WHERE datname = current_database() AND application_name = 'cut'"
+        )
         before = Run.objects.count()
         until(lambda: Run.objects.count() > before, "the next tick fires")
+
+
+def test_a_key_function_that_hangs_stops_only_its_own_ticks(settings):
+    GATES["open"].set()
+    slowly = f"{HERE}.keyed_slowly"
+    configure(settings, a=daily(every=0.1, task=slowly, args=["shut"], tenant="entry"), b=daily(every=0.1))
+    for tenant, gate in (("hanging", "shut"), ("keyed", "open")):
+        row(every=1, tenant=tenant, task=slowly, args=[gate], open_from=LONG_AGO, check_at=LONG_AGO)
+    with running(Worker(interval=0.05)):
+        until(lambda: completed("keyed") and completed("acme") > 1, "other ticks go on")
+        assert not Run.objects.filter(tenant_id__in=["entry", "hanging"]).exists()
+        GATES["shut"].set()
+        until(lambda: completed("entry") and completed("hanging"), "the slow ticks fire")
+
+
+def test_a_receiver_of_deletions_that_hangs_stops_no_tick(settings):
+    def hang(**_):
+        GATES["deleting"].set()
+        GATES.wait("deleted")
+
+    configure(settings, a=daily(every=0.1, tenant="globex"))
+    settings.TENANTFAIR |= {"RETENTION": {"failed": 0}}
+    finished("failed", 1)
+    post_delete.connect(hang, sender=Run)
+    try:
+        with running(Worker(interval=0.05)):
+            GATES.wait("deleting")
+            before = completed("globex")
+            until(lambda: completed("globex") > before + 1, "ticks go on")
+            GATES["deleted"].set()
+    finally:
+        post_delete.disconnect(hang, sender=Run)
+
+
+def test_a_batch_worker_that_replaces_another_fires_no_later_tick(settings):
+    configure(settings, a=daily(every=3600))
+    fire_due(using="default", now=LONG_AGO - timedelta(seconds=1))
+    row(every=3600, tenant="row", open_from=LONG_AGO, check_at=LONG_AGO)
+    began_at = time.monotonic() - 2 * 3600
+
+    assert run_until_idle(began_at=began_at) == run_until_idle(began_at=began_at) == 0
+
+    ages = [timezone.now() - tick for tick in Run.objects.values_list("tick", flat=True)]
+    assert [age > timedelta(hours=2) for age in ages] == [True, True]
 
 
 def test_a_session_from_a_read_only_time_is_replaced(settings, caplog):

@@ -1,0 +1,74 @@
+"""Reads a row of `PeriodicTask` as an entry, and validates it for a form."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from django.apps import apps
+from django.core.exceptions import ValidationError
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.conf import get_settings
+from tenantfair.periodic.entries import Entry, InvalidEntry, read, read_schedule, read_task, read_tenant
+
+# What a form shows for each invalid field.
+_MESSAGES: Final = {
+    "task": _("Enter the dotted path of a task that workers may run, such as shop.tasks.send_report."),
+    "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
+    "every": _("Enter a number of seconds from 1 to 2147483647."),
+    "timezone": _("Enter the name of a time zone, such as Europe/Berlin."),
+    "tenant": _("Enter a valid tenant id. Leave it empty only if the project has no tenants."),
+    "args": _("The arguments must be a JSON list and, with the keyword arguments, fit the task."),
+    "kwargs": _("The keyword arguments must be a JSON object."),
+    "missed": _("Choose what happens to a missed tick."),
+}
+
+
+def as_entry(row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the columns of a row in the format of the settings, where an empty value is left out."""
+    keys = ("task", "cron", "every", "tenant", "args", "kwargs", "timezone", "missed")
+    return {key: row[key] for key in keys if row[key] not in ("", None)}
+
+
+def read_row(row: Mapping[str, Any], using: str) -> Entry:
+    """Return the entry that a row of the database `using` describes, or raise `InvalidEntry`."""
+    entry = read(as_entry(row))
+    if entry.database not in (None, using):
+        raise InvalidEntry("task", f"keeps its runs in the database {entry.database!r}, not in {using!r}")
+    return entry
+
+
+def validate_row(row: Mapping[str, Any], using: str) -> None:
+    """Raise `ValidationError` unless a worker can fire a row with these columns."""
+    raw = as_entry(row)
+    keys = [
+        _invalid_key(lambda: read_schedule(raw)),
+        _invalid_key(lambda: read_tenant(raw)),
+        _invalid_key(lambda: read_task(row["task"])) if _may_import(str(row["task"])) else "task",
+    ]
+    if not any(keys):
+        keys = [_invalid_key(lambda: read_row(row, using).run())]
+    if errors := {key: ValidationError(_MESSAGES[key], code="invalid") for key in keys if key}:
+        raise ValidationError(errors)
+
+
+def _invalid_key(read: Callable[[], object]) -> str | None:
+    try:
+        read()
+    except InvalidEntry as error:
+        return error.key
+    return None
+
+
+def _may_import(path: str) -> bool:
+    """Return whether to look for a task at a path from a form. Importing a module runs its code."""
+    module = path.rpartition(".")[0]
+    parts = module.split(".")
+    return "__main__" not in parts and (
+        module in sys.modules
+        or get_settings().task_modules is not None
+        or "tasks" in parts
+        or apps.get_containing_app_config(module) is not None
+    )

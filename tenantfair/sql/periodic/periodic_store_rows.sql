@@ -1,0 +1,16 @@
+-- Moves locked rows to their next tick, or postpones them. A null `open_from` leaves the tick open.
+UPDATE tenantfair_periodictask AS task
+SET open_from = coalesce(change.open_from, task.open_from),
+    check_at = change.check_at,
+    found_at = change.found_at,
+    last_tick_at = coalesce(change.last_tick_at, task.last_tick_at),
+    last_error = change.last_error
+FROM unnest(
+    %(id)s::bigint[],
+    %(check_at)s::timestamptz[],
+    %(last_error)s::text[],
+    %(open_from)s::timestamptz[],
+    %(last_tick_at)s::timestamptz[],
+    %(found_at)s::timestamptz[]
+) AS change (id, check_at, last_error, open_from, last_tick_at, found_at)
+WHERE task.id = change.id AND task.id = ANY (%(id)s::bigint[])

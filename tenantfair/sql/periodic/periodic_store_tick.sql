@@ -1,0 +1,5 @@
+-- Records a piece of a tick in a locked row. The tick counts as taken from its first piece on, so that a worker
+-- of 0.2.0, which knows no pieces, does not fire it again.
+UPDATE tenantfair_periodictick
+SET last_tick_at = greatest(last_tick_at, %(tick)s), progress = %(progress)s::jsonb
+WHERE name = %(name)s

@@ -23,6 +23,7 @@ from weakref import WeakKeyDictionary, WeakSet
 import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
@@ -60,13 +61,11 @@ class _Idle:
 
 
 class TaskConnections:
-    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads.
-
-    Use it within `leftovers.watching()`, which connects `on_connect()`.
-    """
+    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads."""
 
     def __init__(self) -> None:
         self._idle: dict[str, _Idle] = {}
+        connection_created.connect(on_connect)
 
     def before_task(self, control: CallControl) -> None:
         """Prepare this thread's connections to take an idle or a pooled session at their first query."""
@@ -263,7 +262,7 @@ def _is_busy(session: psycopg.Connection[Any]) -> bool:
 
 
 def on_connect(connection: Any, **_: Any) -> None:
-    """Note a new connection. It receives `connection_created` while a worker runs."""
+    """Note a new connection. It receives `connection_created` until `leftovers.watching()` ends."""
     _targets[connection] = _target(connection)
     if (opened := _opened.get(threading.get_ident())) is not None and connection not in opened:
         opened.append(connection)

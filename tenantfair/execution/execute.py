@@ -27,6 +27,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import TransactionLeftOpen
+from tenantfair.execution import pools
 from tenantfair.execution.connections import OpenTransactions
 from tenantfair.execution.context import (
     Attempt,
@@ -74,6 +75,7 @@ def execute(
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
+    - Other tasks keep a small pool from it: `Snoozed`.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
 
     Coroutines run on an event loop of their own, with synchronous parts back in this thread. Each attempt
@@ -160,6 +162,8 @@ class _Execution:
             return self._misfit(error) if is_well_formed else self._fail(error)
         if self.attempt.monitor.lost.is_set():
             return Released(self.attempt.lease, started=False)
+        if (put_off := pools.admit(self.attempt.lease)) is not None:
+            return put_off
         self._send(signals.task_started)
         try:
             value = self._call(positional, named)

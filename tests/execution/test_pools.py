@@ -17,9 +17,12 @@ from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.db import internals
 from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution import pools
 from tenantfair.execution.control import CallControl
 from tenantfair.models import Run
+from tenantfair.runs import Released
 from tenantfair.worker import Worker
+from tests.execution.leftovers.rig import Attempts, wait
 from tests.execution.steps import one_slot
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import policy_in_force, run_in
@@ -187,6 +190,83 @@ def test_the_wait_for_another_tenants_turn_does_not_count_towards_the_time_limit
     assert run_until_idle(concurrency=2) == 0
 
     assert outcomes() == {("completed", 0, 1)}
+
+
+MAY_END = threading.Event()
+STARTS: list[str] = []
+
+
+@task
+def hang_with_other() -> None:
+    connections["other"].ensure_connection()
+    HAS_TURN.set()
+    wait(MAY_END)
+
+
+@task
+def use(alias: str) -> None:
+    STARTS.append(alias)
+    connections[alias].ensure_connection()
+
+
+def test_runs_that_wait_for_a_hanging_tasks_turn_free_their_threads_and_lose_nothing(pooled, monkeypatch):
+    monkeypatch.setattr(pools, "_PATIENCE_SECONDS", 0.05)
+    for each in (HAS_TURN, MAY_END, STARTS):
+        each.clear()
+    pooled({"min_size": 1}, "other")
+    run_in("queued", tenant_id="hangs", task_path=hang_with_other.module_path, args=[], retry_limit=0)
+    waiting = Run.objects.filter(tenant_id="waits")
+
+    with running(Worker(concurrency=2, listen=False, interval=0.05)):
+        wait(HAS_TURN)
+        run_in("queued", tenant_id="waits", task_path=use.module_path, args=["other"], retry_limit=0)
+        until(lambda: len(waiting.get().worker_ids) > 2, "the run is put off again and again")
+        run_in("queued", tenant_id="quiet", task_path=use.module_path, args=["default"], retry_limit=0)
+        until(lambda: Run.objects.get(tenant_id="quiet").status == "completed", "the free thread serves")
+        assert STARTS == ["other", "default"]
+        MAY_END.set()
+        wait_for_the_runs()
+
+    assert {outcome[:2] for outcome in outcomes()} == {("completed", 0)}
+    assert STARTS == ["other", "default", "other"]
+
+
+def connect_until(event):
+    return lambda: connections["other"].ensure_connection() or wait(event)
+
+
+def test_with_manual_recovery_a_run_that_gives_up_its_wait_is_left_to_the_operator(
+    pooled, monkeypatch, settings
+):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_RECOVERY": "manual"}
+    monkeypatch.setattr(pools, "_MANUAL_PATIENCE_SECONDS", 0)
+    pooled({"min_size": 1}, "other")
+    over = threading.Event()
+
+    with pools.fitted_to(2), closing(Attempts()) as attempts:
+        attempts.start(connect_until(over))
+        until(lambda: pools._turns._users, "it has the turn")
+        held = attempts.start(connect_until(over), tenant_id="globex")
+
+        assert attempts.outcome() == Released(held.lease, started=False, interrupted=True)
+        over.set()
+
+
+def test_a_free_turn_goes_to_the_tenant_that_has_the_fewest(pooled):
+    pooled({"min_size": 2}, "other")
+    first, over = threading.Event(), threading.Event()
+    turns = pools._turns
+
+    with pools.fitted_to(4), closing(Attempts()) as attempts:
+        for count, (tenant_id, event) in enumerate([("a", first), ("a", over), ("a", over), ("b", over)], 1):
+            attempts.start(connect_until(event), tenant_id=tenant_id)
+            until(lambda count=count: len(turns._users | turns._waiting) == count, "it has asked for a turn")
+        first.set()
+        attempts.result()
+        until(lambda: len(turns._users) == 2, "the turn is taken")
+
+        assert sorted(turns._users.values()) == ["a", "b"]
+        over.set()
 
 
 def test_the_time_limit_goes_on_after_the_wait_with_the_time_that_was_left(monkeypatch):

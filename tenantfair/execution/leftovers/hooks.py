@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,8 +19,9 @@ from typing import Any, Final
 
 from django.db.backends.signals import connection_created
 
+from tenantfair import process_table
 from tenantfair.execution import connections
-from tenantfair.execution.leftovers import owners, process_table, processes, threads
+from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
 
 # The position of `env` among the arguments of `Popen`.
@@ -70,7 +72,8 @@ def _popen(start: Callable[..., None], handle: subprocess.Popen[Any], /, *args: 
     if (owner := owners.current()) is None:
         start(handle, *args, **kwargs)
         return
-    with processes.starting(owner, handle) as mark:
+    is_private = sys._getframe(2).f_globals.get("__name__") in ("subprocess", __name__)
+    with processes.starting(owner, handle, is_private=is_private) as mark:
         if process_table.EXISTS and len(args) <= _ENV_POSITION:
             given = os.environ if kwargs.get("env") is None else kwargs["env"]
             kwargs["env"] = {**given, process_table.MARK: mark}

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import os
-import secrets
-import signal
 import subprocess
 import threading
-import time
 import weakref
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
@@ -15,14 +12,11 @@ from dataclasses import dataclass, field
 from multiprocessing.process import BaseProcess
 from typing import Any, Final
 
-from tenantfair.execution.leftovers import owners, process_table
+from tenantfair import process_table
+from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.execution.leftovers.process_table import Process, Table
 from tenantfair.execution.leftovers.sharing import kept_in_globals
-
-# A killed process ends at once, unless it waits for a device or returns much memory.
-_DYING_SECONDS: Final = 1.0
-_DYING_STEP_SECONDS: Final = 0.002
+from tenantfair.process_table import Process, Table
 
 Handle = subprocess.Popen[Any] | BaseProcess
 
@@ -35,7 +29,9 @@ class Child:
     handle: weakref.ref[Handle]
     # The work that started it; None in the attempt's own thread.
     helper: Helper | None
-    mark: str = field(default_factory=lambda: secrets.token_hex(8))
+    # The task never saw the handle, as with `subprocess.run()`. That saves the search through the globals.
+    is_private: bool
+    mark: str = field(default_factory=process_table.new_mark)
     root: Process | None = None
 
 
@@ -53,9 +49,11 @@ _spared: Final[set[Child]] = set()
 
 
 @contextmanager
-def starting(owner: Owner, handle: Handle, *, is_spared: bool = False) -> Iterator[str]:
+def starting(
+    owner: Owner, handle: Handle, *, is_private: bool = False, is_spared: bool = False
+) -> Iterator[str]:
     """Note the process that `handle` starts in the block. Yield the mark for its environment."""
-    child = Child(weakref.ref(handle), owners.helpers.get(threading.get_ident()))
+    child = Child(weakref.ref(handle), owners.helpers.get(threading.get_ident()), is_private)
     is_spared = is_spared or owner.has_ended
     if not is_spared:
         # Before the start, because the task may be interrupted at any point.
@@ -64,7 +62,7 @@ def starting(owner: Owner, handle: Handle, *, is_spared: bool = False) -> Iterat
     try:
         yield child.mark
     finally:
-        if (pid := getattr(handle, "pid", None)) is not None:
+        if (pid := _pid(handle)) is not None:
             child.root = process_table.read(pid)
         if is_spared:
             _spare([child])
@@ -130,41 +128,28 @@ def _alive(children: Collection[Child], older: Collection[int], *, detached_too:
     """Return those of `children` that run or have a descendant that does."""
     if not process_table.EXISTS:
         return list(filter(_runs, children))
-    table = Table(older, detached_too=detached_too)
+    table = Table(older, None if detached_too else os.getsid(0))
     return [child for child in children if table.family(child.root, child.mark)]
 
 
 def _unshared(children: Collection[Child]) -> list[Child]:
-    """Return those of `children` whose handle is not kept in a global, nor the running thread of theirs."""
+    """Return those of `children` whose handle and whose starting thread are not kept in a global."""
     threads = {helper: helper.thread for helper in list(owners.helpers.values())}
-    keepers = {child: [child.handle(), child.helper and threads.get(child.helper)] for child in children}
+    keepers = {
+        child: [None if child.is_private else child.handle(), child.helper and threads.get(child.helper)]
+        for child in children
+    }
     shared = kept_in_globals(keeper for each in keepers.values() for keeper in each)
     return [child for child, each in keepers.items() if shared.isdisjoint(map(id, each))]
 
 
 def _kill(children: Collection[Child], older: Collection[int], *, detached_too: bool) -> None:
-    """Kill `children` with their descendants, and wait until they have ended."""
-    if not process_table.EXISTS:
+    """Kill `children` with their descendants. A detached process is one in another session."""
+    if process_table.EXISTS:
+        roots = [(child.root, child.mark) for child in children]
+        process_table.kill(roots, older, None if detached_too else os.getsid(0))
+    else:
         _kill_by_handle(children, detached_too=detached_too)
-        return
-    give_up_at = time.monotonic() + _DYING_SECONDS
-    roots = [(child.root, child.mark) for child in children]
-    while roots and time.monotonic() < give_up_at:
-        # Read again in each round, because a process may have started another just before it was killed.
-        table = Table(older, detached_too=detached_too)
-        # Parents first, or a shell would go on to its next command.
-        found = {process: mark for root, mark in roots for process in table.family(root, mark)}
-        roots = [(process, mark) for process, mark in found.items() if _signal(process.pid)]
-        time.sleep(_DYING_STEP_SECONDS if roots else 0)
-
-
-def _signal(pid: int) -> bool:
-    """Kill a process. Return False if it belongs to another user."""
-    try:
-        os.kill(pid, signal.SIGKILL)
-    except OSError as error:
-        return isinstance(error, ProcessLookupError)
-    return True
 
 
 def _kill_by_handle(children: Collection[Child], *, detached_too: bool) -> None:
@@ -179,9 +164,13 @@ def _kill_by_handle(children: Collection[Child], *, detached_too: bool) -> None:
 def _has_ended(child: Child) -> bool:
     # The standard library keeps the handle of a process for as long as that runs.
     handle = child.handle()
-    if handle is None:
+    if handle is None or _pid(handle) is None:
         return True
+    return not handle.is_alive() if isinstance(handle, BaseProcess) else handle.poll() is not None
+
+
+def _pid(handle: Handle) -> int | None:
     try:
-        return not handle.is_alive() if isinstance(handle, BaseProcess) else handle.poll() is not None
+        return handle.pid
     except (AttributeError, ValueError):  # it has not started, or was closed
-        return True
+        return None

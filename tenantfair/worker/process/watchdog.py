@@ -24,6 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from tenantfair import process_table
 from tenantfair.claim.records import Lease
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import EventLog
@@ -198,6 +199,7 @@ class Watchdog:
         self._sent_params = self._storable_params()
         return {
             "path": sys.path,
+            "marks": [process_table.MARK_PREFIX, os.getsid(0)],
             "worker": os.getpid(),
             "table": self._file.fileno(),
             "rows": self._rows,

@@ -3,7 +3,8 @@
 It reads its configuration as one line of JSON, then checks the shared table once per heartbeat interval.
 Further lines are parameters for the next connection. It renews only if the worker's last renewal is more than
 one and a half intervals old and the worker has used CPU time since the last check. It connects when that
-first happens, and exits when its input closes or its parent process changes.
+first happens, and exits when its input closes or its parent process changes. If the worker has died, it
+first kills the processes that its tasks have started.
 
 Renewals are fenced by run id and claim token: a stale or half written row of the table renews nothing.
 
@@ -39,6 +40,8 @@ REPLACE_SIGNAL = getattr(signal, "SIGVTALRM", signal.SIGTERM)
 _SILENCE = 1.5
 _CHECK_SECONDS = 0.5
 _FROZEN_CHECKS = 3
+# A process closes its pipes a moment before it has ended.
+_EXIT_SECONDS = 0.2
 _SIGNAL_SECONDS = 0.001
 _REPLACE_SECONDS = 10.0
 
@@ -63,7 +66,13 @@ def main() -> None:
     while lines.open and not lines.pending:
         lines.read()
     if lines.pending:
-        _Watch(json.loads(lines.pending.pop(0)), lines).run()
+        configuration = json.loads(lines.pending.pop(0))
+        watch = _Watch(configuration, lines)
+        watch.run()
+        if watch.has_died_at_work():
+            from tenantfair.process_table import kill_marked  # noqa: PLC0415 - the path is known only now
+
+            kill_marked(*configuration["marks"])
 
 
 class _Lines:
@@ -141,6 +150,14 @@ class _Watch:
             before, used = used, cpu_time(self._worker)
             if time.monotonic() - self._time(RENEWED_AT) > _SILENCE * self._interval and used != before:
                 self._query(self._sql)
+
+    def has_died_at_work(self) -> bool:
+        """Return whether the worker's process has ended while it held leases."""
+        if not self._rows():
+            return False
+        if os.getppid() == self._worker:
+            time.sleep(_EXIT_SECONDS)
+        return os.getppid() != self._worker
 
     def _must_end(self) -> bool:
         """Return whether the worker is frozen, and one of its tasks is past its grace period."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 
+from tenantfair.execution import leftovers
 from tenantfair.runs import Completed
-from tenantfair.worker.services.timeouts import _interrupt
 from tests.execution.steps import lease_for, step
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import ExecutorRig, hold
@@ -40,9 +40,12 @@ class Attempts:
 
     def stop(self, held):
         """Cancel an attempt, and return its outcome."""
+        control = held.monitor.control
         held.monitor.lost.set()
-        held.monitor.control.ask()
-        _interrupt(held.monitor.control)
+        control.ask()
+        stop_leftovers = leftovers.stopper(control)
+        control.interrupt()
+        stop_leftovers()
         return self.outcome()
 
     def close(self) -> None:

@@ -16,7 +16,8 @@ from functools import cache
 import pytest
 from asgiref.sync import async_to_sync
 
-from tenantfair.execution.leftovers import process_table
+from tenantfair import process_table
+from tenantfair.execution.leftovers import processes
 from tenantfair.runs import Retry
 from tenantfair.worker.process.watchdog_process import exists
 from tests.execution.leftovers.rig import wait
@@ -242,6 +243,8 @@ def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
 
     held = attempts.start(lambda: subprocess.call(blocking.argv))
     blocking.until_started()
+    (started,) = processes._started.values()
+    until(lambda: started.children[0].handle().pid, "the task knows of it")
     attempts.stop(held)
     attempts.run(forget)
 

@@ -1,8 +1,13 @@
-"""Reads Linux's table of processes. Without /proc the table is empty."""
+"""Finds and kills processes by Linux's table of them. Without /proc the table is empty.
+
+The watchdog uses this too, so it must not import Django.
+"""
 
 from __future__ import annotations
 
 import os
+import secrets
+import signal
 import time
 from collections import defaultdict
 from collections.abc import Collection
@@ -11,9 +16,14 @@ from typing import Final, NamedTuple
 
 # The environment variable by which a descendant is recognised after its parent has ended.
 MARK: Final = "TENANTFAIR_STARTED_BY"
+# The marks of this interpreter begin with it. A successor may have the same process id.
+MARK_PREFIX: Final = secrets.token_hex(4)
 # In a PID namespace that has not mounted its own /proc, the numbers there are those of other processes.
 EXISTS: Final = os.path.exists("/proc/self/stat") and os.readlink("/proc/self") == str(os.getpid())
 _LOADING_MILLISECONDS: Final = 20
+# A killed process ends at once, unless it waits for a device or returns much memory.
+_DYING_SECONDS: Final = 1.0
+_DYING_STEP_SECONDS: Final = 0.002
 
 
 class Process(NamedTuple):
@@ -23,6 +33,11 @@ class Process(NamedTuple):
     started: int
     parent: int
     session: int
+
+
+def new_mark() -> str:
+    """Return the mark for one process and its descendants."""
+    return MARK_PREFIX + secrets.token_hex(8)
 
 
 def pids() -> set[int]:
@@ -40,33 +55,62 @@ def read(pid: int) -> Process | None:
 
 
 class Table:
-    """The processes at this moment, without those in `older`. A detached one is in another session."""
+    """The processes at this moment, without those in `older`. With `session`, only that session's."""
 
-    def __init__(self, older: Collection[int], *, detached_too: bool) -> None:
-        session = os.getsid(0)
+    def __init__(self, older: Collection[int], session: int | None) -> None:
         self._processes = {
             pid: process
             for pid in pids().difference(older)
-            if (process := read(pid)) and (detached_too or process.session == session)
+            if (process := read(pid)) and session in (None, process.session)
         }
         self._by_parent: defaultdict[int, list[Process]] = defaultdict(list)
-        self._by_mark: defaultdict[bytes, list[Process]] = defaultdict(list)
+        self._by_mark: defaultdict[str, list[Process]] = defaultdict(list)
         for process in sorted(self._processes.values(), key=lambda each: (each.started, each.pid)):
             self._by_parent[process.parent].append(process)
             mark = (b"\0" + _environment(process)).partition(b"\0%s=" % MARK.encode())[2]
-            self._by_mark[mark.partition(b"\0")[0]].append(process)
+            self._by_mark[os.fsdecode(mark.partition(b"\0")[0])].append(process)
+
+    def marks(self, prefix: str) -> list[str]:
+        """Return the marks that begin with `prefix`."""
+        return [mark for mark in self._by_mark if mark.startswith(prefix)]
 
     def family(self, root: Process | None, mark: str) -> list[Process]:
         """Return `root`, the processes that carry `mark`, and all their descendants, parents first."""
         now = None if root is None else self._processes.get(root.pid)
         found = [now] if root and now and now.started == root.started else []
-        found += self._by_mark[mark.encode()]
+        found += self._by_mark[mark]
         family: dict[int, Process] = {}
         for process in found:
             if process.pid not in family:
                 family[process.pid] = process
                 found += self._by_parent[process.pid]
         return list(family.values())
+
+
+def kill(roots: Collection[tuple[Process | None, str]], older: Collection[int], session: int | None) -> None:
+    """Kill the family of each root and mark, and wait until they have ended."""
+    give_up_at = time.monotonic() + _DYING_SECONDS
+    while roots and time.monotonic() < give_up_at:
+        # Read again in each round, because a process may have started another just before it was killed.
+        table = Table(older, session)
+        # Parents first, or a shell would go on to its next command.
+        found = {process: mark for root, mark in roots for process in table.family(root, mark)}
+        roots = [(process, mark) for process, mark in found.items() if _signal(process.pid)]
+        time.sleep(_DYING_STEP_SECONDS if roots else 0)
+
+
+def kill_marked(prefix: str, session: int) -> None:
+    """Kill what the tasks of a dead worker have left in its session."""
+    kill([(None, mark) for mark in Table((), session).marks(prefix)], (), session)
+
+
+def _signal(pid: int) -> bool:
+    """Kill a process. Return False if it belongs to another user."""
+    try:
+        os.kill(pid, signal.SIGKILL)
+    except OSError as error:
+        return isinstance(error, ProcessLookupError)
+    return True
 
 
 def _environment(process: Process) -> bytes:

@@ -1,0 +1,60 @@
+"""A worker ends a task's processes at each step by which it stops the task."""
+
+from __future__ import annotations
+
+import math
+import subprocess
+
+import pytest
+
+from tenantfair import runs
+from tenantfair.backend import task_options
+from tenantfair.compat import task
+from tenantfair.worker import Worker
+from tenantfair.worker.process.watchdog_process import exists
+from tenantfair.worker.services import timeouts
+from tests.support.worker_parts import running, until
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+PIDS: list[int] = []
+COPIES: list[int] = []
+
+
+@pytest.fixture(autouse=True)
+def _cleared():
+    for each in (PIDS, COPIES):
+        each.clear()
+
+
+@task_options(retry_backoff=0)
+@task
+def sleep_in_a_process():
+    with subprocess.Popen(["sleep", "90"]) as process:
+        COPIES.append(sum(map(exists, PIDS)) + 1)
+        PIDS.append(process.pid)
+        process.wait()
+
+
+def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settings, monkeypatch):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 600, "DEFAULT_TIMEOUT": 1}
+    monkeypatch.setattr(timeouts, "_INTERRUPT_SHARE", 0)
+    run_id = runs.enqueue(sleep_in_a_process, tenant_id="a", retry_limit=1)
+
+    with running(Worker(listen=False, interval=0.05)):
+        until(lambda: runs.get(run_id).state == "failed", "the run fails")
+
+    assert COPIES == [1, 1]
+    assert not any(map(exists, PIDS))
+
+
+def test_the_processes_of_an_abandoned_thread_end(settings, monkeypatch):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 0.1}
+    monkeypatch.setattr(timeouts, "_INTERRUPT_SHARE", math.inf)
+    run_id = runs.enqueue(sleep_in_a_process, tenant_id="a")
+
+    with running(Worker(listen=False, interval=0.05)):
+        (pid,) = until(lambda: PIDS, "the process starts")
+        runs.cancel(run_id)
+
+        until(lambda: not exists(pid), "the process ends")

@@ -100,7 +100,7 @@ def kill(roots: Collection[tuple[Process | None, str]], older: Collection[int], 
 
 
 def kill_marked(prefix: str, session: int) -> None:
-    """Kill what the tasks of a dead worker have left in its session."""
+    """Kill what the tasks of a dead or frozen worker have left in its session."""
     kill([(None, mark) for mark in Table((), session).marks(prefix)], (), session)
 
 

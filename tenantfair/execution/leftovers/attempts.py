@@ -55,7 +55,7 @@ def stopper(control: CallControl) -> Callable[[], None]:
 
 
 def kill_all() -> None:
-    """Kill the processes that tasks have started, because this process is about to end. Takes no lock."""
+    """Kill the processes that tasks have started, because this process is about to end."""
     for owner in list(owners.running.values()):
         if processes.started_by(owner):
             owner.is_cut_off = owner.control.is_abandoned = True

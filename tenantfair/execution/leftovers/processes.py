@@ -100,7 +100,7 @@ def end(owner: Owner, *, is_normal: bool) -> None:
 
 
 def kill_all() -> None:
-    """Kill the processes of running attempts, and the spared ones that are not detached. Takes no lock."""
+    """Kill the processes of running attempts, and the spared ones that are not detached."""
     _kill([child for owner in list(_started) for child in started_by(owner)], (), detached_too=True)
     _kill(list(_spared), (), detached_too=False)
 

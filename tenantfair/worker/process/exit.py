@@ -55,6 +55,7 @@ def exit_now(code: int, last: Callable[[], object] | None = None) -> NoReturn:
     try:
         # A task's thread may hold the lock of a log handler or of a stream for ever.
         call_later(_GRACE_SECONDS, lambda: os._exit(code))
+        leftovers.kill_all()
         kill_children()
         if last is not None:
             last()
@@ -104,8 +105,7 @@ def run_exit_hooks() -> None:
 
 
 def kill_children() -> None:
-    """Kill the processes that tasks have started, process pools included."""
-    leftovers.kill_all()
+    """Kill the processes that tasks have started through `multiprocessing`, process pools included."""
     for child in multiprocessing.active_children():
         with suppress(OSError, ValueError):  # it has ended just now
             child.kill()
@@ -177,6 +177,8 @@ class Replacer:
         """Flush the output and replace the process; exit hooks do not run."""
         # A task's thread may hold the lock of a stream for ever.
         call_later(_GRACE_SECONDS, lambda: self.replace_now(tasks_left))
+        # Not in `replace_now()`, which must stay fit for a signal handler. The watchdog kills them then.
+        leftovers.kill_all()
         with suppress(OSError, ValueError):
             sys.stdout.flush()
             sys.stderr.flush()

@@ -14,7 +14,6 @@ from tenantfair.worker.process.exit import (
     abort_if_frozen,
     cancel_abort,
     exit_now,
-    kill_children,
     limit_exit,
     take_over,
 )
@@ -110,6 +109,5 @@ class WorkerProcess:
         """End all tasks at the watchdog's signal. The watchdog then records their outcomes."""
         worker = self._worker
         if self._replacer is None or worker is None or worker.is_asked_to_stop or worker.tasks_left == 0:
-            kill_children()
             os._exit(EXIT_UNDRAINED)
         self._replacer.replace_now(worker.tasks_left)

@@ -199,7 +199,7 @@ class Watchdog:
         self._sent_params = self._storable_params()
         return {
             "path": sys.path,
-            "marks": [process_table.MARK_PREFIX, os.getsid(0)],
+            "leftovers": [process_table.MARK_PREFIX, os.getsid(0)],
             "worker": os.getpid(),
             "table": self._file.fileno(),
             "rows": self._rows,

@@ -66,13 +66,10 @@ def main() -> None:
     while lines.open and not lines.pending:
         lines.read()
     if lines.pending:
-        configuration = json.loads(lines.pending.pop(0))
-        watch = _Watch(configuration, lines)
+        watch = _Watch(json.loads(lines.pending.pop(0)), lines)
         watch.run()
         if watch.has_died_at_work():
-            from tenantfair.process_table import kill_marked  # noqa: PLC0415 - the path is known only now
-
-            kill_marked(*configuration["marks"])
+            watch.kill_leftovers()
 
 
 class _Lines:
@@ -112,6 +109,7 @@ class _Watch:
         self._held_sql: str = configuration["held_sql"]
         self._ending: dict[str, Any] = configuration["ending"] or {}
         self._worker_id: str = configuration["worker_id"]
+        self._leftovers: tuple[str, int] = configuration["leftovers"]
         self._alive_at = 0.0
         self._silent_checks = 0
         # When this process first saw that a claim token is lost, and that the supervisor is gone.
@@ -159,6 +157,12 @@ class _Watch:
             time.sleep(_EXIT_SECONDS)
         return os.getppid() != self._worker
 
+    def kill_leftovers(self) -> None:
+        """Kill the processes that the worker's tasks have started."""
+        from tenantfair.process_table import kill_marked  # noqa: PLC0415 - needs the worker's path
+
+        kill_marked(*self._leftovers)
+
     def _must_end(self) -> bool:
         """Return whether the worker is frozen, and one of its tasks is past its grace period."""
         now, grace = time.monotonic(), float(self._ending["grace"])
@@ -189,6 +193,7 @@ class _Watch:
         self._print("a task holds the GIL past a time limit or a cancellation; ending the process")
         if self._ending["shared_file"] is not None:
             os.write(self._ending["shared_file"], b".")
+        self.kill_leftovers()
         if self._ending["supervisor"] is None:
             # The worker's end of the pipe closes when its process is replaced.
             give_up_at = time.monotonic() + _REPLACE_SECONDS

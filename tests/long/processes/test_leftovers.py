@@ -32,4 +32,4 @@ def test_they_end_when_a_frozen_worker_is_replaced(make_stage, tmp_path):
     _, started = start_a_process(stage, tmp_path / "pid", "gil_asleep")
 
     until(lambda: not is_running(started), "the task's process ends")
-    assert is_running(worker.pid)
+    until(lambda: worker.said().count(" started on ") == 2, "the successor starts")

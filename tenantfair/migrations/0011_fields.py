@@ -4,7 +4,7 @@ from django.db import migrations, models
 
 from tenantfair.sql import install, load
 
-LOCKS = load("lock_periodic") + load("lock_domain")
+LOCKS = load("lock_beside_workers")
 
 
 class Migration(migrations.Migration):

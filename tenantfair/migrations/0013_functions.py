@@ -15,8 +15,8 @@ class Migration(migrations.Migration):
 
     operations = [
         migrations.RunSQL(
-            load("lock_domain") + "".join(map(install, FILES)),
-            load("lock_domain")
+            load("lock_beside_workers") + "".join(map(install, FILES)),
+            load("lock_beside_workers")
             + "".join(map(install, SUPERSEDED))
             + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),
         ),

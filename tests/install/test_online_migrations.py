@@ -193,3 +193,18 @@ def test_enqueues_in_flight_and_behind_a_migrations_lock_commit_and_are_not_lost
     migrate(alias)
 
     assert_upgraded(alias, behind, {"in flight", "behind"})
+
+
+def test_a_reader_that_takes_the_tables_in_another_order_ends_no_migration_and_is_not_ended(alias, session):
+    migrate(alias, "0010")
+    reader, observer = session(), session()
+    reader.execute("BEGIN; SELECT FROM tenantfair_partition")
+
+    def read_on():
+        until_someone_waits_for(reader, observer)
+        reader.execute("SELECT FROM tenantfair_policy; COMMIT")
+
+    reading = in_background(read_on)
+    migrate(alias)
+
+    result(reading)

@@ -68,6 +68,46 @@ def test_a_worker_waits_for_a_database_that_is_down_at_its_start(own_stage: Stag
     until(lambda: stage.run(run_id)["status"] == "completed", "the run completes")
 
 
+def test_a_worker_that_starts_during_an_outage_leaves_live_runs_to_their_worker(own_stage: Stage) -> None:
+    stage = own_stage
+    stage.tenantfair["LEASE_SECONDS"] = 600
+    gate = stage.gate()
+    (held,) = stage.enqueue("hold", str(gate))
+    holder = stage.start_worker()
+    stage.until_started(held)
+    # The holder is the last to reconnect, after an outage of an hour.
+    holder.signal(signal.SIGSTOP)
+    stage.query("UPDATE tenantfair_run SET claimed_at = now() - interval '1 hour'")
+    stage.query("UPDATE tenantfair_workerstatus SET seen_at = now() - interval '1 hour'")
+    (quick,) = stage.enqueue("quick")
+    stage.server.halt()
+    stage.start_worker("--processes=1", ready=False).until_said("The database cannot be reached")
+
+    stage.server.start()
+    until(lambda: stage.run(quick)["status"] == "completed", "the new worker claims")
+    holder.signal(signal.SIGCONT)
+    gate.open()
+    stage.until_all("completed")
+
+    assert len(stage.run(held)["worker_ids"]) == len(stage.until_started(held)) == 1
+
+
+def test_a_recycled_child_of_an_old_supervisor_does_not_lift_the_new_cap(stage: Stage) -> None:
+    stage.tenantfair["DEFAULT_MAX_ACTIVE_RUNS"] = 50
+    old = stage.start_worker("--processes=1", "--max-tasks=1")
+    stage.tenantfair["DEFAULT_MAX_ACTIVE_RUNS"] = 2
+    stage.start_worker("--queue=unused")
+    until(lambda: len(stage.query("SELECT id FROM tenantfair_workerstatus")) == 2, "both workers report")
+
+    stage.enqueue("quick", count=2)
+    stage.until_all("completed")
+
+    assert "newer settings" in old.said()
+    assert stage.query("SELECT max_active, policy_version FROM tenantfair_policy") == [
+        {"max_active": 2, "policy_version": 2}
+    ]
+
+
 def test_a_worker_that_waits_for_the_database_can_be_stopped(own_stage: Stage) -> None:
     own_stage.server.halt()
     worker = own_stage.start_worker(ready=False)

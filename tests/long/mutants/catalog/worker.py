@@ -26,6 +26,18 @@ MUTANTS = (
         "worker/test_recovery.py::test_after_a_long_outage_only_leases_that_had_expired_before_it_are_taken_over[True]",
     ),
     Mutant(
+        "outage-spares-once",
+        "Workers that start often spare a dead worker's lease only once.",
+        SqlStatement("spare_leases", "greatest(leases_spared_up_to, ", "greatest("),
+        "runs/test_sparing.py::test_a_lease_is_spared_once_however_often_workers_start[70]",
+    ),
+    Mutant(
+        "newest-limits",
+        "An old process that starts again leaves newer limits alone.",
+        PythonFunction("tenantfair.worker.limits.Limits.write", "found == 'superseded'", "False"),
+        "worker/test_limits.py::test_a_cap_set_at_run_time_survives_the_restarts_of_both_versions",
+    ),
+    Mutant(
         "isolate-session",
         "A task gets a database session in the state of a new one.",
         PythonFunction("tenantfair.execution.connections._reset", "_send(session, b'DISCARD ALL')", "pass"),

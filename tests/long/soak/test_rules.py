@@ -5,7 +5,9 @@ import itertools
 import pytest
 
 from tests.long.soak import features
+from tests.long.soak.features.ticks import SCHEDULES
 from tests.long.soak.history import History
+from tests.long.soak.tenants import QUIET
 
 TENANT = "default-1"
 _numbers = itertools.count()
@@ -56,6 +58,22 @@ def left(state, error=None):
     return line("left", run="a", tenant=TENANT, task="work", state=state, error=error)
 
 
+def ticked(schedules, when, name=""):
+    """Return the executions of one tick, for each source and tenant."""
+    return [
+        each
+        for source, tenant in schedules
+        for each in ran(
+            f"{name}{source} {tenant}", 9, 10, "tick", tenant=tenant, facts={"source": source, "tick": when}
+        )
+    ]
+
+
+def fanned_out(*, but):
+    return ticked([("entry", tenant) for tenant in QUIET if not tenant.startswith(but)], 2)
+
+
+ROW = [("row", TENANT)]
 DOOMED = line("doomed", run="a", state="failed", error="TaskTimeout")
 TWO_AT_ONCE = ran("a", 2, 9) + ran("b", 4, 9)
 REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
@@ -194,6 +212,11 @@ CASES = [
         line("retry", 3, began=2, tenant=TENANT),
         line("retry", 7, began=6, tenant=TENANT),
     ),
+    ("an_id_is_used_once", [], [], line("id used again", run="a", tenant=TENANT)),
+    ("a_tick_fires_once", ticked(ROW, 2), ticked(ROW, 2) + ticked(ROW, 3, "next"), ticked(ROW, 2, "second")),
+    ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but=()), fanned_out(but="east-2")),
+    ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but="east"), fanned_out(but="east-moving")),
+    ("no_schedule_stops", line("calm", 5) + ticked(SCHEDULES - {*ROW}, 6), ticked(ROW, 6), ticked(ROW, 4)),
     ("old_runs_are_pruned", [], left("failed"), left("completed")),
     ("a_removed_tenant_is_gone", line("removed", 3, tenant=TENANT), ran("a", 1, 2), ran("a", 4, 5)),
     (

@@ -1,5 +1,6 @@
 """Runs the features' actors beside the workers, and gives them what they share."""
 
+import math
 import random
 import threading
 import time
@@ -32,7 +33,7 @@ class Soak:
         self._seed = seed
         self._seconds = seconds
         self._ends_at = 0.0
-        self._is_behind = False
+        self._backlog = 0
 
     def run(self):
         policy.synchronize()
@@ -75,17 +76,18 @@ class Soak:
         )
 
     def _keep_until(self, conditions):
-        """Keep the workers running until all conditions hold in one round."""
-        deadline = max(self._ends_at, time.monotonic()) + PATIENCE_SECONDS
+        """Keep the workers running until all conditions hold in one round, or the backlog stops shrinking."""
+        least, progress_at = math.inf, time.monotonic()
         while unmet := [name for name, holds in conditions.items() if not holds()]:
-            if time.monotonic() > deadline:
+            if time.monotonic() > max(self._ends_at, progress_at) + PATIENCE_SECONDS:
                 record.write("error", actor="the driver", text=f"gave up waiting until: {', '.join(unmet)}")
                 return
             self.fleet.keep()
             self.fleet.forget_ended()
             with self.trying():
-                unfinished = Run.objects.filter(finished_at=None, poisoned_at=None)
-                self._is_behind = sum(unfinished.using(alias).count() for alias in ALIASES) > LONGEST_BACKLOG
+                self._backlog = self.count_unfinished()
+            if self._backlog < least:
+                least, progress_at = self._backlog, time.monotonic()
             time.sleep(0.25)
 
     @contextmanager
@@ -94,6 +96,10 @@ class Soak:
             yield
         except Exception:
             record.write("error", actor=actor, text=traceback.format_exc())
+
+    def count_unfinished(self):
+        unfinished = Run.objects.filter(finished_at=None, poisoned_at=None)
+        return sum(unfinished.using(alias).count() for alias in ALIASES)
 
     def history(self):
         """Return what has been written so far."""
@@ -108,7 +114,7 @@ class Soak:
         while True:
             for choice in rng.sample(list(choices), len(choices)):
                 time.sleep(max(0, min(rng.uniform(0, 2 * pause), self._ends_at - time.monotonic())))
-                while self._is_behind and time.monotonic() < self._ends_at:
+                while self._backlog > LONGEST_BACKLOG and time.monotonic() < self._ends_at:
                     time.sleep(0.1)
                 if not is_first and time.monotonic() > self._ends_at:
                     return

@@ -39,7 +39,7 @@ def act_roll_back(soak, rng):
 
 
 def is_settled(soak):
-    return not any(Run.objects.using(alias).filter(finished_at=None, poisoned_at=None) for alias in ALIASES)
+    return not soak.count_unfinished()
 
 
 def inspect(soak):

@@ -22,11 +22,10 @@ LOWEST = "lowest"
 COMBINATIONS = ("3.14-6.0-17", f"3.11-{LOWEST}-16", "3.12-5.2-15")
 # The tests that touch the interpreter, another package or the server's catalog, and real worker processes.
 SLICE = (
-    "admin/test_every_page.py",
+    "admin/test_every_page.py::test_a_models_pages_work_alone_on_a_site",
     "backend/test_backend.py",
     "backend/test_task_classes.py",
     "claim/test_cap.py",
-    "claim/test_rotation.py",
     "core/test_annotations.py",
     "core/test_task_options.py",
     "db",
@@ -37,7 +36,6 @@ SLICE = (
     "long/processes/test_smoke.py",
     "periodic/test_schedules.py",
     "runs/test_enqueuing.py",
-    "runs/test_unique_keys.py",
     "telemetry/test_otel.py",
     "telemetry/test_sentry.py",
     "worker/process",
@@ -106,7 +104,7 @@ def run(versions: Combination, folder: Path, tests: list[str]) -> bool:
     log = folder / "logs" / f"{versions}.log"
     with log.open("w") as output:
         code = subprocess.call(
-            [python, "-m", "pytest", "-q", *tests],
+            [python, "-m", "pytest", "-q", "--durations=10", *tests],
             cwd=ROOT,
             env=clean_environment() | {"PYTHONPATH": str(ROOT), "TENANTFAIR_PG_BIN": str(programs)},
             stdin=subprocess.DEVNULL,

@@ -1,5 +1,7 @@
 """An enqueue that a run absorbs on the source is followed by a start on the target."""
 
+from django.db import transaction
+
 from tenantfair.db import Database
 from tenantfair.runs import follow_ups
 from tests.moving.support import claim, complete, enqueue, ids_on, move, move_until
@@ -35,7 +37,8 @@ def test_a_run_that_moves_and_starts_before_the_commit_is_followed_on_the_target
 def test_a_frozen_run_does_not_stand_for_a_later_start(east):
     absorbed()
     move_until("_delete")
-    absorbed()
+    with transaction.atomic():
+        absorbed()
     source = Database("default")
     assert follow_ups.create_all(source) == 0
     move()

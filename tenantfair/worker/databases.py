@@ -109,7 +109,8 @@ class Databases:
     """
 
     def __init__(self, config: WorkerConfig, requests: StopRequests) -> None:
-        self.pool = ThreadPool(config.concurrency, config.max_tasks)
+        shares_slots = config.has_several and config.settings.share == "slots"
+        self.pool = ThreadPool(config.concurrency, config.max_tasks, shares_slots=shares_slots)
         self.states = {
             alias: DatabaseState(replace(config, using=alias), self.pool) for alias in config.aliases
         }

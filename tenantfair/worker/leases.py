@@ -74,6 +74,8 @@ class HeldLeases:
         taken = [
             HeldLease(lease=lease, monitor=self._monitor(lease), has_thread=have_threads) for lease in leases
         ]
+        for held in taken if have_threads else ():
+            self._threads.assign(held, held.lease.tenant_id)
         with self._changed:
             for held in taken:
                 self._held[held.lease.claim_token] = held

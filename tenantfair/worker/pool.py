@@ -1,4 +1,4 @@
-"""Counts the worker's free task threads, and shares them among its databases in turn (decision 0045).
+"""Counts the worker's free task threads, and shares them among its databases (decision 0045).
 
 A dispatcher reserves threads before it claims. One that gets none joins a line, and threads that become free
 are divided among the line from its head. A reservation lapses if its claim takes long, so a database that
@@ -6,6 +6,10 @@ hangs keeps no thread from the others.
 
 Other databases may use a thread as soon as its task has ended. Its own database may claim for it only after
 the outcome was stored or deferred, so a database that cannot store outcomes stops claiming.
+
+Where slots are shared, each free thread goes to the database that holds the fewest for each of its tenants.
+A database that is claiming, or storing an outcome, competes too. Otherwise one with long runs, which is
+always in the line, would collect the threads of one with short runs.
 """
 
 from __future__ import annotations
@@ -30,8 +34,9 @@ _RETRY_SECONDS: Final = 0.1
 class ThreadPool:
     """Counts `size` threads, and the `limit` of tasks that may start on them. It changes only by shares."""
 
-    def __init__(self, size: int, limit: int | None) -> None:
+    def __init__(self, size: int, limit: int | None, *, shares_slots: bool = False) -> None:
         self.size = size
+        self.shares_slots = shares_slots
         # Threads without a task, reserved or not.
         self.idle = size
         self.tasks_left = limit
@@ -41,6 +46,8 @@ class ThreadPool:
         self._starting = 0
         self._reserved: dict[ThreadShare, int] = {}
         self._line: deque[ThreadShare] = deque()
+        # Where slots are shared: the ended leases whose idle threads wait for their outcomes, and until when.
+        self._waiting: dict[Hashable, float] = {}
 
     @property
     def is_busy(self) -> bool:
@@ -48,16 +55,22 @@ class ThreadPool:
         return self.idle < self.size
 
     @contextmanager
-    def _changing(self) -> Iterator[None]:
-        """Hold the lock for a change, and then give all unreserved threads to the line."""
+    def _changing(self, *, caller: ThreadShare | None = None) -> Iterator[None]:
+        """Hold the lock for a change, give all unreserved threads to the line, and wake all but `caller`."""
         with self._lock:
             yield
-            served = self._serve_line()
+            served = self._serve_by_load() if self.shares_slots else self._serve_line()
         for share in served:
-            share.wakeup.request()
+            if share is not caller:
+                share.wakeup.request()
+
+    def _available(self) -> int:
+        return self.idle - len(self._waiting)
 
     def _unreserved(self) -> int:
-        usable = self.idle if self.tasks_left is None else min(self.idle, self.tasks_left - self._starting)
+        usable = self._available()
+        if self.tasks_left is not None:
+            usable = min(usable, self.tasks_left - self._starting)
         return usable - sum(self._reserved.values())
 
     def _serve_line(self) -> list[ThreadShare]:
@@ -69,6 +82,27 @@ class ThreadPool:
             served.append(share)
         return served
 
+    def _serve_by_load(self) -> list[ThreadShare]:
+        self._drop_lapsed()
+        served = []
+        for _ in range(self._unreserved()):
+            # Among equals the line comes first, from its head.
+            wanting = [share for share in (*self._line, *self._reserved) if share._wants_more()]
+            if not wanting:
+                break
+            share = min(wanting, key=ThreadShare._load)
+            if share in self._line:
+                self._line.remove(share)
+                self._reserve(share, 0)
+                served.append(share)
+            self._reserved[share] += 1
+        return served
+
+    def _enter(self, share: ThreadShare) -> None:
+        """Let a share compete for threads, unless it does already."""
+        if share not in self._reserved and share not in self._line:
+            self._line.append(share)
+
     def _reserve(self, share: ThreadShare, count: int) -> None:
         self._reserved[share] = count
         share._reserved_at = time.monotonic()
@@ -77,6 +111,7 @@ class ThreadPool:
         now = time.monotonic()
         for share in [share for share in self._reserved if now > share._reserved_at + share._patience]:
             del self._reserved[share]
+        self._waiting = {lease: until for lease, until in self._waiting.items() if until >= now}
 
 
 class ThreadShare:
@@ -98,7 +133,12 @@ class ThreadShare:
         # Leases with an outcome to store: those that still count as a thread, and those that do not.
         self._settling: set[Hashable] = set()
         self._deferred: set[Hashable] = set()
-        self._wanted = 0
+        self._wanted = self._most = 0
+        # Whether an outcome was stored since the last `reserve()`, so that the dispatcher will poll again.
+        self._has_stored = False
+        # The tenants of the tasks that have a thread, and of the last starts.
+        self._tenants: dict[Hashable, Hashable] = {}
+        self._recent_tenants: deque[Hashable] = deque(maxlen=pool.size)
         self._reserved_at = 0.0
         self._patience = _SHORTEST_RESERVATION
 
@@ -127,19 +167,31 @@ class ThreadShare:
     def _usable(self) -> int:
         return self.pool.size - self.running - len(self._settling)
 
+    def _wants_more(self) -> bool:
+        return self.pool._reserved.get(self, 0) < min(self._usable(), self._most)
+
+    def _load(self) -> float:
+        """Return the threads that this database holds for each of its busy tenants."""
+        tenants = {*self._tenants.values(), *self._recent_tenants}
+        return (self.running + self.pool._reserved.get(self, 0)) / max(len(tenants), 1)
+
     # Claims
 
     def reserve(self, most: int) -> int:
         """Reserve up to `most` threads and return how many. If others have them all, join the line."""
         pool = self.pool
+        if pool.shares_slots:
+            with pool._changing(caller=self):
+                self._most, self._has_stored = most, False
+                pool._enter(self)
         with pool._changing():
             usable = self._usable()
             self._wanted = min(usable, most)
             mine = pool._reserved.pop(self, 0)
             pool._drop_lapsed()
             # Lapsed threads belong to the line, not to the share that finds them.
-            count = min(self._wanted, mine if pool._line else pool._unreserved())
-            self.spare = max(min(usable, pool.idle - sum(pool._reserved.values())) - count, 0)
+            count = min(self._wanted, mine if pool._line or pool.shares_slots else pool._unreserved())
+            self.spare = max(min(usable, pool._available() - sum(pool._reserved.values())) - count, 0)
             self.is_claiming, self.is_waiting = count > 0, count == 0 < self._wanted
             if count:
                 pool._reserve(self, count)
@@ -158,14 +210,21 @@ class ThreadShare:
             self._patience = min(max(2 * lasted, _SHORTEST_RESERVATION), _LONGEST_RESERVATION)
             mine = pool._reserved.pop(self, 0)
             taken = min(count, pool._unreserved())
-            if mine > taken:
-                pool._reserve(self, mine - taken)
+            if mine > taken or pool.shares_slots:
+                pool._reserve(self, max(mine - taken, 0))
             if taken:
                 self.running += taken
                 pool.idle -= taken
                 pool._starting += taken
                 pool.last_start = now
         return taken
+
+    def assign(self, lease: Hashable, tenant: Hashable) -> None:
+        """Note for which tenant `lease` has got one of the threads just taken."""
+        if self.pool.shares_slots:
+            with self.pool._lock:
+                self._tenants[lease] = tenant
+                self._recent_tenants.append(tenant)
 
     def count_starts(self, taken: int, started: int) -> None:
         """Count against the limit the tasks that have `started` on the threads just `taken`."""
@@ -179,7 +238,8 @@ class ThreadShare:
         if self.is_claiming:
             with self.pool._changing():
                 self.is_claiming = False
-                self.pool._reserved.pop(self, None)
+                if not self._has_stored:
+                    self.pool._reserved.pop(self, None)
 
     # Outcomes
 
@@ -192,23 +252,31 @@ class ThreadShare:
                 self.running -= 1
                 pool.idle += 1
                 pool.last_end = time.monotonic()
+                if pool.shares_slots:
+                    self._tenants.pop(lease, None)
+                    pool._waiting[lease] = pool.last_end + _LONGEST_RESERVATION
 
     def defer(self, lease: Hashable) -> None:
         """Allow a claim for the thread of `lease`, whose outcome cannot be stored yet.
 
-        Backpressure: it does nothing once as many outcomes are deferred as the pool has threads.
+        Backpressure: no claim is allowed once as many outcomes are deferred as the pool has threads.
         """
-        with self.pool._lock:
-            if lease not in self._settling or len(self._deferred) >= self.pool.size:
-                return
-            self._settling.remove(lease)
-            self._deferred.add(lease)
-        self.wakeup.request()
+        with self.pool._changing():
+            self.pool._waiting.pop(lease, None)
+            if may_defer := lease in self._settling and len(self._deferred) < self.pool.size:
+                self._settling.remove(lease)
+                self._deferred.add(lease)
+        if may_defer:
+            self.wakeup.request()
 
     def forget(self, leases: Sequence[Hashable]) -> None:
         """Stop counting leases whose outcomes are stored or dropped."""
-        with self.pool._lock:
+        pool = self.pool
+        with pool._changing():
             self._settling.difference_update(leases)
             self._deferred.difference_update(leases)
+            if [lease for lease in leases if pool._waiting.pop(lease, None) is not None]:
+                self._has_stored = True
+                pool._enter(self)
         # Also if no thread has become usable: the tenants of these leases may have free slots now.
         self.wakeup.request()

@@ -126,6 +126,28 @@ def test_one_database_can_fill_the_worker_and_each_then_sees_it_full():
     assert not WorkerStatus.objects.using(EAST).exists()
 
 
+def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(settings, monkeypatch):
+    settings.TENANTFAIR |= {"SHARE": "slots", "DEFAULT_MAX_ACTIVE_RUNS": 10}
+    # On a busy machine a claim could outlast its reservation.
+    for bound in ("_SHORTEST_RESERVATION", "_LONGEST_RESERVATION"):
+        monkeypatch.setattr(f"tenantfair.worker.pool.{bound}", LONGEST_WAIT_SECONDS)
+    for number in range(10):
+        runs.enqueue(meet, args=[f"long run {number}"], tenant_id="acme")
+    long_runs = Run.objects.filter(claim_token__isnull=False)
+
+    with running(worker(concurrency=4)):
+        until(lambda: long_runs.count() == 4, "the long runs have every thread")
+        enqueue("e1", "e2", "e3", each=10)
+        for number in range(3):
+            GATES[f"long run {number}"].set()
+        until(lambda: completed(EAST) >= 12, "the short runs get threads")
+        held = long_runs.count()
+        for number in range(10):
+            GATES[f"long run {number}"].set()
+
+    assert held == 1
+
+
 def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():
     (late,) = enqueue("e")
     granted, answer = threading.Event(), threading.Event()

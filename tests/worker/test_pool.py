@@ -1,4 +1,4 @@
-"""The databases of one worker get its threads in turn, and one that hangs keeps none."""
+"""The databases of one worker get its threads in turn or by their load, and one that hangs keeps none."""
 
 from collections import Counter, deque
 from types import SimpleNamespace
@@ -136,3 +136,113 @@ def test_a_lease_that_got_no_thread_frees_none():
     late.forget(["lease"])
 
     assert (pool.idle, late.running, start(late)) == (0, 0, 0)
+
+
+class Busy:
+    """A database whose `tenants` always have work, and get its starts by the fewest running."""
+
+    def __init__(self, pool, tenants):
+        self.share = ThreadShare(pool, Wakeup())
+        self.tenants, self.running = deque(range(tenants)), deque()
+
+    def launch(self, demand):
+        taken = self.share.take(demand)
+        for _ in range(taken):
+            self.running.append(lease := object())
+            self.share.assign(lease, self.tenants[0])
+            self.tenants.rotate()
+        self.share.count_starts(taken, taken)
+
+    def poll(self):
+        while demand := self.share.reserve(ALL):
+            self.launch(demand)
+
+    def end(self):
+        self.share.end_task(lease := self.running.popleft(), had_thread=True)
+        return lease
+
+    def finish(self):
+        self.share.forget([self.end()])
+
+
+def sharing(size, *tenants):
+    pool = ThreadPool(size, None, shares_slots=True)
+    return [Busy(pool, count) for count in tenants]
+
+
+@pytest.mark.parametrize(("tenants", "threads"), [(7, [1, 7]), (3, [2, 6]), (1, [4, 4]), (100, [1, 7])])
+def test_shared_slots_go_to_the_databases_by_their_busy_tenants_however_long_runs_take(tenants, threads):
+    slow, quick = sharing(8, 1, tenants)
+    slow.poll()
+    quick.poll()
+    for step in range(1, 400):
+        (quick if step % 20 and quick.running else slow).finish()
+        slow.poll()
+        quick.poll()
+
+    assert [len(slow.running), len(quick.running)] == threads
+
+
+def test_a_thread_that_is_freed_during_a_claim_stays_with_the_database_that_holds_fewer():
+    slow, quick = sharing(4, 1, 3)
+    quick.launch(quick.share.reserve(3))
+    quick.share.release()
+    slow.poll()
+    quick.finish()
+    assert quick.share.reserve(ALL) == 1
+
+    quick.finish()
+    slow.poll()
+    # The claim began too early to see the free slot, and gets nothing.
+    quick.share.release()
+    slow.poll()
+
+    assert (len(slow.running), quick.share.reserve(ALL)) == (1, 2)
+
+
+def test_shared_slots_that_one_database_cannot_use_go_to_the_other():
+    slow, quick = sharing(4, 1, 3)
+    quick.poll()
+    slow.poll()
+    for _ in range(4):
+        quick.finish()
+        quick.share.reserve(ALL)
+        quick.share.release()
+        slow.poll()
+
+    assert len(slow.running) == 4
+
+
+@pytest.mark.parametrize("hangs_in", ["claim", "outcome"])
+def test_a_database_that_hangs_keeps_no_shared_slot(clock, hangs_in):
+    hanging, other = sharing(2, 5, 1)
+    hanging.poll()
+    for _ in range(2):
+        hanging.finish() if hangs_in == "claim" else hanging.end()
+    hanging.share.reserve(ALL)
+    other.poll()
+    assert not other.running
+
+    clock.now += 2.1
+    other.poll()
+
+    assert len(other.running) == 2
+
+
+def test_databases_that_share_one_slot_take_it_in_turn():
+    databases = sharing(1, 1, 7, 2)
+    holders = []
+    for _ in range(9):
+        for database in databases:
+            database.poll()
+        (holder,) = (database for database in databases if database.running)
+        holders.append(databases.index(holder))
+        holder.finish()
+
+    assert holders == [0, 1, 2] * 3
+
+
+def test_a_dispatcher_that_gets_shared_slots_at_once_is_not_woken_again():
+    (database,) = sharing(2, 1)
+
+    assert (database.share.reserve(ALL), database.share.wakeup.is_requested) == (2, False)

@@ -6,8 +6,12 @@ import pytest
 
 
 def backlog(domain, tenants, runs):
-    names = [f"t{number:03}" for number in range(tenants)]
     domain.policy(cap=100_000)
+    return arrive(domain, tenants, runs)
+
+
+def arrive(domain, tenants, runs):
+    names = [f"t{number:03}" for number in range(tenants)]
     domain.db.execute(
         "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at)"
         " SELECT name, 't', '2020-01-01Z' FROM unnest(%s::text[]) AS name, generate_series(1, %s)",
@@ -26,6 +30,17 @@ def test_equal_tenants_never_differ_by_more_than_one_start(domain, tenants, dema
         starts.update(found.scopes)
         assert len(found.outcomes) >= min(demand, 32)
         assert max(starts.values()) - min(starts.values()) <= 1
+
+
+def test_tenants_that_arrive_beyond_the_end_of_a_lap_stay_at_most_two_starts_behind(domain):
+    domain.queued("first")
+    domain.claim()
+    starts = Counter(dict.fromkeys(arrive(domain, 100, 5), 0))
+    differences = set()
+    for _ in range(40):
+        starts.update(domain.claim(10).scopes)
+        differences.add(max(starts.values()) - min(starts.values()))
+    assert max(differences) == 2
 
 
 @pytest.mark.parametrize("old", [2, 3])

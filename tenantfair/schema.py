@@ -71,6 +71,10 @@ _OTHER_COLUMNS: Final = {
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
     "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),
+    "tenantfair_roster": (
+        *("group_key", "scope_key", "is_queued", "queue_name", "due_at", "ready_at", "reason", "claimed_at"),
+        *("line", "queue_sets", "is_for_rest", "turn", "holds_slots"),
+    ),
 }
 OTHERS: Final = (
     *(("column", f"{table}.{column}") for table, columns in _OTHER_COLUMNS.items() for column in columns),
@@ -83,6 +87,12 @@ OTHERS: Final = (
     ("index", "tenantfair_nudge_queue"),
     ("index", "tenantfair_nudge_ring"),
     ("index", "tenantfair_pending_xid"),
+    ("index", "tenantfair_roster_claimed"),
+    ("index", "tenantfair_roster_limited"),
+    ("index", "tenantfair_roster_line"),
+    ("index", "tenantfair_roster_member"),
+    ("index", "tenantfair_roster_slots"),
+    ("index", "tenantfair_roster_timer"),
 )
 
 

@@ -36,6 +36,17 @@ class Migration(migrations.Migration):
         ReplaceIndexConcurrently(
             model_name="partition",
             index=models.Index(
+                models.F("group_key"),
+                models.Func(
+                    "queue_turns", template="jsonb_path_query_first(%(expressions)s, '$.* ? (!(@ < $.*))')"
+                ),
+                name="tenantfair_partition_turns",
+                condition=models.Q(queue_turns__isnull=False),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="partition",
+            index=models.Index(
                 name="tenantfair_partition_isolated",
                 fields=["scope_key"],
                 condition=models.Q(isolation__isnull=False),

@@ -15,7 +15,7 @@ class Migration(migrations.Migration):
 
     operations = [
         migrations.RunSQL(
-            load("lock_beside_workers") + "".join(map(install, FILES)),
+            load("lock_beside_workers") + "".join(map(install, FILES)) + load("enlist_all"),
             load("lock_beside_workers")
             + "".join(map(install, SUPERSEDED))
             + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),

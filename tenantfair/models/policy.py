@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from django.db import models
-from django.db.models import ExpressionWrapper, Q, Value
+from django.db.models import ExpressionWrapper, F, Func, Q, Value
 from django.db.models.functions import Now
 from django.utils.translation import gettext_lazy as _
 
@@ -148,6 +148,13 @@ class Partition(models.Model):
                 name="tenantfair_partition_members",
                 fields=["group_key", "member_turn", "scope_key"],
                 condition=Q(group_key__isnull=False),
+            ),
+            # The greatest of each member's queue_turns, for tenantfair_next_turn().
+            models.Index(
+                F("group_key"),
+                Func("queue_turns", template="jsonb_path_query_first(%(expressions)s, '$.* ? (!(@ < $.*))')"),
+                name="tenantfair_partition_turns",
+                condition=Q(queue_turns__isnull=False),
             ),
             models.Index(
                 name="tenantfair_partition_moved", fields=["scope_key"], condition=Q(moved_to__isnull=False)

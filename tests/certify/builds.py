@@ -49,9 +49,11 @@ BUILDS = {
     "a tenant is skipped": Build(_SKIPPING, scenarios.backlog, Rule.FAILURES, _BROKEN.SKIPPED),
     "the sets of queues share one order of members": Build(
         with_body(
-            "tenantfair_rotation",
-            "SELECT scope_key FROM tenantfair_members(p_parent)"
-            " ORDER BY (SELECT max(value::bigint) FROM jsonb_each(queue_turns)) NULLS FIRST, scope_key",
+            "tenantfair_next_place",
+            "SELECT 1000 + place, scope_key FROM (SELECT scope_key, row_number() OVER ("
+            " ORDER BY (SELECT max(value::bigint) FROM jsonb_each(queue_turns)) NULLS FIRST, scope_key"
+            ") AS place FROM tenantfair_partition WHERE group_key = p_parent) AS member"
+            " WHERE 1000 + place > p_turn ORDER BY place LIMIT 1",
         ),
         scenarios.group_in_queue_sets,
         Rule.FAILURES,

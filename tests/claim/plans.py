@@ -204,7 +204,7 @@ def _plan_on_tiny_tables(claim_domain: ClaimDomain, caller: Session, shape: Shap
         with caller.transaction(force_rollback=True):
             caller.execute(claim_statement(demand, shape.queues))
     _pages_beside_the_claim(caller, shape)
-    for table in ("run", "partition", "nudge", "alarm"):
+    for table in ("run", "partition", "nudge", "alarm", "roster"):
         claim_domain.db.execute(f"DELETE FROM tenantfair_{table}")
 
 

@@ -75,6 +75,7 @@ from tenantfair.policy.similar import is_known, similar_tenants
 
 # How many members a parent's page links to.
 MAX_MEMBERS: Final = 50
+_MEMBERS_READ: Final = 1000
 _TECHNICAL: Final = (
     "queued",
     "admitted_ready",
@@ -215,9 +216,10 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
     ) -> HttpResponse:
         """Add links to the scope's parent or to its first members, as far as this user may see them."""
         obj = context["adminform"].form.instance
-        keys = self.get_queryset(request).order_by("scope_key").values_list("scope_key", flat=True)
+        keys = self.get_queryset(request).order_by("member_turn", "pk").values_list("pk", flat=True)
         if obj.group_key == obj.scope_key:
-            members = list(keys.filter(group_key=obj.scope_key).exclude(pk=obj.scope_key)[: MAX_MEMBERS + 1])
+            # The index of a group has its members in the order of their turns, so a bounded part is sorted.
+            members = sorted(keys.filter(group_key=obj.scope_key).exclude(pk=obj.scope_key)[:_MEMBERS_READ])
             context["members"] = [self._link(key) for key in members[:MAX_MEMBERS]]
             context["has_more_members"] = len(members) > MAX_MEMBERS
         elif obj.group_key is not None and self._sees_group(request, obj):

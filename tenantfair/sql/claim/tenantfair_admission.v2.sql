@@ -88,16 +88,20 @@ AS $tenantfair_admission$
     ) AS allowance
 $tenantfair_admission$;
 
--- The tenants that share a parent's turn and have unfinished runs. A parent is a member of its own group.
-CREATE OR REPLACE FUNCTION tenantfair_members(p_parent text)
-    RETURNS SETOF tenantfair_partition
+-- The members of a group that may have admitted runs. A parent is a member of its own group.
+CREATE OR REPLACE FUNCTION tenantfair_holders(p_parent text)
+    RETURNS TABLE (scope_key text)
     LANGUAGE sql
     STABLE
-AS $tenantfair_members$
-    SELECT member.* FROM tenantfair_partition AS member
-    WHERE member.group_key = p_parent
-        AND (SELECT ring.in_ring FROM tenantfair_schedule AS ring WHERE ring.scope_key = member.scope_key)
-$tenantfair_members$;
+AS $tenantfair_holders$
+    SELECT holder.scope_key
+    FROM (
+        SELECT DISTINCT ON (entry.scope_key) entry.scope_key FROM tenantfair_roster AS entry
+        WHERE entry.group_key = p_parent AND entry.holds_slots
+        ORDER BY entry.scope_key OFFSET 0
+    ) AS holder
+    WHERE p_parent = (SELECT part.group_key FROM tenantfair_partition AS part WHERE part.scope_key = holder.scope_key)
+$tenantfair_holders$;
 
 -- The limits on a group as a whole: those set for its parent, and no defaults.
 CREATE OR REPLACE FUNCTION tenantfair_group_admission(
@@ -112,9 +116,8 @@ DECLARE
 BEGIN
     IF p_parent.max_active IS NOT NULL THEN
         v_free := p_parent.max_active - cardinality(ARRAY (
-            SELECT true FROM tenantfair_partition AS member
+            SELECT true FROM tenantfair_holders(p_parent.scope_key) AS member
             CROSS JOIN LATERAL (SELECT FROM tenantfair_admitted(member.scope_key) OFFSET 0) AS admitted
-            WHERE member.group_key = p_parent.scope_key
             LIMIT p_parent.max_active
         ));
     END IF;
@@ -187,4 +190,5 @@ AS $tenantfair_restartable$
         ORDER BY run.claimed_at, run.id
     )
 $tenantfair_restartable$;
--- Supersedes the previous version of this file.
+
+DROP FUNCTION IF EXISTS tenantfair_members;

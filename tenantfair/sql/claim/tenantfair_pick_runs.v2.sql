@@ -63,7 +63,13 @@ BEGIN
         CONTINUE WHEN v_granted[v_visit] = p_plan.shares[v_visit]
             OR v_run.work_class = 'queued_ready' AND v_promoted[v_visit] = v_run.room;
         IF v_run.is_group THEN
-            v_served := array_remove(v_served, v_run.partition) || v_run.partition;
+            IF v_run.partition IS NOT NULL THEN
+                v_served := array_remove(v_served, v_run.partition) || v_run.partition;
+            END IF;
+            IF v_run.work_class = 'passed' THEN
+                v_misses[v_visit] := 'cut_short';
+                CONTINUE;
+            END IF;
         END IF;
 
         IF v_run.locked IS DISTINCT FROM v_run.version THEN
@@ -93,4 +99,3 @@ BEGIN
     )::tenantfair_picked;
 END
 $tenantfair_pick_runs$;
--- Supersedes the previous version of this file.

@@ -53,29 +53,44 @@ AS $tenantfair_ring$
     SELECT walk.ring_position FROM walk WHERE walk.ring_position > p_after AND walk.ring_position <= p_until
 $tenantfair_ring$;
 
--- The live claims of a tenant, or of a parent's whole group, in the request's queues.
+-- The live claims of one tenant in the request's queues.
+CREATE OR REPLACE FUNCTION tenantfair_live_claims(p_scope text, p_request tenantfair_request)
+    RETURNS TABLE (queue_name text)
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_live_claims$
+    SELECT run.queue_name FROM tenantfair_run AS run
+    WHERE run.scope_key = p_scope AND run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
+        AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
+$tenantfair_live_claims$;
+
+-- Counts those of a whole group, up to p_limit.
+CREATE OR REPLACE FUNCTION tenantfair_group_running(p_parent text, p_request tenantfair_request, p_limit integer)
+    RETURNS integer
+    LANGUAGE plpgsql
+    STABLE
+AS $tenantfair_group_running$
+BEGIN
+    RETURN cardinality(ARRAY (
+        SELECT true FROM tenantfair_holders(p_parent) AS member
+        CROSS JOIN LATERAL (SELECT FROM tenantfair_live_claims(member.scope_key, p_request) OFFSET 0) AS live
+        LIMIT p_limit
+    ));
+END
+$tenantfair_group_running$;
+
+-- The live claims behind one turn. For a group the count stops at the greatest weight, where it is surely a borrower.
 CREATE OR REPLACE FUNCTION tenantfair_running(p_scope text, p_request tenantfair_request)
     RETURNS integer
     LANGUAGE plpgsql
     STABLE
 AS $tenantfair_running$
 BEGIN
-    RETURN (
-        SELECT count(*)
-        FROM (
-            SELECT p_scope
-            UNION ALL
-            SELECT member.scope_key FROM tenantfair_partition AS member
-            WHERE member.group_key = p_scope AND member.scope_key <> p_scope
-        ) AS tenant (scope_key)
-        CROSS JOIN LATERAL (
-            SELECT FROM tenantfair_run AS run
-            WHERE run.scope_key = tenant.scope_key AND run.claim_token IS NOT NULL
-                AND run.claimed_at >= p_request.expired_before
-                AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
-            OFFSET 0
-        ) AS live
-    );
+    RETURN CASE
+        WHEN (SELECT true FROM tenantfair_partition WHERE group_key = p_scope ORDER BY member_turn DESC LIMIT 1)
+            THEN tenantfair_group_running(p_scope, p_request, 256)
+        ELSE (SELECT count(*) FROM tenantfair_live_claims(p_scope, p_request))
+    END;
 END
 $tenantfair_running$;
 
@@ -202,11 +217,25 @@ CREATE OR REPLACE FUNCTION tenantfair_plan_loans(
     LANGUAGE plpgsql
 AS $tenantfair_plan_loans$
 DECLARE
-    c_borrowers CONSTANT tenantfair_visit[] := tenantfair_scan(0, tenantfair_lap_end(), NULL, true, 'slots', p_request);
-    v_plan tenantfair_plan;
+    v_borrowers tenantfair_visit[] := tenantfair_scan(0, tenantfair_lap_end(), NULL, true, 'slots', p_request);
+    v_borrower  tenantfair_visit;
+    v_plan      tenantfair_plan;
 BEGIN
+    FOR i IN 1..cardinality(v_borrowers) LOOP
+        CONTINUE WHEN (v_borrowers[i]).running <> 256;
+        -- The count of a group has stopped here. The rest matters only if another borrower can get as far.
+        v_borrower := v_borrowers[i];
+        IF (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_borrower.scope_key) IS NOT NULL AND EXISTS (
+            SELECT FROM unnest(v_borrowers) AS other
+            WHERE other.ring_position <> ALL (p_excluded || v_borrower.ring_position)
+                AND (other.running + p_demand) * v_borrower.weight > 256 * other.weight
+        ) THEN
+            v_borrower.running := tenantfair_group_running(v_borrower.scope_key, p_request, NULL);
+            v_borrowers[i] := v_borrower;
+        END IF;
+    END LOOP;
     SELECT
-        coalesce(array_agg(c_borrowers[loan.borrower] ORDER BY loan.first), '{}'),
+        coalesce(array_agg(v_borrowers[loan.borrower] ORDER BY loan.first), '{}'),
         array_agg(loan.share ORDER BY loan.first),
         true
     INTO v_plan.visits, v_plan.shares, v_plan.is_loan
@@ -219,7 +248,7 @@ BEGIN
                     ORDER BY (borrower.running + earlier)::float8 / borrower.weight,
                         borrower.lent_at NULLS FIRST, borrower.ring_position
                 ) AS place
-            FROM unnest(c_borrowers) WITH ORDINALITY AS borrower
+            FROM unnest(v_borrowers) WITH ORDINALITY AS borrower
             CROSS JOIN generate_series(0, p_demand - 1) AS earlier
             WHERE borrower.ring_position <> ALL (p_excluded)
         ) AS start
@@ -231,4 +260,3 @@ BEGIN
     RETURN v_plan;
 END
 $tenantfair_plan_loans$;
--- Supersedes the previous version of this file.

@@ -111,7 +111,7 @@ BEGIN
         CONTINUE WHEN p_picked.granted[i] > 0;
         denials[i] := coalesce(
             CASE WHEN (p_plan.visits[i]).is_skipped THEN 'partition_lock_skip' END,
-            p_picked.misses[i],
+            nullif(p_picked.misses[i], 'cut_short'),
             replace(v_reasons ->> (p_plan.visits[i]).ring_position::text, 'at_cap', 'cap_debt_denial'),
             'empty_page'
         );
@@ -143,6 +143,9 @@ DECLARE
     v_parked  boolean;
     v_lends   boolean := false;
     v_refused bigint[] := '{}';
+    v_members text[];
+    -- Whether there may be work that this call has not looked at.
+    v_is_cut  boolean;
     v_count   integer;
     v_done    boolean;
 BEGIN
@@ -156,6 +159,7 @@ BEGIN
         WHERE NOT p_policy.paused
     );
     v_parked := v_alarms <> '{}';
+    v_is_cut := cardinality(v_alarms) >= p_policy.scan_budget;
     IF v_parked THEN
         PERFORM tenantfair_park(
             ARRAY (SELECT DISTINCT unnest(v_alarms)), p_policy, p_request.now, p_request.expired_before
@@ -179,11 +183,19 @@ BEGIN
             v_picked := tenantfair_pick_runs(v_plan, v_demand, p_policy, p_request);
             v_count := coalesce(cardinality(v_picked.picks), 0);
             v_demand := v_demand - v_count;
+            v_is_cut := v_is_cut OR ('cut_short' = ANY (v_picked.misses)) IS TRUE;
+            IF v_picked.served IS NOT NULL THEN
+                -- Read before the rows are updated and get other tids.
+                v_members := ARRAY (SELECT scope_key FROM tenantfair_partition WHERE ctid = ANY (v_picked.served));
+            END IF;
             IF v_count > 0 OR v_picked.served IS NOT NULL THEN
                 -- step: lease
                 RETURN QUERY SELECT * FROM tenantfair_lease_runs(
                     v_plan, v_picked, p_policy, p_request.now, p_request.queues, v_call
                 );
+            END IF;
+            IF v_picked.served IS NOT NULL THEN
+                PERFORM tenantfair_refresh(NULL, v_members, p_policy, p_request);
             END IF;
             v_ended := tenantfair_end_visits(v_plan, v_picked, v_demand = 0, p_policy, p_request);
             v_denials := v_ended.denials;
@@ -220,7 +232,7 @@ BEGIN
 
         IF v_demand = 0 THEN
             v_call.disposition := 'filled';
-        ELSIF v_grants = 0 OR v_done AND cardinality(v_alarms) >= p_policy.scan_budget
+        ELSIF v_grants = 0 OR v_done AND v_is_cut
             OR NOT v_done AND NOT v_lends AND v_call.inspections >= p_policy.scan_budget
         THEN
             v_call.disposition := 'budget';
@@ -243,4 +255,3 @@ BEGIN
     RETURN NEXT v_call;
 END
 $tenantfair_walk$;
--- Supersedes the previous version of this file.

@@ -13,7 +13,7 @@ WITH policy AS (
 due AS MATERIALIZED (
     SELECT
         coalesce(part.group_key, run.scope_key) AS scope_key, run.queue_name, count(*) AS number,
-        min(run.wake_at) AS since
+        min(run.wake_at) AS since, array_agg(DISTINCT run.scope_key) AS tenants
     FROM tenantfair_run AS run
     LEFT JOIN tenantfair_partition AS part ON part.scope_key = run.scope_key
     WHERE run.status = 'running' AND run.wake_at <= (SELECT stalled_before FROM policy)
@@ -22,8 +22,8 @@ due AS MATERIALIZED (
 outlook AS MATERIALIZED (
     SELECT
         turn.scope_key, work.queue_name, min(work.ready_at) AS ready_at, bool_or(work.reason = 'paused') AS is_paused
-    FROM (SELECT DISTINCT scope_key FROM due WHERE (SELECT is_fair FROM policy)) AS turn
-    CROSS JOIN tenantfair_outlook(turn.scope_key, statement_timestamp()) AS work
+    FROM (SELECT DISTINCT scope_key, unnest(tenants) AS tenant FROM due WHERE (SELECT is_fair FROM policy)) AS turn
+    CROSS JOIN tenantfair_outlook(turn.tenant, statement_timestamp(), p_own_work => true) AS work
     GROUP BY 1, 2
 ),
 waiting AS MATERIALIZED (
@@ -84,7 +84,7 @@ broken (kind, rank, example) AS (
     SELECT 'claim_expired', sum(number), quote_literal(scope_key) || ' has ' || sum(number)
     FROM expired
     WHERE NOT EXISTS (
-        SELECT FROM tenantfair_outlook(expired.scope_key, statement_timestamp()) AS work
+        SELECT FROM tenantfair_outlook(expired.scope_key, statement_timestamp(), p_own_work => true) AS work
         WHERE work.queue_name = expired.queue_name AND NOT work.is_queued
         HAVING bool_and(work.reason IS NOT DISTINCT FROM 'paused')
     )

@@ -35,7 +35,7 @@ broken AS (
     FROM pg_class AS relation
     WHERE relation.oid IN (
             SELECT to_regclass(needed.relation) FROM needed
-            UNION ALL VALUES (to_regclass('tenantfair_nudge')), (to_regclass('tenantfair_alarm'))
+            UNION ALL VALUES (to_regclass('tenantfair_nudge')), (to_regclass('tenantfair_alarm')), (to_regclass('tenantfair_roster'))
         )
         AND relation.relrowsecurity
 )

@@ -40,29 +40,35 @@ CREATE OR REPLACE FUNCTION tenantfair_slots_used(
     p_run tenantfair_run, p_owner text, p_parent text, p_expired_before timestamptz, p_limit bigint
 )
     RETURNS TABLE (used integer, idle integer)
-    LANGUAGE sql
+    LANGUAGE plpgsql
     STABLE
 AS $tenantfair_slots_used$
-    WITH tenant (scope_key) AS (
-        SELECT p_run.scope_key WHERE p_owner <> 'parent'
-        UNION ALL
-        SELECT member.scope_key FROM tenantfair_members(p_parent) AS member WHERE p_owner = 'parent'
-    )
+DECLARE
+    v_tenants text[] := ARRAY[p_run.scope_key];
+BEGIN
+    IF p_owner = 'parent' THEN
+        v_tenants := ARRAY (
+            SELECT member.scope_key FROM tenantfair_holders(p_parent) AS member
+            WHERE tenantfair_holds_slots(member.scope_key) LIMIT p_limit
+        );
+    END IF;
+    RETURN QUERY
     SELECT
         cardinality(ARRAY (
-            SELECT true FROM tenant
+            SELECT true FROM unnest(v_tenants) AS tenant (scope_key)
             CROSS JOIN LATERAL (SELECT * FROM tenantfair_admitted(tenant.scope_key) OFFSET 0) AS run
             WHERE p_owner <> 'queue' OR run.queue_name = p_run.queue_name
             LIMIT p_limit
         )),
         cardinality(ARRAY (
-            SELECT true FROM tenant
+            SELECT true FROM unnest(v_tenants) AS tenant (scope_key)
             CROSS JOIN LATERAL (
                 SELECT * FROM tenantfair_restartable(tenant.scope_key, 'infinity', p_expired_before) OFFSET 0
             ) AS run
             WHERE p_owner <> 'queue' OR run.queue_name = p_run.queue_name
             LIMIT p_limit
-        ))
+        ));
+END
 $tenantfair_slots_used$;
 
 -- How many of its tenant's runs a claim wants before this one; p_limit stands for that many or more.
@@ -271,7 +277,13 @@ BEGIN
     SELECT * INTO v_turn FROM tenantfair_turn_of(p_scope);
     SELECT * INTO v_owner FROM tenantfair_partition WHERE scope_key = v_turn.scope_key;
     IF v_owner.group_key IS NOT NULL THEN
-        v_members := array_position(ARRAY (SELECT * FROM tenantfair_rotation(v_owner.scope_key, p_queues)), p_scope) - 1;
+        v_members := array_position(ARRAY (
+            SELECT active.name
+            FROM unnest(c_active) AS active (name)
+            CROSS JOIN LATERAL (SELECT part FROM tenantfair_partition AS part WHERE part.scope_key = active.name LIMIT 1) AS found
+            WHERE (found.part).group_key = v_owner.scope_key
+            ORDER BY tenantfair_member_turn(found.part, p_queues), active.name COLLATE "C"
+        ), p_scope) - 1;
     END IF;
 
     -- The members before it can use up the group's slots, tokens or share.
@@ -296,4 +308,3 @@ BEGIN
     );
 END
 $tenantfair_starts_before$;
--- Supersedes the previous version of this file.

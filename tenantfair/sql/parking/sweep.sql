@@ -1,4 +1,4 @@
--- Nudges the tenants in one part of the ring whose wake-up was lost. Returns where to continue, and how many it nudged.
+-- Wakes the tenants in one part of the ring whose wake-up was lost. Returns where to continue, and how many it woke.
 WITH found AS MATERIALIZED (
     SELECT * FROM tenantfair_find_lost(statement_timestamp(), %(after)s::bigint, %(limit)s::integer)
 ),
@@ -8,4 +8,5 @@ nudged AS (
     CROSS JOIN unnest(found.lost) AS lost (scope_key)
     CROSS JOIN tenantfair_turn_of(lost.scope_key) AS turn
 )
-SELECT coalesce(found.last, 0), cardinality(found.lost) FROM found
+SELECT coalesce(found.last, 0), (SELECT count(tenantfair_enlist(scope_key))::integer FROM unnest(found.lost) AS scope_key)
+FROM found

@@ -67,7 +67,8 @@ END
 $tenantfair_next_claim_at$;
 
 -- Checks the rule of parking for the next p_limit tenants with unfinished runs after position p_after. `lost` names
--- those with work that can start and neither a nudge nor a due alarm: only a write past the triggers causes that.
+-- those with work that can start and neither a nudge nor a due alarm, and the members that their group's roster lacks.
+-- Only a write past the triggers causes either.
 -- `last` is where to go on, and null at the end of the ring.
 CREATE OR REPLACE FUNCTION tenantfair_find_lost(
     p_now timestamptz, p_after bigint, p_limit integer, OUT last bigint, OUT lost text[]
@@ -93,14 +94,30 @@ BEGIN
         SELECT ring_position, scope_key FROM tenantfair_schedule
         WHERE in_ring AND ring_position > p_after AND c_policy.id IS NOT NULL
         ORDER BY ring_position LIMIT p_limit
+    ),
+    turn AS MATERIALIZED (
+        SELECT
+            turn.*,
+            array_agg(stretch.scope_key) AS members,
+            (SELECT part FROM tenantfair_partition AS part WHERE part.scope_key = turn.scope_key) AS tenant
+        FROM stretch CROSS JOIN tenantfair_turn_of(stretch.scope_key) AS turn
+        GROUP BY turn.ring_position, turn.scope_key
     )
     SELECT
         (SELECT max(ring_position) FROM stretch HAVING count(*) = p_limit),
         ARRAY (
             SELECT turn.scope_key
-            FROM (SELECT DISTINCT turn.* FROM stretch CROSS JOIN tenantfair_turn_of(stretch.scope_key) AS turn) AS turn
+            FROM turn
             WHERE (
-                SELECT true FROM tenantfair_work(turn.scope_key, c_policy, p_now, c_cutoff) AS work
+                SELECT true
+                FROM (
+                    SELECT * FROM (SELECT * FROM tenantfair_tenant_work(turn.tenant, c_policy, p_now, c_cutoff) OFFSET 0) AS own
+                    WHERE (turn.tenant).group_key IS NULL
+                    UNION ALL
+                    SELECT * FROM tenantfair_work_in_group(turn.tenant, turn.members, c_policy, p_now, c_cutoff)
+                    WHERE (turn.tenant).group_key IS NOT NULL
+                    OFFSET 0
+                ) AS work
                 WHERE work.ready_at <= p_now AND turn.ring_position
                     IS DISTINCT FROM tenantfair_next_in_queues(turn.ring_position - 1, ARRAY[work.queue_name])
                 LIMIT 1
@@ -110,6 +127,9 @@ BEGIN
                 WHERE alarm.due_at <= p_now OR alarm.claimed_at < c_cutoff
                 LIMIT 1
             ) IS NULL
+            UNION
+            SELECT member.scope_key FROM turn CROSS JOIN unnest(turn.members) AS member (scope_key)
+            WHERE (turn.tenant).group_key IS NOT NULL AND tenantfair_is_unlisted(member.scope_key, c_policy, p_now, c_cutoff)
         )
     INTO last, lost;
     IF lost <> '{}' THEN
@@ -118,7 +138,7 @@ BEGIN
         lost := ARRAY (
             SELECT unnest(lost)
             EXCEPT
-            SELECT turn.scope_key
+            SELECT unnest(ARRAY[turn.scope_key, written.scope_key])
             FROM (
                 SELECT ring_position, scope_key FROM tenantfair_nudge WHERE ring_position > 0
                 UNION
@@ -131,4 +151,3 @@ BEGIN
     END IF;
 END
 $tenantfair_find_lost$;
--- Supersedes the previous version of this file.

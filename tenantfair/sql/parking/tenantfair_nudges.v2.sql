@@ -23,6 +23,7 @@ BEGIN
         -- This transaction enqueued the tenant's first run, and its fold will create the position.
         INSERT INTO tenantfair_pending (scope_key, delta) VALUES (NEW.scope_key, 0);
     END IF;
+    PERFORM tenantfair_enlist(NEW.scope_key);
     RETURN NULL;
 END
 $tenantfair_run_changed$;
@@ -54,9 +55,13 @@ BEGIN
     FROM (SELECT NEW.scope_key UNION SELECT OLD.group_key) AS changed (scope_key)
     CROSS JOIN tenantfair_turn_of(changed.scope_key) AS turn
     WHERE TG_OP = 'UPDATE';
+    IF OLD.group_key IS NOT NULL AND OLD.group_key IS DISTINCT FROM NEW.group_key THEN
+        DELETE FROM tenantfair_roster WHERE group_key = OLD.group_key AND scope_key = OLD.scope_key AND num_nulls(scope_key) = 0;
+    END IF;
     -- step: note_join
-    IF TG_OP = 'UPDATE' AND NEW.group_key IS NOT NULL AND NEW.group_key IS DISTINCT FROM OLD.group_key THEN
-        -- The fold orders this commit with those of the tenant's finishes, which may free a slot of the group.
+    IF TG_OP = 'UPDATE' AND NEW.group_key IS NOT NULL THEN
+        -- The fold enlists a member that has unfinished runs. It orders this commit with those of the member's enqueues,
+        -- and of its finishes, which may free a slot of the group.
         INSERT INTO tenantfair_pending (scope_key, delta) VALUES (NEW.scope_key, 0);
     END IF;
     RETURN NULL;
@@ -107,11 +112,13 @@ BEGIN
         SELECT turn.ring_position, ring.scope_key FROM tenantfair_schedule AS ring
         CROSS JOIN tenantfair_turn_of(ring.scope_key) AS turn
         WHERE ring.in_ring;
+        PERFORM tenantfair_enlist(ring.scope_key) FROM tenantfair_schedule AS ring WHERE ring.in_ring;
     ELSIF (NEW.max_active, NEW.rate_micros, NEW.burst, NEW.paused_queues, NEW.queue_caps)
         IS DISTINCT FROM (OLD.max_active, OLD.rate_micros, OLD.burst, OLD.paused_queues, OLD.queue_caps)
     THEN
         INSERT INTO tenantfair_nudge (ring_position, scope_key)
         SELECT ring_position, scope_key FROM tenantfair_alarm WHERE is_limited;
+        PERFORM tenantfair_enlist(scope_key) FROM tenantfair_roster WHERE reason IS NOT NULL GROUP BY scope_key;
     END IF;
     RETURN NULL;
 END
@@ -135,7 +142,7 @@ BEGIN
     IF TG_RELID <> 'tenantfair_schedule'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_schedule alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    TRUNCATE tenantfair_nudge, tenantfair_alarm, tenantfair_cursor;
+    TRUNCATE tenantfair_nudge, tenantfair_alarm, tenantfair_cursor, tenantfair_roster;
     RETURN NULL;
 END
 $tenantfair_ring_truncated$;
@@ -144,4 +151,3 @@ CREATE OR REPLACE TRIGGER tenantfair_ring_truncated
     AFTER TRUNCATE ON tenantfair_schedule
     FOR EACH STATEMENT
     EXECUTE FUNCTION tenantfair_ring_truncated();
--- Supersedes the previous version of this file.

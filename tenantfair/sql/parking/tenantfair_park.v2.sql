@@ -30,6 +30,7 @@ DECLARE
     -- Bounds the cost of one call. Rows that are left over bring the position here again.
     c_most CONSTANT integer := 1024;
     v_reasons jsonb;
+    v_moved   text[];
 BEGIN
     -- step: park
     WITH old_nudge AS (
@@ -40,7 +41,7 @@ BEGIN
                 LIMIT c_most
             ) AS found
         ))
-        RETURNING scope_key
+        RETURNING scope_key, ring_position
     ),
     old_alarm AS (
         DELETE FROM tenantfair_alarm WHERE ctid = ANY (ARRAY (
@@ -49,22 +50,22 @@ BEGIN
                 SELECT ctid FROM tenantfair_alarm WHERE ring_position = wanted.ring_position LIMIT c_most
             ) AS found
         ))
-        RETURNING scope_key
+        RETURNING scope_key, ring_position
     ),
     -- The tenant that a row names may have changed its parent since the row was written.
     turn AS (
-        SELECT DISTINCT turn.*
+        SELECT turn.*, named.scope_key AS named, named.ring_position <> turn.ring_position AS has_moved
         FROM (
-            SELECT scope_key FROM old_nudge
-            UNION SELECT scope_key FROM old_alarm
-            UNION SELECT (SELECT scope_key FROM tenantfair_schedule WHERE ring_position = wanted.ring_position)
+            SELECT * FROM old_nudge
+            UNION SELECT * FROM old_alarm
+            UNION SELECT (SELECT scope_key FROM tenantfair_schedule WHERE ring_position = wanted.ring_position), ring_position
             FROM unnest(p_positions) AS wanted (ring_position)
         ) AS named
         CROSS JOIN tenantfair_turn_of(named.scope_key) AS turn
     ),
     outlook AS MATERIALIZED (
         SELECT turn.*, summary.*
-        FROM turn
+        FROM (SELECT DISTINCT ring_position, scope_key FROM turn) AS turn
         CROSS JOIN LATERAL (
             SELECT
                 array_agg(coalesce(work.queue_name, '')) FILTER (WHERE work.ready_at <= p_now) AS queues,
@@ -84,7 +85,19 @@ BEGIN
         SELECT ring_position, scope_key, due_at, claimed_at, is_limited FROM outlook
         WHERE is_limited OR due_at IS NOT NULL OR claimed_at IS NOT NULL
     )
-    SELECT jsonb_object_agg(ring_position, reason) INTO v_reasons FROM outlook;
+    SELECT jsonb_object_agg(ring_position, reason), ARRAY (SELECT named FROM turn WHERE has_moved)
+    INTO v_reasons, v_moved
+    FROM outlook;
+    IF v_moved <> '{}' THEN
+        -- A write that overlapped the change may have missed the roster of the new group.
+        INSERT INTO tenantfair_nudge (ring_position, scope_key)
+        SELECT turn.ring_position, moved.scope_key
+        FROM unnest(v_moved) AS moved (scope_key)
+        CROSS JOIN tenantfair_turn_of(moved.scope_key) AS turn
+        WHERE CASE
+            WHEN tenantfair_is_unlisted(moved.scope_key, p_policy, p_now, p_expired_before) THEN tenantfair_enlist(moved.scope_key)
+        END;
+    END IF;
     RETURN v_reasons;
 END
 $tenantfair_park$;
@@ -124,4 +137,3 @@ BEGIN
     );
 END
 $tenantfair_untidy_positions$;
--- Supersedes the previous version of this file.

@@ -61,9 +61,12 @@ AS $tenantfair_tenant_work$
     )
 $tenantfair_tenant_work$;
 
--- The work of a group's members under the parent's limits; of one member only, if p_member names it.
-CREATE OR REPLACE FUNCTION tenantfair_group_work(
-    p_parent tenantfair_partition, p_member text, p_policy tenantfair_policy, p_now timestamptz,
+-- The work of p_members (null: all) under the limits of their parent.
+--
+-- If the roster has more than 32 members, its first rows stand for them. The answer can then be too early, until a
+-- visit has refreshed those rows.
+CREATE OR REPLACE FUNCTION tenantfair_work_in_group(
+    p_parent tenantfair_partition, p_members text[], p_policy tenantfair_policy, p_now timestamptz,
     p_expired_before timestamptz
 )
     RETURNS TABLE (
@@ -71,10 +74,17 @@ CREATE OR REPLACE FUNCTION tenantfair_group_work(
     )
     LANGUAGE plpgsql
     STABLE
-AS $tenantfair_group_work$
+AS $tenantfair_work_in_group$
 DECLARE
-    v_group record := tenantfair_group_admission(p_parent, p_policy, p_now);
+    c_most     CONSTANT integer := 32;
+    v_group    record := tenantfair_group_admission(p_parent, p_policy, p_now);
+    v_is_large boolean := false;
 BEGIN
+    IF p_members IS NULL THEN
+        p_members := tenantfair_listed(p_parent.scope_key, c_most + 1);
+        v_is_large := cardinality(p_members) > c_most;
+        p_members := CASE WHEN NOT v_is_large THEN array_remove(p_members, p_parent.scope_key) END || p_parent.scope_key;
+    END IF;
     RETURN QUERY
     SELECT
         work.is_queued,
@@ -88,17 +98,22 @@ BEGIN
         END,
         work.claimed_at
     FROM (
-        SELECT member FROM tenantfair_members(p_parent.scope_key) AS member WHERE p_member IS NULL
+        SELECT own.*
+        FROM unnest(p_members) AS wanted (scope_key)
+        CROSS JOIN LATERAL (
+            SELECT member FROM tenantfair_partition AS member WHERE member.scope_key = wanted.scope_key LIMIT 1
+        ) AS found
+        CROSS JOIN LATERAL (
+            SELECT * FROM tenantfair_tenant_work(found.member, p_policy, p_now, p_expired_before) OFFSET 0
+        ) AS own
+        WHERE (found.member).group_key = p_parent.scope_key
         UNION ALL
-        SELECT member FROM tenantfair_partition AS member WHERE member.scope_key = p_member
-        OFFSET 0
-    ) AS found
-    CROSS JOIN LATERAL (
-        SELECT * FROM tenantfair_tenant_work(found.member, p_policy, p_now, p_expired_before) OFFSET 0
+        SELECT * FROM (SELECT * FROM tenantfair_roster_work(p_parent.scope_key, p_now, p_expired_before) OFFSET 0) AS first
+        WHERE v_is_large
     ) AS work
     CROSS JOIN LATERAL (SELECT work.is_queued OR p_parent.paused AND work.claimed_at IS NULL) AS limited (applies);
 END
-$tenantfair_group_work$;
+$tenantfair_work_in_group$;
 
 -- The work behind one turn: that of a tenant without a parent, or that of a parent's group.
 CREATE OR REPLACE FUNCTION tenantfair_work(
@@ -116,7 +131,7 @@ AS $tenantfair_work$
         SELECT * FROM (SELECT * FROM tenantfair_tenant_work(found.tenant, p_policy, p_now, p_expired_before) OFFSET 0) AS own
         WHERE (found.tenant).group_key IS NULL
         UNION ALL
-        SELECT * FROM tenantfair_group_work(found.tenant, NULL, p_policy, p_now, p_expired_before)
+        SELECT * FROM tenantfair_work_in_group(found.tenant, NULL, p_policy, p_now, p_expired_before)
         WHERE (found.tenant).group_key = p_scope
         OFFSET 0
     ) AS work
@@ -169,10 +184,11 @@ BEGIN
     FROM (
         SELECT * FROM tenantfair_work(p_scope, c_policy, p_now, c_cutoff) WHERE c_parent.scope_key IS NULL
         UNION ALL
-        SELECT * FROM tenantfair_group_work(c_parent, p_scope, c_policy, p_now, c_cutoff)
+        SELECT * FROM tenantfair_work_in_group(c_parent, ARRAY[p_scope], c_policy, p_now, c_cutoff)
         WHERE c_parent.scope_key IS NOT NULL
     ) AS work
     WHERE work.claimed_at IS NULL;
 END
 $tenantfair_outlook$;
--- Supersedes the previous version of this file.
+
+DROP FUNCTION IF EXISTS tenantfair_group_work;

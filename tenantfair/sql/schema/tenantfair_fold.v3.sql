@@ -29,6 +29,7 @@ DECLARE
     v_deltas bigint[];
     v_due    timestamptz[];
     v_left   bigint;
+    v_group  text;
     v_marker text;
 BEGIN
     -- What updates have added up and not noted yet (tenantfair_run_updated). They start afresh after this fold, so
@@ -108,14 +109,19 @@ BEGIN
             -- commit and this one must not overlap.
             UPDATE tenantfair_schedule SET unfinished_count = unfinished_count
             WHERE scope_key = v_scopes[i]
-                AND (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) IS NOT NULL;
+                AND (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) IS NOT NULL
+            RETURNING unfinished_count INTO v_left;
         END IF;
 
         -- step: nudge
         IF v_due[i] > clock_timestamp() THEN
             -- Only future runs were added: the tenant stays off the walk until the first is due.
             INSERT INTO tenantfair_alarm (ring_position, scope_key, due_at)
-            SELECT turn.ring_position, v_scopes[i], v_due[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn;
+            SELECT turn.ring_position, v_scopes[i], v_due[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn
+            RETURNING (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) INTO v_group;
+            IF v_group IS NOT NULL THEN
+                PERFORM tenantfair_enlist(v_scopes[i], v_due[i]);
+            END IF;
         ELSIF v_left = 0 THEN
             -- The tenant has nothing left, but a slot of its group may be free now.
             INSERT INTO tenantfair_nudge (ring_position, scope_key)
@@ -123,7 +129,11 @@ BEGIN
             WHERE (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) IS NOT NULL;
         ELSE
             INSERT INTO tenantfair_nudge (ring_position, scope_key)
-            SELECT turn.ring_position, v_scopes[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn;
+            SELECT turn.ring_position, v_scopes[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn
+            RETURNING (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) INTO v_group;
+            IF v_group IS NOT NULL THEN
+                PERFORM tenantfair_enlist(v_scopes[i]);
+            END IF;
         END IF;
     END LOOP;
     -- step: folded
@@ -151,4 +161,3 @@ BEGIN
     RETURN NULL;
 END
 $tenantfair_pending_fold$;
--- Supersedes the previous version of this file.

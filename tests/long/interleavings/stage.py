@@ -149,7 +149,7 @@ class Stage:
         if self._played % _VACUUM_EVERY == 0:
             self.control.execute(
                 "VACUUM tenantfair_run, tenantfair_partition, tenantfair_schedule, tenantfair_policy,"
-                " tenantfair_nudge, tenantfair_alarm, tenantfair_cursor"
+                " tenantfair_nudge, tenantfair_alarm, tenantfair_cursor, tenantfair_roster"
             )
         self._checked(self.control.pgconn.exec_(b"CALL tests_reset()"))
 

@@ -103,8 +103,9 @@ class State:
         lines = [
             *(
                 f"DELETE FROM tenantfair_{table}"
-                for table in ("run", "schedule", "partition", "policy", "pending", "nudge", "alarm", "cursor")
+                for table in ("run", "schedule", "partition", "policy", "pending")
             ),
+            *(f"DELETE FROM tenantfair_{table}" for table in ("nudge", "alarm", "cursor", "roster")),
             "INSERT INTO tenantfair_policy (id, admission_mode, max_active, configured_max_active,"
             " policy_version, initialized_at, scan_ring_position)"
             f" VALUES (1, 'tenant_fair', {self.cap}, {self.cap}, 1, now(), {self.cursor})",
@@ -133,6 +134,7 @@ class State:
             " SELECT turn.ring_position, ring.scope_key"
             " FROM tenantfair_schedule AS ring, tenantfair_turn_of(ring.scope_key) AS turn WHERE ring.in_ring"
         )
+        lines.append("PERFORM tenantfair_enlist(scope_key) FROM tenantfair_schedule WHERE in_ring")
         if self.parked_at:
             lines.append(
                 "PERFORM tenantfair_park(ARRAY (SELECT ring_position FROM tenantfair_schedule), policy,"

@@ -58,7 +58,8 @@ def check_explanations(claim_domain: ClaimDomain, seed: int) -> Counter[str]:
     if seed % 3 == 2:
         claim_domain.db.execute(
             "VACUUM tenantfair_run, tenantfair_partition, tenantfair_policy, tenantfair_schedule,"
-            " tenantfair_nudge, tenantfair_alarm, tenantfair_pending, tenantfair_workerstatus"
+            " tenantfair_nudge, tenantfair_alarm, tenantfair_roster,"
+            " tenantfair_pending, tenantfair_workerstatus"
         )
     return met
 

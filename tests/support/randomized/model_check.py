@@ -49,7 +49,9 @@ def check_history(claim_domain: ClaimDomain, seed: int, steps: int) -> Counter[s
         claim_domain.db.execute(
             "VACUUM tenantfair_run, tenantfair_partition, tenantfair_schedule, tenantfair_policy"
         )
-        claim_domain.db.execute("VACUUM tenantfair_nudge, tenantfair_alarm, tenantfair_pending")
+        claim_domain.db.execute(
+            "VACUUM tenantfair_nudge, tenantfair_alarm, tenantfair_roster, tenantfair_pending"
+        )
     return checker.met
 
 

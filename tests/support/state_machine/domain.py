@@ -32,6 +32,8 @@ _ROWS = """
 _SHIFT = (
     "SET LOCAL session_replication_role = replica",
     "UPDATE tenantfair_alarm SET due_at = due_at - %(by)s, claimed_at = claimed_at - %(by)s",
+    "UPDATE tenantfair_roster"
+    " SET due_at = due_at - %(by)s, ready_at = ready_at - %(by)s, claimed_at = claimed_at - %(by)s",
     "UPDATE tenantfair_partition SET bucket_empty_at = bucket_empty_at - %(by)s, lent_at = lent_at - %(by)s",
     """
     UPDATE tenantfair_run SET

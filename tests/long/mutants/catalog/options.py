@@ -55,7 +55,7 @@ MUTANTS = (
         SqlFunction(
             "tenantfair_scan",
             "coalesce(part.weight, 1), coalesce(part.running, 0)",
-            "greatest(part.weight, (SELECT count(*) FROM tenantfair_members(place.scope_key))),"
+            "greatest(part.weight, (SELECT count(*) FROM tenantfair_partition WHERE group_key = place.scope_key)),"
             " coalesce(part.running, 0)",
         ),
         "claim/test_groups.py::test_forty_keys_under_one_parent_get_one_fifth_against_four_tenants[50]",
@@ -63,7 +63,7 @@ MUTANTS = (
     Mutant(
         "group-rotation",
         "The members of a group take its turn in rotation.",
-        SqlFunction("tenantfair_rotation", "member.member_turn,", ""),
+        SqlFunction("tenantfair_rotate", "SET member_turn = 1 + (", "SET member_turn = 0 * ("),
         "claim/test_groups.py::test_the_parents_rate_holds_for_the_members_together",
     ),
     Mutant(
@@ -71,8 +71,8 @@ MUTANTS = (
         "A parent's cap holds for its members together.",
         SqlFunction(
             "tenantfair_group_admission",
-            "member.group_key = p_parent.scope_key",
-            "member.scope_key = p_parent.scope_key",
+            "tenantfair_admitted(member.scope_key)",
+            "tenantfair_admitted(p_parent.scope_key)",
         ),
         "claim/test_groups.py::test_a_slot_under_the_parents_cap_goes_to_the_next_member",
     ),

@@ -102,7 +102,7 @@ MUTANTS = (
     Mutant(
         "nudge-mode",
         "The switch to tenant_fair nudges every tenant.",
-        SqlFunction("tenantfair_policy_changed", "WHERE ring.in_ring", "WHERE false"),
+        SqlFunction("tenantfair_policy_changed", "WHERE ring.in_ring", "WHERE false", times=2),
         "claim/test_parking.py::test_legacy_claims_drop_the_nudges_and_the_switch_of_the_mode_restores_them",
     ),
     Mutant(
@@ -158,6 +158,36 @@ MUTANTS = (
             "tenantfair_turn_of(lost.scope_key) AS turn WHERE false",
         ),
         "claim/test_parking.py::test_the_sweep_wakes_a_tenant_after_a_write_past_the_triggers_and_counts_it",
+    ),
+    Mutant(
+        "roster-cut",
+        "A call that has cut a visit short is not exhausted.",
+        SqlFunction("tenantfair_walk", "v_done AND v_is_cut", "false"),
+        "claim/test_roster.py::test_a_call_that_has_not_reached_every_member_is_not_exhausted",
+    ),
+    Mutant(
+        "roster-passed",
+        "A visit that is cut short moves the members that had nothing to the back.",
+        SqlFunction("tenantfair_group_candidates", "WHEN c_most THEN v_passed", "WHEN -1 THEN v_passed"),
+        "claim/test_roster.py::test_members_that_keep_writing_and_can_start_nothing_starve_no_other",
+    ),
+    Mutant(
+        "roster-timers",
+        "A visit refreshes the members whose timers are due.",
+        SqlFunction("tenantfair_wake_members", "c_due || v_freed", "v_freed"),
+        "claim/test_roster.py::test_time_wakes_every_member_of_a_large_group",
+    ),
+    Mutant(
+        "roster-policy",
+        "A change of the domain's limits enlists the members that a limit holds back.",
+        SqlFunction("tenantfair_policy_changed", "WHERE reason IS NOT NULL", "WHERE false"),
+        "claim/test_roster.py::test_a_higher_default_cap_wakes_the_members_that_it_held_back",
+    ),
+    Mutant(
+        "roster-joined",
+        "Parking enlists a member whose write overlapped its joining.",
+        SqlFunction("tenantfair_park", "IF v_moved <> '{}'", "IF false"),
+        "claim/test_roster.py::test_a_write_that_commits_after_its_tenant_joined_a_group_starts",
     ),
     Mutant(
         "idle-alarms",

@@ -137,10 +137,12 @@ def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(
 
     with running(worker(concurrency=4)):
         until(lambda: long_runs.count() == 4, "the long runs have every thread")
-        enqueue("e1", "e2", "e3", each=10)
-        for number in range(3):
+        enqueue("e1", "e2", "e3", each=15)
+        GATES["long run 0"].set()
+        until(lambda: completed(EAST) >= 3, "the worker has seen three tenants there")
+        for number in (1, 2):
             GATES[f"long run {number}"].set()
-        until(lambda: completed(EAST) >= 12, "the short runs get threads")
+        until(lambda: completed("default") == 3 and completed(EAST) >= 15, "the short runs get threads")
         held = long_runs.count()
         for number in range(10):
             GATES[f"long run {number}"].set()

@@ -42,6 +42,7 @@ class _Watched:
         self.thread = threading.get_ident()
         self.lock = threading.RLock()
         self._cursors: WeakSet[Any] = WeakSet()
+        self._cut_session: Any = None
         for name in ("_cursor", "set_autocommit", "close"):
             setattr(connection, name, partial(self._use, getattr(connection, name)))
         connection.create_cursor = partial(self._create_cursor, connection.create_cursor)
@@ -65,7 +66,17 @@ class _Watched:
     def _use(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         with self.lock:
             self._note_use()
-            return method(*args, **kwargs)
+            try:
+                return method(*args, **kwargs)
+            except Error:
+                # The thread has now learnt that its transaction was cut, and may connect again.
+                if self._was_cut and not self.connection.in_atomic_block:
+                    self.connection.connection = None
+                raise
+
+    @property
+    def _was_cut(self) -> bool:
+        return self._cut_session is not None and self.connection.connection is self._cut_session
 
     def _execute(self, execute: Callable[..., Any], *args: Any) -> Any:
         self._note_use()
@@ -146,13 +157,16 @@ class _Watched:
         self.close()
         if was_in_transaction:
             # With a new session in its place, the rest of the transaction would commit without its beginning.
-            connection.connection, connection._close = session, partial(_drop_session, connection)
+            connection.connection = self._cut_session = session
+            connection._close = self._close_after_cut
 
-
-def _drop_session(connection: Any) -> None:
-    """Stand in for `_close()` once, because the session has been closed and its pool has replaced it."""
-    del connection._close
-    connection.connection = None
+    def _close_after_cut(self) -> None:
+        """Stand in for `_close()` once. A session that was cut must not go back to its pool a second time."""
+        del self.connection._close
+        if self._was_cut:
+            self.connection.connection = None
+        else:
+            self.connection._close()
 
 
 # The connections that are open.

@@ -172,14 +172,16 @@ def test_a_transaction_left_open_is_rolled_back(attempts, shared, caplog):
     assert "transaction_left_open" in [getattr(record, "event", None) for record in caplog.records]
 
 
-def test_the_rest_of_a_transaction_that_was_cut_fails_and_does_not_commit(attempts):
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_thread_learns_that_its_transaction_was_cut_before_it_connects_again(attempts, closes):
     shared = OwnQueue()
     attempts.run(lambda: shared.submit(lambda: sql("BEGIN") or sql(WRITE)).result())
     until(lambda: count("AND state <> 'idle'") == 0, "it is closed")
 
-    assert isinstance(shared.submit(lambda: sql(WRITE)).exception(), Error)
+    if not closes:
+        assert isinstance(shared.submit(lambda: sql(WRITE)).exception(), Error)
 
-    shared.submit(lambda: connections[ALIAS].close() or sql(WRITE)).result()
+    shared.submit(lambda: (closes and connections[ALIAS].close()) or sql(WRITE)).result()
     shared.shutdown()
     assert written() == 1
 

@@ -38,6 +38,7 @@ def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, 
 def _lease(run: Run) -> Lease:
     renamed = {
         "database": None,
+        "isolation": None,
         "attempt": run.claim_attempts,
         "signals": run.pending_signals,
         "abandons": run.claim_abandons,

@@ -40,8 +40,9 @@ class _Work:
 
     tick: datetime
     call: Call[Pass]
-    # Whether the pass is over the tenants that are owed the tick.
+    # Whether the pass goes through the tenants that are owed the tick, and whether the next tick is due.
     is_retry: bool
+    is_last_retry: bool
     earlier_passes: int
     has_failures: bool = False
     # Set when the pass is over: when to begin the next one, by `time.monotonic()`.
@@ -127,7 +128,8 @@ class SettingsTicker(Ticker):
         start = since if last is None else max(since, last + INSTANT)
         progress = _progress(stored, entry, since)
         work = self._works.get(name)
-        tick = _due_tick(entry, progress, work, start, now)
+        latest = entry.schedule.latest(start, now)
+        tick = _due_tick(progress, work, start, latest)
         until_next = (entry.schedule.after(max(now, start - INSTANT)) - now).total_seconds()
         if work is not None and work.tick != tick:
             if not self._has_returned(work.call):
@@ -138,17 +140,19 @@ class SettingsTicker(Ticker):
             return until_next
         if work is None and tick >= start and entry.skips(tick, self._seen_at(name, now)):
             return until_next if self._skip(name, entry, tick, since) else SOON
-        if work is not None and work.retry_at is not None and (wait := work.retry_at - time.monotonic()) > 0:
-            return min(wait, until_next)
         if work is None or work.retry_at is not None:
+            if work and work.retry_at and not latest and (wait := work.retry_at - time.monotonic()) > 0:
+                return min(wait, until_next)
             owed = progress.owed if progress and progress.tick == tick and progress.is_passed else None
-            call = Call(
-                repr(name), self._start(f"entry {name}", partial(self._prepare, name, entry, tick, owed))
-            )
+            future = self._start(f"entry {name}", partial(self._prepare, name, entry, tick, owed))
             work = self._works[name] = _Work(
-                tick, call, owed is not None, work.earlier_passes + 1 if work else 0
+                tick,
+                Call(repr(name), future),
+                is_retry=owed is not None,
+                is_last_retry=owed is not None and latest is not None,
+                earlier_passes=work.earlier_passes + 1 if work else 0,
             )
-            futures.wait([call.future], PATIENCE)
+            futures.wait([future], PATIENCE)
         if not self._has_returned(work.call):
             return SOON
         return 0 if self._fire_piece(name, entry, work, since) else SOON
@@ -273,14 +277,16 @@ def _progress(row: dict[str, Any] | None, entry: Entry, since: datetime) -> Prog
 
 
 def _due_tick(
-    entry: Entry, progress: Progress | None, work: _Work | None, start: datetime, now: datetime
+    progress: Progress | None, work: _Work | None, start: datetime, latest: datetime | None
 ) -> datetime | None:
-    """Return the tick to work on. A first pass is always finished; what is owed gives way to a new tick."""
+    """Return the tick to work on. One that is owed to some tenants gives way to `latest` after a last try."""
     if progress is not None and not progress.is_passed:
         return progress.tick
     if work is not None and work.tick >= start:
         return work.tick
-    return entry.schedule.latest(start, now) or (progress.tick if progress else None)
+    if progress is None or (latest and work and work.is_last_retry and work.retry_at):
+        return latest
+    return progress.tick
 
 
 def _may_begin(tick: datetime, row: dict[str, Any], progress: Progress | None) -> bool:

@@ -81,6 +81,20 @@ def test_a_tenant_that_stays_locked_gets_the_latest_tick_and_the_others_each_one
     assert {"periodic_busy", "periodic_dropped"} & {record.event for record in caplog.records}
 
 
+def test_a_tenant_that_is_owed_a_tick_gets_it_even_if_no_worker_looks_before_the_next(settings):
+    LISTED[:] = "ab"
+    configure(settings, a=daily(tenants=f"{HERE}.listed"))
+    with locked(LOCKS["new tenant"]):
+        fire(0)
+    fire(86_400)
+    assert [(tenant, (tick - TICK).days) for tenant, tick in fired()] == [
+        ("a", 0),
+        ("b", 0),
+        ("a", 1),
+        ("b", 1),
+    ]
+
+
 def test_many_locked_keys_keep_no_tenant_behind_them_from_its_tick(settings):
     LISTED[:] = [*range(60), "z"]
     configure(settings, a=daily(task=SINGLE, tenants=f"{HERE}.listed"))

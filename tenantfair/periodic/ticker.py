@@ -11,6 +11,8 @@ from concurrent.futures import Future
 from datetime import UTC, datetime
 from typing import Any, Final, Generic, Protocol, TypeVar
 
+from django.db import DataError, IntegrityError
+
 from tenantfair import metrics
 from tenantfair.core.errors import bounded
 from tenantfair.db import Database
@@ -142,7 +144,8 @@ class Ticker:
     def _report_failure(self, name: str, error: BaseException) -> None:
         """Report a periodic task that could not be fired."""
         metrics.increment("tenantfair_periodic_ticks_total", result="failed")
-        cause = None if isinstance(error, InvalidEntry) else bounded(error)
+        # PostgreSQL quotes a row that it refuses, with its arguments.
+        cause = None if isinstance(error, (InvalidEntry, IntegrityError, DataError)) else bounded(error)
         message = "Periodic task %s cannot be fired and will be tried again: %s"
         self.log.error("periodic_failed", message, name, summary(error), exc_info=cause, periodic=name)
 

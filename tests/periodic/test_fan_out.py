@@ -91,12 +91,14 @@ def test_a_large_fan_out_takes_turns_with_other_entries(settings, in_pairs):
     assert tenants() == "bdz"
 
 
-def test_a_tenant_whose_run_the_database_refuses_costs_no_other_its_tick(caplog):
+def test_a_tenant_whose_run_the_database_refuses_costs_no_other_its_tick(settings, caplog):
+    configure(settings, a=daily(tenants=f"{HERE}.listed", args=["secret"]))
     with connection.cursor() as cursor:
         cursor.execute("ALTER TABLE tenantfair_run ADD CONSTRAINT not_f CHECK (tenant_id <> 'f')")
         fire_due(using="default", now=TICK)
         assert tenants() == "bdhj"
         assert "IntegrityError" in caplog.text
+        assert "secret" not in caplog.text
         cursor.execute("SET CONSTRAINTS ALL IMMEDIATE; ALTER TABLE tenantfair_run DROP CONSTRAINT not_f")
     fire_due(using="default", now=TICK)
     assert tenants() == "bdfhj"

@@ -77,4 +77,5 @@ def test_a_recycled_batch_ends_although_ticks_come_faster_than_their_runs_end(ma
     )
     worker = stage.start_worker("--batch", "--processes", "1", "--max-tasks", "1", ready=False)
     assert worker.exit_code() == 0
-    assert stage.query("SELECT status FROM tenantfair_run") == [{"status": "completed"}]
+    ran = "SELECT every(status = 'completed') AND max(tick) < min(enqueued_at) AS ok FROM tenantfair_run"
+    assert stage.query(ran) == [{"ok": True}]

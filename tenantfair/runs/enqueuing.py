@@ -84,7 +84,7 @@ def create(new: NewRun, *, using: str | None = None) -> Enqueued:
         return _insert_one(database, columns)
     is_id_given = new.run_id is not None
     if columns.unique_key is None and (
-        enqueued := _try_insert(database, columns, is_checked=False, is_id_given=is_id_given)
+        enqueued := _try_insert(database, "enqueue_placed_run", columns, is_id_given=is_id_given)
     ):
         return enqueued
     arrival = Arrival(database, [columns], [columns.run_id] if is_id_given else [])
@@ -96,17 +96,14 @@ def _insert_one(database: Database, columns: Columns) -> Enqueued:
     if columns.unique_key is not None:
         with _duplicates_as_run_exists():
             return unique_keys.insert(database, [columns])[0]
-    if (enqueued := _try_insert(database, columns)) is None:
+    if (enqueued := _try_insert(database, "enqueue_run", columns)) is None:
         raise RunExists(columns.run_id)
     return enqueued
 
 
-def _try_insert(
-    database: Database, columns: Columns, *, is_checked: bool = True, is_id_given: bool = False
-) -> Enqueued | None:
-    """Insert a run without a key, unless its id is taken or, without `is_checked`, it needs an `Arrival`."""
-    params = columns._asdict() | {"is_checked": is_checked, "is_id_given": is_id_given}
-    if (enqueued_at := database.value("enqueue_run", params)) is None:
+def _try_insert(database: Database, statement: str, columns: Columns, **params: bool) -> Enqueued | None:
+    """Insert a run without a key. Return None if the statement has left it out."""
+    if (enqueued_at := database.value(statement, columns._asdict() | params)) is None:
         return None
     wakeups.request(database.alias, due=[columns.run_after or columns.delay])
     return Enqueued(columns.run_id, enqueued_at, is_new=True)

@@ -158,7 +158,7 @@ def test_the_three_inserts_store_the_same_row() -> None:
     assert (one["wake_at"], one["retry_limit"], one["priority"]) == (due, 7, 9)
 
 
-@pytest.mark.parametrize("name", ["enqueue_run", "copy_runs", "enqueue_keyed_runs"])
+@pytest.mark.parametrize("name", ["enqueue_run", "enqueue_placed_run", "copy_runs", "enqueue_keyed_runs"])
 def test_each_insert_names_every_prepared_column(name: str) -> None:
     inserted = set(re.findall(r"\w+", statement(name).partition(")")[0]))
 

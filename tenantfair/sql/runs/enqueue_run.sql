@@ -1,8 +1,5 @@
 -- Inserts one run and returns when it was enqueued. The database's clock is read once. A duplicate id returns no row
 -- instead of raising, so that the caller's transaction stays usable.
---
--- Unless `is_checked`, it also returns no row if other databases must be asked first: for a tenant that is unknown
--- here, or for an id that the caller has chosen for a tenant that has moved.
 
 INSERT INTO tenantfair_run (
     wake_at,
@@ -20,7 +17,7 @@ INSERT INTO tenantfair_run (
     tick,
     trace_context
 )
-SELECT
+VALUES (
     coalesce(
         %(run_after)s::timestamptz,
         -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
@@ -39,9 +36,6 @@ SELECT
     %(priority)s::smallint,
     %(tick)s::timestamptz,
     %(trace_context)s::text
-WHERE %(is_checked)s::boolean OR EXISTS (
-    SELECT FROM tenantfair_placement(ARRAY[%(tenant_id)s::text])
-    WHERE NOT %(is_id_given)s::boolean OR (num_nonnulls(moved_to, moving_from, held_on) = 0 AND received = '{}')
 )
 ON CONFLICT (run_id) DO NOTHING
 RETURNING enqueued_at

@@ -15,6 +15,7 @@ from types import TracebackType
 from typing import Any
 
 from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution import locks
 
 
 class TaskInterrupted(BaseException):
@@ -30,10 +31,12 @@ class CallControl:
     __slots__ = (
         "_cancel",
         "_is_coroutine",
+        "_is_interrupted",
         "_lock",
         "deadline",
         "is_abandoned",
         "is_asked",
+        "loop_thread",
         "on_deadline",
         "reported_failure",
         "thread",
@@ -47,13 +50,15 @@ class CallControl:
         self.deadline = math.inf
         # The identifier of the task's thread, while the call lasts.
         self.thread: int | None = None
+        # That of a coroutine's event loop.
+        self.loop_thread: int | None = None
         self.is_asked = False
         # The worker has recorded an outcome without waiting for the call to end.
         self.is_abandoned = False
         # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
         self._lock = threading.Lock()
-        self._is_coroutine = False
+        self._is_coroutine = self._is_interrupted = False
         self._cancel: Callable[[], object] | None = None
 
     def call(self, function: Callable[[], Any], timeout: float | None) -> Any:
@@ -67,6 +72,8 @@ class CallControl:
                 raise timeout_error(timeout) from error
             raise
         finally:
+            if self._is_interrupted:
+                locks.release_logging_locks()
             if self.on_deadline is not None:
                 self.on_deadline(0.0)
         if self.is_overdue:
@@ -96,6 +103,7 @@ class CallControl:
 
         @wraps(function)
         async def run(*args: Any, **kwargs: Any) -> Any:
+            self.loop_thread = threading.get_ident()
             if (task := asyncio.current_task()) is not None:
                 self._cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
             if self.is_asked:
@@ -134,11 +142,22 @@ class CallControl:
             with suppress(RuntimeError):  # its loop has closed
                 self._cancel()
 
+    @property
+    def is_interruptible(self) -> bool:
+        """Whether `interrupt()` would raise in the task, which may then leave any lock taken."""
+        return self.thread is not None and not self._is_coroutine
+
     def interrupt(self) -> None:
         """Raise `TaskInterrupted` in a function's thread when it next runs Python code. Call it only once."""
         with self._lock:
-            if self.thread is not None and not self._is_coroutine:
+            if self.thread is not None and self.is_interruptible:
+                self._is_interrupted = True
                 _raise_in(self.thread)
+
+    @property
+    def waits_for_lock(self) -> bool:
+        """Whether the call appears to wait for a lock."""
+        return self.thread is not None and any(map(locks.waits_for_lock, (self.thread, self.loop_thread)))
 
     def stack(self) -> TracebackType | None:
         """Return where the task's thread is now, as a traceback."""

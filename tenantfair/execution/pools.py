@@ -77,6 +77,15 @@ def fitted_to(threads: int) -> Iterator[None]:
         _turns.fit(_fitter.threads)
 
 
+def open_on_demand() -> None:
+    """Close the pools, and let new ones begin empty. For a process that forks a child for each task."""
+    for alias in pooled_aliases():
+        options = connections.settings[alias]["OPTIONS"]
+        internals.discard_pool(connections[alias], _CLOSING_SECONDS)
+        size = _stated_size(stated := options["pool"]) or _DEFAULT_SIZE
+        options["pool"] = {**(stated if isinstance(stated, Mapping) else {}), "min_size": 0, "max_size": size}
+
+
 def get_patiently(thread: int, control: CallControl, connection: Any, params: dict[str, Any]) -> Any:
     """Take a session from the pool for the task in `thread`, once it is that task's turn.
 

@@ -70,6 +70,11 @@ def export() -> dict[Key, float]:
         return dict(_values)
 
 
+def merge(exported: Mapping[Key, float]) -> None:
+    """Add the export of another process, which has ended."""
+    _add(exported.items())
+
+
 def reset() -> None:
     """Clear all counters and histograms. Use it in tests and after a fork."""
     with _lock:

@@ -15,6 +15,7 @@ from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import worker_log
 from tenantfair.worker.databases import Databases, DatabaseState
 from tenantfair.worker.leases import HeldLeases
+from tenantfair.worker.marks import Marks
 from tenantfair.worker.process.watchdog import Watchdog
 
 # While nothing can be stored, one tally is kept for each minute of the last hour.
@@ -37,7 +38,10 @@ class Context:
         self.watchdog = watchdog
         self.availability = Availability(config, state.connections, state.dispatcher_wakeup)
         self.leases = HeldLeases(config, state.threads, self.availability, watchdog)
+        self.marks = Marks(config, state.connections)
         self.activity = Activity()
+        # When the main thread last looked after these services.
+        self.supervised_at = time.monotonic()
 
     def notify(self, event: str, **facts: object) -> None:
         """Call the worker's `on_event` observer, if it has one."""

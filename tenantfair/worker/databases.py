@@ -125,6 +125,8 @@ class Databases:
         self.incomplete: BaseException | None = None
         # Since when the process is meant to end, whatever its tasks do.
         self.retiring_since: float | None = None
+        # Whether a task is stuck or was interrupted. The process is replaced after its other tasks.
+        self.is_damaged = False
         self._config = config
         self._boots_abandoned = threading.Event()
         self._idle_lock = threading.Lock()
@@ -224,6 +226,10 @@ class Databases:
             self.log.critical("domain_unfit", "No more is claimed: %s", error)
         state.misfit = error
         self.stop_if_all_unfit()
+    def note_damage(self) -> None:
+        """Claim no more, because later tasks would not be safe in this process."""
+        self.is_damaged = True
+        self.stop_claiming()
 
     def stop_if_all_unfit(self) -> None:
         """Stop claiming, and set `fatal`, if no database fits."""

@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from uuid import UUID
 
 from tenantfair.claim.records import Lease
+from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import LeaseMonitor
+from tenantfair.runs.isolating import Harm
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.freezes import Freezes
 from tenantfair.worker.pool import ThreadShare
 from tenantfair.worker.process.watchdog import Watchdog
 
@@ -33,6 +36,12 @@ class HeldLease:
     taken_at: float = field(default_factory=time.monotonic)
     # Whether the completer has its outcome.
     ended: bool = False
+    # Kills the process of an isolated attempt. None for a task that runs in a thread.
+    kill_child: Callable[[], None] | None = None
+    # Whether the task was waiting for a lock when it was asked to stop.
+    was_locked_out: bool = False
+    # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
+    harm: Harm | None = None
     concluded: threading.Lock = field(default_factory=threading.Lock)
 
     def conclude(self) -> bool:
@@ -64,7 +73,8 @@ class HeldLeases:
         self._threads = threads
         self._availability = availability
         self._watchdog = watchdog
-        self._shares_deadlines = config.owns_process
+        self.freezes = Freezes()
+        self._owns_process = config.owns_process
         self._changed = threading.Condition()
         self._held: dict[UUID, HeldLease] = {}
         self._free_rows = list(range(config.most_leases))
@@ -82,13 +92,32 @@ class HeldLeases:
                 if self._watchdog and self._free_rows:
                     held.row = self._free_rows.pop()
                     self._watchdog.write_row(held.row, held.lease)
-                    if self._shares_deadlines:
+                    if self._owns_process:
                         held.monitor.control.on_deadline = partial(self._watchdog.write_deadline, held.row)
         return taken
 
     def _monitor(self, lease: Lease) -> LeaseMonitor:
-        excuses = partial(self._availability.excuses, lease, time.monotonic())
-        return LeaseMonitor(draining=self.draining, excuses=excuses)
+        return LeaseMonitor(draining=self.draining, excuses=partial(self._excuses, lease, time.monotonic()))
+
+    def _excuses(self, lease: Lease, began: float, error: BaseException) -> bool:
+        held = self._held.get(lease.claim_token)
+        if isinstance(error, TaskTimeout) and held is not None and self.was_held_up(held):
+            held.harm = held.harm or "suspected"
+            return True
+        return self._availability.excuses(lease, began, error)
+
+    def was_held_up(self, held: HeldLease) -> bool:
+        """Return whether another task may have kept this one past its time limit, by the GIL or a lock.
+
+        Such an attempt does not count. The next one is isolated, and so shows whose fault it was.
+        """
+        pool = self._threads.pool
+        return (
+            self._owns_process
+            and held.monitor.control.is_overdue
+            and (pool.size - pool.idle > 1 or pool.last_end > held.taken_at)
+            and (held.was_locked_out or self.freezes.any_since(held.taken_at))
+        )
 
     def end(self, held: HeldLease) -> None:
         """Note that `held` has its outcome, and return its thread to the pool."""

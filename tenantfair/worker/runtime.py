@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import IO, Final
 
+from tenantfair.runs.isolating import mark_params
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases, DatabaseState
 from tenantfair.worker.process.watchdog import Ending, Watchdog
@@ -18,8 +19,10 @@ from tenantfair.worker.services.maintenance import Maintenance
 from tenantfair.worker.services.reporter import Reporter
 from tenantfair.worker.services.timeouts import Timeouts
 
-# The worker is unhealthy when its dispatcher or heartbeat has had no answer for this long.
+# The worker is unhealthy when its dispatcher, heartbeat or time limits have made no progress for this long.
 _STALE_SECONDS: Final = 30.0
+# It is also unhealthy when it has left due work to its free threads for this long. A successor takes less.
+_NEGLECT_SECONDS: Final = 10.0
 
 
 class Runtime:
@@ -60,6 +63,7 @@ class Runtime:
 
     def supervise(self) -> None:
         """Restart the watchdog if it has died, and note whether the database is healthy."""
+        self.context.supervised_at = time.monotonic()
         self._check_watchdog()
         if self.is_healthy:
             self.context.state.healthy_at = time.monotonic()
@@ -68,7 +72,10 @@ class Runtime:
     def is_healthy(self) -> bool:
         """Whether the threads run, and the database answers them and takes writes."""
         context = self.context
-        answered_at = self.heartbeat.answered_at + self.config.settings.heartbeat_seconds
+        answered_at = min(
+            self.heartbeat.answered_at + self.config.settings.heartbeat_seconds,
+            context.leases.freezes.beat_at,
+        )
         optional: list[Service | None] = [self.listener]
         if self.dispatcher.is_stopping and not context.leases.draining.is_set():
             optional.append(self.dispatcher)  # at `max_tasks` or `max_rss`: the last tasks may take long
@@ -80,6 +87,7 @@ class Runtime:
             and context.state.misfit is None
             and not context.connections.is_stalled
             and time.monotonic() - answered_at < _STALE_SECONDS
+            and time.monotonic() - self.heartbeat.neglects_since < _NEGLECT_SECONDS
             and all(service.is_alive for service in self._services if service not in optional)
         )
 
@@ -133,7 +141,15 @@ class Runtime:
 def _make_watchdog(state: DatabaseState, ending_file: IO[bytes] | None) -> Watchdog:
     config, connections = state.config, state.connections
     descriptor = ending_file.fileno() if ending_file else None
-    ending = Ending(config.settings.stop_grace, config.using, config.supervisor_pid, descriptor)
+    settings = config.settings
+    ending = Ending(
+        grace=settings.stop_grace,
+        freeze_timeout=settings.freeze_timeout,
+        marks={harm: mark_params(harm) for harm in ("blocked", "suspected")},
+        using=config.using,
+        supervisor=config.supervisor_pid,
+        shared_file=descriptor,
+    )
     return Watchdog(
         rows=config.most_leases,
         interval=config.settings.heartbeat_seconds,

@@ -25,6 +25,7 @@ from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
+from tenantfair.worker.isolated.launcher import Launcher
 from tenantfair.worker.process.memory import resident_bytes
 from tenantfair.worker.process.metrics_server import MetricsServer, open_server
 from tenantfair.worker.process.signals import StopRequests
@@ -63,8 +64,8 @@ class Worker:
     above its share. Raises `ValueError` for bad `queues` or `reserve`.
 
     It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
-    left to its thread, unless the worker `owns_process`: then `run()` returns, and the caller must end the
-    process. `owns_process` and `supervisor_pid` are for the command.
+    left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
+    caller must end the process. `owns_process` and `supervisor_pid` are for the command.
 
     `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. Times are seconds; None means what
     the settings say.
@@ -123,6 +124,8 @@ class Worker:
         # For the command: when a drain has to end by `time.monotonic()`, and what to call as it begins.
         self.drain_deadline: float | None = None
         self.on_drain: Callable[[], None] = lambda: None
+        # Also for the command: called many times a second while the worker waits for its last tasks.
+        self.while_ending: Callable[[], None] = lambda: None
         # Whether tasks were cut off: their outcomes are stored, but they run until the process ends.
         self.has_cut_off = False
         self._log = worker_log(self.config.worker_id)
@@ -180,6 +183,21 @@ class Worker:
         else:
             self._requests.pass_on(1)
 
+    def isolate_with(self, launcher: Launcher) -> None:
+        """Let runs execute in the children of `launcher`. Call it before `run()`."""
+        self._executor.isolator.launcher = launcher
+
+    def stop_serving_metrics(self) -> None:
+        """Close the metrics port, so that a successor's supervisor can open it."""
+        if self._metrics_server:
+            self._metrics_server.stop()
+            self._metrics_server = None
+
+    @property
+    def stop_requests(self) -> int:
+        """How often a signal or `stop()` has asked the worker to end."""
+        return self._requests.count
+
     @property
     def is_asked_to_stop(self) -> bool:
         """Whether a signal or `stop()` has asked the worker to end."""
@@ -206,7 +224,12 @@ class Worker:
         """Whether the worker claims no more because of a stuck task, its memory or `max_tasks`."""
         if not self._runtimes or self.is_asked_to_stop:
             return False
-        return self._databases.retiring_since is not None or self._is_too_large or self.tasks_left == 0
+        return self.is_retiring or self._is_too_large or self.tasks_left == 0
+
+    @property
+    def is_retiring(self) -> bool:
+        """Whether the process has to end, because a task has damaged it or its supervisor is gone."""
+        return self._databases.is_damaged or self._databases.retiring_since is not None
 
     def _work(self) -> int:
         code = EXIT_FORCED
@@ -297,12 +320,11 @@ class Worker:
             self._supervise()
             if self._requests.count > 1 or self._databases.has_failed:
                 return self._abandon(EXIT_FORCED)
-            if (retiring_since := self._databases.retiring_since) is not None:
+            self.while_ending()
+            if self.is_retiring:
                 self._ask_tasks_to_yield()
-                end = deadline or retiring_since + self.config.settings.stop_grace
-                are_all_stuck = all(runtime.timeouts.are_all_stuck for runtime in self._runtimes)
-                if time.monotonic() > end or are_all_stuck:
-                    return self._cut_off()
+            if self._must_cut_off(deadline):
+                return self._cut_off()
             if self._is_held_up() if deadline is None else time.monotonic() > deadline:
                 return self._abandon(EXIT_UNDRAINED)
         left = math.inf if deadline is None else deadline - time.monotonic()
@@ -335,6 +357,17 @@ class Worker:
             and not self._wait_until_drained(0)
         )
 
+    def _must_cut_off(self, deadline: float | None) -> bool:
+        """Return whether tasks still run, and either their time is up or none of them can end."""
+        if deadline is None and (retiring_since := self._databases.retiring_since) is not None:
+            deadline = retiring_since + self.config.settings.stop_grace
+        is_late = deadline is not None and time.monotonic() > deadline
+        if not any(runtime.context.leases.unconcluded() for runtime in self._runtimes):
+            return is_late and self.drain_deadline is None
+        return is_late or (
+            self.is_retiring and all(runtime.timeouts.are_all_stuck for runtime in self._runtimes)
+        )
+
     def _cut_off(self) -> int:
         """Store outcomes for the tasks that still run, so that their runs lose nothing with the process."""
         for runtime in self._runtimes:
@@ -342,8 +375,12 @@ class Worker:
         if not self._wait_until_drained(_CUT_OFF_SECONDS):
             return self._abandon(EXIT_UNDRAINED)
         self.has_cut_off = True
-        message = "Worker %s ends its process to stop the tasks that still run"
-        self._log.warning("worker_retired", message, self.config.worker_id)
+        if self.is_retiring:
+            message = "Worker %s ends its process to stop the tasks that still run"
+            self._log.warning("worker_retired", message, self.config.worker_id)
+        else:
+            message = "Worker %s has given back the runs that did not end in time"
+            self._log.warning("worker_abandoned", message, self.config.worker_id)
         return EXIT_UNDRAINED
 
     def _abandon(self, code: int) -> int:
@@ -356,8 +393,7 @@ class Worker:
         """End the threads of a drained worker; return False if one that matters takes over `seconds`."""
         for runtime in self._runtimes:
             runtime.stop()
-        if self._metrics_server:
-            self._metrics_server.stop()
+        self.stop_serving_metrics()
         deadline = time.monotonic() + seconds
         have_ended = [self._executor.stop(_until(deadline))]
         have_ended += [runtime.join(_until(deadline)) for runtime in self._runtimes]
@@ -367,6 +403,7 @@ class Worker:
     def _finish(self, *, is_clean: bool) -> None:
         """End the watchdogs and write the last reports, however the worker has ended."""
         self._databases.abandon_boots()
+        self._executor.isolator.close()
         for runtime in self._runtimes:
             runtime.finish(is_clean=is_clean)
         for runtime in self._runtimes:

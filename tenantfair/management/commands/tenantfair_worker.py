@@ -7,6 +7,7 @@ import os
 import sys
 from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,6 +20,7 @@ from tenantfair.management.base import EXIT_CONFIG, command_error, exit_codes, r
 from tenantfair.management.values import DAY, HOUR, duration, integer, size
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
+from tenantfair.worker.isolated import launcher
 from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.exit import command_line, is_own_command_line, own_environment
 from tenantfair.worker.process.main import WorkerProcess
@@ -51,9 +53,10 @@ A worker serves all of tenantfair's databases unless --database names some. They
 A worker serves all queues unless --queue names some. A tenant's cap holds across all queues.
 
 SIGTERM or SIGINT drains: nothing more is claimed, what has not begun is given back, running tasks may end or
-yield until --drain-timeout. A second signal ends the process at once.
+yield until --drain-timeout and are then given back. A second signal ends the process at once.
 
 A task that does not stop at its time limit or after a cancel is ended with its process, which is replaced.
+After that, or a crash, the runs of its tenant execute in child processes for a while.
 
 Exit codes: 0 drained, 1 forced by a second signal, one of its own threads has died or --batch could not reach
 a database, 2 wrong usage, 75 tasks still ran at the drain timeout, 78 settings or a schema that do not fit.
@@ -98,19 +101,20 @@ class Command(BaseCommand):
         process = self._process = WorkerProcess()
         if process.link is not None:
             options |= process.link.options
-            if path := options.get("metrics_socket"):
-                project_metrics.offer(path)
         options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
+        launcher.serve_if_asked()
         if options["reload"] is None:
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
             options["reload"] = django_settings.DEBUG and not ends_by_itself
         can_repeat = self._owns_process and is_own_command_line()
-        if options["processes"] is not None:
+        if options["processes"] is not None or process.bequest is not None:
             _supervise(process, options, repeat_command_line=can_repeat)
             return
         if process.link is None and can_repeat:
-            options["max_tasks"] = process.allow_replacing(options["max_tasks"])
+            environment = own_environment() | process.inheritance
+            make_supervisor = partial(_supervisor, options, command_line(), environment, {})
+            options["max_tasks"] = process.allow_replacing(options["max_tasks"], make_supervisor)
         if not options["reload"]:
             process.leave(_run(process, _worker(process, options)), self.stderr.write)
         elif process.link is not None:
@@ -186,23 +190,39 @@ def _supervise(process: WorkerProcess, options: dict[str, Any], *, repeat_comman
             raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
         command = [sys.executable, "-m", "django", "tenantfair_worker"]
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    drain_timeout = options["drain_timeout"]
-    measured = options["processes"] if options["metrics_port"] else 0
+    measured = (options["processes"] or 1) if options["metrics_port"] else 0
     with exit_codes(), project_metrics.socket_paths(measured) as sockets:
-        code = Supervisor(
-            processes=options["processes"],
-            command=command,
-            environment=environment,
-            options=lambda number: _child_options(options, number) | {"metrics_socket": sockets.get(number)},
-            drain_timeout=get_settings().drain_timeout if drain_timeout is None else drain_timeout,
-            until_idle=options["batch"],
-            health_file=options["health_file"],
-            metrics_address=options["metrics_port"],
-            metrics_sockets=sockets,
-            using=options["database"],
-        ).run()
+        supervisor = _supervisor(options, command, environment, sockets)
+        if process.bequest is not None:
+            supervisor.inherit(process.bequest)
+        code = supervisor.run()
     if code != EXIT_DRAINED:
         raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
+
+
+def _supervisor(
+    options: dict[str, Any],
+    command: list[str],
+    environment: dict[str, str],
+    sockets: dict[int, str],
+    tasks_left: int | None = None,
+) -> Supervisor:
+    """Return the supervisor of `--processes`, or else that of a lone worker's successor."""
+    settings, drain_timeout = get_settings(), options["drain_timeout"]
+    return Supervisor(
+        processes=options["processes"] or 1,
+        command=command,
+        environment=environment,
+        options=partial(_child_options, options),
+        drain_timeout=settings.drain_timeout if drain_timeout is None else drain_timeout,
+        until_idle=options["batch"],
+        health_file=options["health_file"],
+        metrics_address=options["metrics_port"],
+        metrics_sockets=sockets,
+        using=options["database"],
+        concurrency=options["concurrency"] or settings.concurrency,
+        tasks_left=tasks_left,
+    )
 
 
 def _child_options(options: dict[str, Any], number: int) -> dict[str, Any]:

@@ -37,6 +37,8 @@ _FROZEN_SECONDS: Final = 5.0
 _STDERR: Final = 2
 # Tells a successor what is left of --max-tasks; empty without that flag.
 _TASKS_LEFT: Final = "TENANTFAIR_TASKS_LEFT"
+# Tells a successor which workers it is to supervise.
+BEQUEST: Final = "TENANTFAIR_BEQUEST"
 
 
 def abort_if_frozen(seconds: float) -> None:
@@ -166,6 +168,10 @@ class Replacer:
         self._environment = {**own_environment(), **(environment or {})}
         # Keeps the signal handler alive, because the C library holds no reference to it.
         self._handler: Any = None
+
+    def bequeath(self, bequest: str) -> None:
+        """Make the next process the supervisor of the workers in `bequest`."""
+        self._environment[BEQUEST] = bequest
 
     def replace_after_hooks(self, deadline: float, tasks_left: int | None = None) -> NoReturn:
         """Run the exit hooks, at most until `deadline`, and replace the process."""

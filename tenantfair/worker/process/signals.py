@@ -87,6 +87,15 @@ class StopRequests:
         os.close(writer)
 
 
+def describe_exit(code: int) -> str:
+    """Return how a process has ended, given its exit code or its negated signal."""
+    if code >= 0:
+        return f"ended with exit code {code}"
+    with suppress(ValueError):
+        return f"was killed by signal {-code} ({signal.Signals(-code).name})"
+    return f"was killed by signal {-code}"
+
+
 def _restore_in_child() -> None:
     """In a forked child, remove the worker's handlers and the pipe that it shares with the parent."""
     for number, handler in _CHILD_HANDLERS.items():

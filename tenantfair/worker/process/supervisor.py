@@ -3,10 +3,14 @@
 Children are new interpreters, not forks: the host may have started threads and opened connections by now.
 Each leads a session of its own, so a terminal's signals reach it only through the supervisor, and whatever
 its tasks have started can be ended with it.
+
+A child that claims no more finishes its tasks beside its successor. A lone worker gets a successor in the
+same way: it supervises one, and later hands it over to the process that replaces it (decision 0047).
 """
 
 from __future__ import annotations
 
+import json
 import logging
 import math
 import os
@@ -17,7 +21,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -28,8 +32,9 @@ from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.metrics.store import Key, export
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT, Worker
-from tenantfair.worker.process.metrics_server import open_server
-from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.process import project_metrics
+from tenantfair.worker.process.metrics_server import MetricsServer, open_server
+from tenantfair.worker.process.signals import StopRequests, describe_exit
 from tenantfair.worker.waiting import backoff
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -42,7 +47,7 @@ _LONGEST_BACKOFF: Final = 30.0
 # A child that has lived this long resets the back-off.
 _STABLE_SECONDS: Final = 30.0
 # How long to wait for a retiring child before its successor starts beside it.
-_OVERLAP_SECONDS: Final = 5.0
+OVERLAP_SECONDS: Final = 2.0
 # How long children get before they are killed: after the drain timeout, and after a second signal.
 _LATE_SECONDS: Final = 10.0
 _FORCED_SECONDS: Final = 2.0
@@ -63,12 +68,14 @@ class Report:
     is_retiring: bool = False
     # It has ended for lack of work, but could not serve one of its databases.
     is_incomplete: bool = False
+    tasks_left: int | None = None
 
 
 class SupervisorLink:
     """A child's end of its connection: receives the options and the requests to stop, and sends reports.
 
-    The supervisor sends the options first, then the number of its signals so far whenever that changes.
+    The supervisor sends the options first. Then it sends the path at which to offer the project's metrics,
+    and the number of its signals so far whenever that changes.
     """
 
     def __init__(self, connection: Connection[Any, Any]) -> None:
@@ -95,8 +102,15 @@ class SupervisorLink:
     def report(self, worker: Worker) -> None:
         """Send the state of `worker`, unless the supervisor is gone."""
         with self._sending, suppress(OSError):
-            report = Report(export(), worker.is_healthy, worker.wants_successor, worker.is_incomplete)
-            self._connection.send(report)
+            self._connection.send(
+                Report(
+                    export(),
+                    worker.is_healthy,
+                    worker.wants_successor,
+                    worker.is_incomplete,
+                    worker.tasks_left,
+                )
+            )
 
     def kill_group_if_orphaned(self) -> None:
         """Kill this process and what its tasks have started, unless the supervisor is there to do that."""
@@ -106,8 +120,11 @@ class SupervisorLink:
     def _serve(self, worker: Worker) -> None:
         try:
             while True:
-                if self._connection.poll(_REPORT_SECONDS):
-                    worker.pass_on_signals(self._connection.recv())
+                match self._connection.recv() if self._connection.poll(_REPORT_SECONDS) else None:
+                    case int(count):
+                        worker.pass_on_signals(count)
+                    case str(path):
+                        project_metrics.offer(path)
                 self.report(worker)
         except (EOFError, OSError):
             worker.retire()
@@ -116,19 +133,47 @@ class SupervisorLink:
 class _Child:
     """One worker process and its last report."""
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
-        self._connection, theirs = Pipe()
+    def __init__(self, pid: int, connection: Connection[Any, Any]) -> None:
+        self.pid = pid
+        self._connection = connection
+        self._code: int | None = None
+        self.started_at = time.monotonic()
+        self.retiring_since = math.inf
+        self.report = Report({})
+
+    @classmethod
+    def start(cls, command: Sequence[str], environment: Mapping[str, str]) -> Self:
+        ours, theirs = Pipe()
         with theirs:
-            self.process = subprocess.Popen(  # noqa: S603 - this command again
+            process = subprocess.Popen(  # noqa: S603 - this command again
                 command,
                 env={**environment, _LINK_VARIABLE: str(theirs.fileno())},
                 stdin=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
             )
-        self.started_at = time.monotonic()
-        self.retiring_since = math.inf
-        self.report = Report({})
+        # The child is waited for by its id, as an inherited one must be. This keeps `Popen` from reaping it.
+        process.returncode = 0
+        return cls(process.pid, ours)
+
+    @classmethod
+    def inherit(cls, pid: int, descriptor: int) -> Self:
+        os.set_inheritable(descriptor, False)
+        return cls(pid, Connection(descriptor))
+
+    def bequeath(self) -> tuple[int, int]:
+        """Let the connection survive an `exec`, and return the arguments of `inherit()`."""
+        os.set_inheritable(self._connection.fileno(), True)
+        return self.pid, self._connection.fileno()
+
+    def exit_code(self, *, wait: bool = False) -> int | None:
+        if self._code is None:
+            try:
+                pid, status = os.waitpid(self.pid, 0 if wait else os.WNOHANG)
+                self._code = os.waitstatus_to_exitcode(status) if pid else None
+            except ChildProcessError:  # the project's code has reaped it
+                self._code = EXIT_DRAINED
+        return self._code
 
     def send(self, message: object) -> None:
         with suppress(OSError):  # it has ended, which the next check notices
@@ -147,11 +192,11 @@ class _Child:
     def kill(self) -> None:
         """Kill the process and what its tasks have started."""
         with suppress(OSError):  # none of them is left
-            os.killpg(self.process.pid, signal.SIGKILL)
+            os.killpg(self.pid, signal.SIGKILL)
 
     def close(self) -> None:
         self.kill()
-        self.process.wait()
+        self.exit_code(wait=True)
         self._connection.close()
 
 
@@ -161,8 +206,8 @@ class _Slot:
 
     number: int
     child: _Child | None = None
-    # A retiring child that still waits for its tasks.
-    predecessor: _Child | None = None
+    # Retiring children that still wait for their tasks.
+    predecessors: list[_Child] = field(default_factory=list)
     failures: int = 0
     start_at: float = 0.0
     healthy_at: float = -math.inf
@@ -172,7 +217,9 @@ class _Slot:
 class Supervisor:
     """Runs `command` in `processes` children until stopped; child n is sent `options(n)`.
 
-    With `until_idle`, a child that has ended for lack of work is not replaced.
+    With `until_idle`, a child that has ended for lack of work is not replaced. `tasks_left` limits the tasks
+    of one process and all its successors together. A process has at most `concurrency` predecessors: each of
+    them still has a task, so that many leave no thread free.
     """
 
     def __init__(
@@ -188,6 +235,8 @@ class Supervisor:
         metrics_address: tuple[str, int] | None,
         metrics_sockets: Mapping[int, str],
         using: Sequence[str] | None,
+        concurrency: int,
+        tasks_left: int | None = None,
     ) -> None:
         self._slots = [_Slot(number) for number in range(1, processes + 1)]
         self._command = command
@@ -199,6 +248,10 @@ class Supervisor:
         self._metrics_address = metrics_address
         self._metrics_sockets = metrics_sockets
         self._using = using
+        self._concurrency = concurrency
+        self._tasks_left = tasks_left
+        self._server: MetricsServer | None = None
+        self._is_heir = False
         self._requests = StopRequests()
         self._passed_on = 0
         self._kill_at = math.inf
@@ -214,27 +267,35 @@ class Supervisor:
 
         Raises `ConfigurationError` when the metrics port cannot be opened.
         """
-        totals = LocalCollector(lambda: self._totals)
-        server = open_server(self._metrics_address, totals, self._using, self._metrics_sockets)
+        self.serve_metrics()
         try:
             with self._requests:
                 log.info("supervisor_started", "Supervising %d worker processes", len(self._slots))
-                while self._check():
+                while self.check():
+                    if self._is_heir or os.getpid() == 1:
+                        _reap_orphans({child.pid for child in self._children()})
                     self._requests.wait(_CHECK_SECONDS)
         finally:
             for child in self._children():
                 child.close()
-            if server:
-                server.stop()
+            if self._server:
+                self._server.stop()
             self._requests.close()
         by_severity = (*_FATAL, EXIT_FORCED, EXIT_UNDRAINED)
         return next((code for code in by_severity if code in self._codes), EXIT_DRAINED)
 
-    def _children(self) -> list[_Child]:
-        return [child for slot in self._slots for child in (slot.child, slot.predecessor) if child]
+    def serve_metrics(self) -> None:
+        """Open the metrics port, if there is one. Raises `ConfigurationError`."""
+        totals = LocalCollector(lambda: self._totals)
+        self._server = open_server(self._metrics_address, totals, self._using, self._metrics_sockets)
 
-    def _check(self) -> bool:
-        """Pass on signals, replace ended children, and return whether any is left to supervise."""
+    def check(self, signals: int = 0) -> bool:
+        """Pass on signals, replace ended children, and return whether any is left to supervise.
+
+        `signals` is the count of a caller that handles them itself.
+        """
+        if signals > self._requests.count:
+            self._requests.pass_on(signals)
         self._pass_on_signals()
         for slot in self._slots:
             self._collect(slot)
@@ -243,9 +304,34 @@ class Supervisor:
         children = self._children()
         self._totals = _sum(export(), self._ended, *(child.report.counters for child in children))
         self._touch_health_file()
-        if os.getpid() == 1:
-            _reap_orphans({child.process.pid for child in children})
         return bool(children) or not (self._is_stopping or all(slot.is_done for slot in self._slots))
+
+    def bequeath(self, code: int) -> str:
+        """Return the children of the only slot and the exit code so far, as text for `inherit()`."""
+        (slot,) = self._slots
+        return json.dumps(
+            {
+                "child": slot.child and slot.child.bequeath(),
+                "predecessors": [child.bequeath() for child in slot.predecessors],
+                "signals": self._requests.count,
+                "codes": [code, *self._codes],
+                "tasks_left": self._tasks_left,
+            }
+        )
+
+    def inherit(self, bequest: str) -> None:
+        """Go on with the children that this process had before its `exec`."""
+        (slot,), state = self._slots, json.loads(bequest)
+        self._is_heir = True
+        self._codes, self._tasks_left = set(state["codes"]), state["tasks_left"]
+        self._requests.pass_on(state["signals"])
+        slot.predecessors = [_Child.inherit(*child) for child in state["predecessors"]]
+        if state["child"]:
+            slot.child = _Child.inherit(*state["child"])
+            slot.child.send(self._metrics_sockets.get(slot.number))
+
+    def _children(self) -> list[_Child]:
+        return [child for slot in self._slots for child in (slot.child, *slot.predecessors) if child]
 
     @property
     def _is_stopping(self) -> bool:
@@ -265,21 +351,24 @@ class Supervisor:
 
     def _collect(self, slot: _Slot) -> None:
         """Read the reports of the slot's processes, and account for those that have ended."""
-        if slot.predecessor is not None:
-            code = slot.predecessor.process.poll()
-            slot.predecessor.receive()
+        for predecessor in slot.predecessors[:]:
+            code = predecessor.exit_code()
+            predecessor.receive()
             if code is not None:
-                self._account_for(slot.predecessor, code)
-                slot.predecessor = None
+                self._account_for(predecessor, code)
+                slot.predecessors.remove(predecessor)
         if (child := slot.child) is None:
             return
         # In this order, so that the last report of a child that has ended is read.
-        code, now = child.process.poll(), time.monotonic()
+        code, now = child.exit_code(), time.monotonic()
         if child.receive() and (child.report.is_healthy or now - child.started_at > _HEALTHY_SECONDS):
             slot.healthy_at = now if child.report.is_healthy else -math.inf
+        if self._tasks_left is not None and child.report.tasks_left is not None:
+            self._tasks_left = child.report.tasks_left
         if code is None:
-            if now - child.retiring_since > _OVERLAP_SECONDS and slot.predecessor is None:
-                slot.predecessor, slot.child = child, None
+            if now - child.retiring_since > OVERLAP_SECONDS and len(slot.predecessors) < self._concurrency:
+                slot.predecessors.append(child)
+                slot.child = None
             return
         slot.child = None
         self._account_for(child, code)
@@ -292,7 +381,7 @@ class Supervisor:
         elif not self._is_stopping:
             if now - child.started_at > _STABLE_SECONDS:
                 slot.failures = 0
-            self._back_off(slot, f"Worker process {child.process.pid} {_describe(code)}")
+            self._back_off(slot, f"Worker process {child.pid} {describe_exit(code)}")
 
     def _account_for(self, child: _Child, code: int) -> None:
         child.close()
@@ -301,7 +390,7 @@ class Supervisor:
             self._codes.add(code)
             self._requests.pass_on(1)
             message = "Worker process %d %s; all are stopped"
-            log.critical("process_unfit", message, child.process.pid, _describe(code))
+            log.critical("process_unfit", message, child.pid, describe_exit(code))
         elif not self._is_stopping:
             event = "recycled" if code == EXIT_DRAINED else "crashed"
             if code != EXIT_DRAINED or child.report.is_retiring:
@@ -311,14 +400,17 @@ class Supervisor:
             self._codes.add(code if code == EXIT_UNDRAINED else EXIT_FORCED)
 
     def _fill(self, slot: _Slot) -> None:
+        slot.is_done |= slot.child is None and self._tasks_left == 0
         if slot.child is not None or slot.is_done or time.monotonic() < slot.start_at:
             return
         try:
-            slot.child = _Child(self._command, self._environment)
+            slot.child = _Child.start(self._command, self._environment)
         except OSError as error:
             self._back_off(slot, f"A worker process cannot be started: {error}")
         else:
-            slot.child.send(self._options(slot.number))
+            limit = {} if self._tasks_left is None else {"max_tasks": self._tasks_left}
+            slot.child.send(self._options(slot.number) | limit)
+            slot.child.send(self._metrics_sockets.get(slot.number))
 
     def _back_off(self, slot: _Slot, reason: str) -> None:
         slot.failures += 1
@@ -346,12 +438,8 @@ def _sum(*counters: Mapping[Key, float]) -> dict[Key, float]:
     return totals
 
 
-def _describe(code: int) -> str:
-    return f"was killed by signal {-code}" if code < 0 else f"ended with exit code {code}"
-
-
 def _reap_orphans(children: set[int]) -> None:
-    """Reap the ended processes that PID 1 inherits. The exit codes of `children` are left to `Popen`."""
+    """Reap the ended processes that PID 1 or an `exec` has left to this one, but not its `children`."""
     with suppress(ChildProcessError):
         while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
             if ended.si_pid in children:

@@ -6,7 +6,7 @@ memory. `watchdog_process` renews them when that time is stale and this process 
 stopped, dead or deadlocked worker uses none, so its leases expire as they should (decision 0006).
 
 The table also holds the deadline of each running task, so that the watchdog can end a process that such a
-call keeps frozen past a time limit or a cancellation (decision 0036).
+call keeps frozen (decision 0036), and can tell which tasks were running when a worker died (decision 0047).
 """
 
 from __future__ import annotations
@@ -40,6 +40,9 @@ class Ending(NamedTuple):
     """What the watchdog needs to end a frozen worker. Without a supervisor, the worker replaces itself."""
 
     grace: float
+    freeze_timeout: float
+    # By harm, the parameters of the statement that marks a tenant.
+    marks: Mapping[str, Mapping[str, Any]]
     using: str
     supervisor: int | None
     # The descriptor of a file that the watchdogs of all the worker's databases share.
@@ -79,6 +82,7 @@ class Watchdog:
         self._file.truncate(size)
         self._table = mmap.mmap(self._file.fileno(), size)
         self.renewed(time.monotonic())
+        self.alive()
 
     def renewed(self, began: float) -> None:
         """Record that a renewal of all leases, which began at `began`, has succeeded."""
@@ -170,6 +174,9 @@ class Watchdog:
 
     def stop(self) -> None:
         """End the process by closing its input."""
+        if not self._table.closed:
+            # Or it would take this for the worker's death.
+            self._table[:] = bytes(len(self._table))
         self._close_process()
         self._table.close()
         self._file.close()
@@ -209,6 +216,8 @@ class Watchdog:
             "deadline": self._deadline_seconds,
             "sql": load("heartbeat_leases"),
             "held_sql": load("held_leases"),
+            "mark_sql": load("mark_tenant"),
+            "spare_sql": load("spare_last_start"),
             "ending": self._ending and self._ending._asdict(),
             "worker_id": self._worker_id,
         }

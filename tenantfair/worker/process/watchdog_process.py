@@ -9,7 +9,8 @@ first kills the processes that its tasks have started.
 Renewals are fenced by run id and claim token: a stale or half written row of the table renews nothing.
 
 If the worker owns its process, the watchdog also ends it when it is still frozen `STOP_GRACE` after a task's
-time limit or cancellation. Only then is Django set up here, to record the outcomes in the worker's place.
+time limit or cancellation, or after `FREEZE_TIMEOUT`. Only then is Django set up here, to record the outcomes
+in the worker's place. Then, and when the worker dies, it isolates the tenants whose tasks were running.
 A worker has a watchdog for each database. The one that ends it tells the others; each records its own runs.
 """
 
@@ -107,6 +108,8 @@ class _Watch:
         self._deadline: float = configuration["deadline"]
         self._sql: str = configuration["sql"]
         self._held_sql: str = configuration["held_sql"]
+        self._mark_sql: str = configuration["mark_sql"]
+        self._spare_sql: str = configuration["spare_sql"]
         self._ending: dict[str, Any] = configuration["ending"] or {}
         self._worker_id: str = configuration["worker_id"]
         self._leftovers: tuple[str, int] = configuration["leftovers"]
@@ -127,9 +130,12 @@ class _Watch:
         shared_file = self._ending.get("shared_file")
         if shared_file is not None and os.fstat(shared_file).st_size and self._rows():
             # Another watchdog has ended the worker.
-            now = time.monotonic()
             self._query(self._sql)
-            self._record_outcomes(self._load_settle(), now)
+            self._record_outcomes(self._load_settle(), self._blame())
+        elif self._ending and (running := self._running()):
+            # The worker has died. Its leases expire as if this process had died too.
+            self._mark(running, "suspected")
+            self._query(self._spare_sql, [row for row in self._rows() if not self._is_alone(row)])
 
     def _watch(self) -> None:
         used = cpu_time(self._worker)
@@ -164,7 +170,7 @@ class _Watch:
         kill_marked(*self._leftovers)
 
     def _must_end(self) -> bool:
-        """Return whether the worker is frozen, and one of its tasks is past its grace period."""
+        """Return whether the worker is frozen, either for too long or with a task past its grace period."""
         now, grace = time.monotonic(), float(self._ending["grace"])
         before, self._alive_at = self._alive_at, self._time(ALIVE_AT)
         # Count checks and not time: if the whole container was paused, the worker is not frozen.
@@ -172,25 +178,29 @@ class _Watch:
         if self._silent_checks < _FROZEN_CHECKS or is_stopped(self._worker):
             self._lost_at.clear()
             return False
-        running = [row for row in self._rows() if row.deadline]
+        running = self._running()
         if (held := self._query(self._held_sql)) is not None:
             for token in {row.token for row in running} - {token for (token,) in held}:
                 self._lost_at.setdefault(token, now)
         if self._ending["supervisor"] is not None and not exists(self._ending["supervisor"]):
             self._orphaned_at = min(self._orphaned_at, now)
         stops = (min(row.deadline, self._lost_at.get(row.token, math.inf)) for row in running)
-        return now > min([self._orphaned_at, *stops]) + grace
+        end = min([self._orphaned_at, *stops]) + grace
+        return now > min(end, self._alive_at + float(self._ending["freeze_timeout"]))
 
     def _end_worker(self) -> None:
         """End the worker's process, and then record an outcome for each of its runs."""
-        now = time.monotonic()
         # Before the worker ends, so that its leases do not run out while Django starts.
         self._query(self._sql)
         settle = self._load_settle()
         self._query(self._sql)
         if self._time(ALIVE_AT) != self._alive_at:
             return  # it runs again, and stops its tasks by itself
-        self._print("a task holds the GIL past a time limit or a cancellation; ending the process")
+        self._print(
+            "a task holds the GIL past a time limit, a cancellation or FREEZE_TIMEOUT; ending the process"
+        )
+        # Before a successor can claim.
+        guilty = self._blame()
         if self._ending["shared_file"] is not None:
             os.write(self._ending["shared_file"], b".")
         self.kill_leftovers()
@@ -201,18 +211,36 @@ class _Watch:
                 self._signal(REPLACE_SIGNAL)
         if self._lines.open:
             self._signal(signal.SIGKILL)
-        self._record_outcomes(settle, now)
+        self._record_outcomes(settle, guilty)
 
-    def _record_outcomes(self, settle: Callable[..., None] | None, now: float) -> None:
+    def _blame(self) -> set[UUID]:
+        """Mark the tenants of a frozen worker's tasks, and return the tokens of those that have timed out.
+
+        Any task may hold the GIL. So a time limit that passed during the freeze counts only for a task that
+        was alone.
+        """
+        now, running = time.monotonic(), self._running()
+        guilty = [
+            row for row in running if row.deadline <= (now if self._is_alone(row) else self._time(ALIVE_AT))
+        ]
+        for row in running:
+            self._mark([row], "blocked" if row in guilty or self._is_alone(row) else "suspected")
+        return {row.token for row in guilty}
+
+    def _is_alone(self, row: _Row) -> bool:
+        """Return whether no other task ran in the worker. Those of other databases are not known here."""
+        return self._ending["shared_file"] is None and all(other == row for other in self._running())
+
+    def _mark(self, rows: list[_Row], harm: str) -> None:
+        # One at a time, so that a locked tenant does not keep the others from being marked.
+        for row in rows:
+            self._query(self._mark_sql, [row], **self._ending["marks"][harm])
+
+    def _record_outcomes(self, settle: Callable[..., None] | None, guilty: set[UUID]) -> None:
         """Record an outcome for each run of the ended worker, and exit."""
         if settle is not None:
-            rows = self._rows()
-            settle(
-                {row.token: row.run_id for row in rows},
-                {row.token for row in rows if 0.0 < row.deadline <= now},
-                using=self._ending["using"],
-                worker_id=self._worker_id,
-            )
+            held = {row.token: row.run_id for row in self._rows()}
+            settle(held, guilty, using=self._ending["using"], worker_id=self._worker_id)
         sys.stderr.flush()
         os._exit(0)  # threads that the host's code has started must not keep this process
 
@@ -232,9 +260,9 @@ class _Watch:
             # A supervisor's child leads a process group, with whatever its tasks have started.
             (os.kill if self._ending["supervisor"] is None else os.killpg)(self._worker, number)
 
-    def _query(self, sql: str) -> list[Any] | None:
-        """Run a statement on all leases and return its rows; None if it has failed."""
-        leases = self._rows()
+    def _query(self, sql: str, leases: list[_Row] | None = None, **params: Any) -> list[Any] | None:
+        """Run a statement on `leases`, by default all, and return its rows; None if it has failed."""
+        leases = self._rows() if leases is None else leases
         if not leases:
             return []
         import psycopg  # noqa: PLC0415 - most watchdogs never connect
@@ -249,7 +277,7 @@ class _Watch:
             setup = [
                 cursor.mogrify("SELECT set_config(%s, %s, true);", pair) for pair in self._settings.items()
             ]
-            params = {"run_id": [row.run_id for row in leases], "claim_token": [row.token for row in leases]}
+            params |= {"run_id": [row.run_id for row in leases], "claim_token": [row.token for row in leases]}
             with Deadline(lambda: self._connection, self._deadline):
                 cursor.execute("\n".join([*setup, cursor.mogrify(sql, params)]))
             while cursor.nextset():
@@ -263,7 +291,11 @@ class _Watch:
                 self._connection = None
             return None
         self._failing = False
-        return cursor.fetchall()
+        return cursor.fetchall() if cursor.description else []
+
+    def _running(self) -> list[_Row]:
+        """Return the rows whose tasks run in the worker's own process."""
+        return [row for row in self._rows() if row.deadline]
 
     def _rows(self) -> list[_Row]:
         return [

@@ -272,6 +272,7 @@ class Dispatcher(Service):
         context = self.context
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
         taken = context.leases.take(leases, have_threads=True)
+        self._executor.isolator.shield(taken)
         may_have_expired = time.monotonic() - asked_at > context.leases.lease_seconds
         unstarted = [held for held in taken if may_have_expired or not self._launch(held)]
         for held in unstarted:
@@ -287,7 +288,7 @@ class Dispatcher(Service):
             return False
         try:
             self._executor.launch(held, self._completer)
-        except RuntimeError:
+        except Exception:  # whatever it is, a lease without a thread must not be renewed for ever
             metrics.increment("tenantfair_worker_events_total", event="launch_error")
             message = "Run %s could not be started and is released"
             self.log.error(

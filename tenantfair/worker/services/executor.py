@@ -28,6 +28,7 @@ from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about, run_facts
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.worker.config import WorkerConfig, logger, worker_log
+from tenantfair.worker.isolated.isolator import Isolator
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 
@@ -69,6 +70,7 @@ class Executor:
 
     def __init__(self, config: WorkerConfig) -> None:
         self.log = worker_log(config.worker_id)
+        self.isolator = Isolator(config)
         self._config = config
         self._lock = threading.Lock()
         self._unstarted: deque[_Job] = deque()
@@ -189,20 +191,14 @@ class Executor:
                     slot.generation = generation
                     slot.connections.close()
                 slot.connections.before_task(held.monitor.control)
-                attempt = partial(
-                    execute,
-                    held.lease,
-                    using=job.using,
-                    worker_id=self._config.worker_id,
-                    monitor=held.monitor,
-                    caches=slot.caches,
-                )
-                outcome = leftovers.ending(held.monitor.control, attempt)
+                outcome = self._attempt(job, slot)
             finally:
                 slot.connections.after_task()
                 if held.monitor.control.is_asked:
                     # The cancellation of a query may still be on its way to one of these sessions.
                     slot.connections.close()
+            if held.harm is not None:
+                job.completer.context.marks.add(held.lease, held.harm)
         except BaseException as error:  # the last resort: the lease must get an outcome
             report_failure(
                 logger,
@@ -217,3 +213,17 @@ class Executor:
             with self._lock:
                 self._jobs -= 1
             job.completer.conclude(held, outcome, time.monotonic() - started)
+
+    def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
+        held = job.held
+        if self.isolator.wants(held.lease):
+            return self.isolator.run(held, job.completer.context)
+        attempt = partial(
+            execute,
+            held.lease,
+            using=job.using,
+            worker_id=self._config.worker_id,
+            monitor=held.monitor,
+            caches=slot.caches,
+        )
+        return leftovers.ending(held.monitor.control, attempt)

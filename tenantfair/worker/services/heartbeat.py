@@ -4,11 +4,13 @@ It waits for no lock. A locked row is tried again every 50 ms, so a lease that h
 transaction is renewed soon after that transaction ends.
 
 Between renewals it reads whether the runs of long tasks are still this worker's, so that a cancelled one is
-stopped without waiting for the next heartbeat.
+stopped without waiting for the next heartbeat. While the worker claims no more, it also reads whether work is
+due, for the worker's health.
 """
 
 from __future__ import annotations
 
+import math
 import random
 import time
 from collections.abc import Sequence
@@ -17,7 +19,7 @@ from uuid import UUID
 
 from django.db import Error
 
-from tenantfair import metrics, policy
+from tenantfair import claim, metrics, policy
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.running import extend, held_tokens
 from tenantfair.worker.availability import HEARTBEAT
@@ -51,6 +53,8 @@ class Heartbeat(Service):
         # The leases whose rows were locked at their last renewal.
         self._skipped: list[HeldLease] = []
         self.answered_at = time.monotonic()
+        # Since when work has been due that the worker has free threads for, but no longer claims.
+        self.neglects_since = math.inf
 
     def run(self) -> None:
         """Renew until `stop()`, first after one interval."""
@@ -116,12 +120,18 @@ class Heartbeat(Service):
         self._extend([held for held in self._leases.to_renew() if held in self._skipped])
 
     def check(self) -> None:
-        """Mark the leases of long tasks that are no longer this worker's."""
+        """Mark the leases of long tasks that are no longer this worker's, and look for neglected work."""
         running = self._long_running()
         ours = held_tokens([held.lease for held in running], using=self.config.using)
         for held in running:
             if held.lease.claim_token not in ours and self._leases.lose(held):
                 self._report_loss(held)
+        is_neglecting = (
+            self.context.state.dispatcher_wakeup.is_stopped
+            and self.context.threads.free > 0
+            and claim.next_claim_in(queues=self.config.queues, using=self.config.using) == 0
+        )
+        self.neglects_since = min(self.neglects_since, time.monotonic()) if is_neglecting else math.inf
 
     def _long_running(self) -> list[HeldLease]:
         before = time.monotonic() - _CHECK_SECONDS

@@ -4,14 +4,15 @@
     a third into the grace   `TaskInterrupted` is raised in its thread, and its queries and processes end
     after the grace          it is stuck: only the end of its process can stop it
 
-A worker that owns its process then retires, to be replaced. In any other process it abandons the thread.
+From the second step on, a worker that owns its process no longer trusts it. It isolates the task's tenant,
+claims no more, and is replaced once its other tasks have ended. In any other process it abandons a stuck
+thread. An isolated task is not stopped here, but by the thread that follows it.
 """
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Final
@@ -20,9 +21,10 @@ from django.db import connections
 
 from tenantfair import metrics
 from tenantfair.execution import leftovers
-from tenantfair.execution.connections import busy_sessions, cancel_queries, disconnect
-from tenantfair.execution.control import CallControl, timeout_error
+from tenantfair.execution.connections import disconnect
+from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
+from tenantfair.execution.interrupting import in_thread, interrupt
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.outcomes import retry_backoff
@@ -37,6 +39,7 @@ _INTERRUPT_SHARE: Final = 1 / 3
 # Time for a retiring process to end, so that a retry does not run beside the attempt that is stuck.
 _SHORTEST_RETRY: Final = timedelta(seconds=1)
 _FLUSH_SECONDS: Final = 2.0
+_MAIN_STUCK_SECONDS: Final = 10.0
 
 
 @dataclass(slots=True)
@@ -59,17 +62,23 @@ class Timeouts(Service):
         self._leases = context.leases
         self._completer = completer
         self._stopping: dict[HeldLease, _Stopping] = {}
+        # In a damaged process: since when each task has been waiting for a lock.
+        self._locked_out: dict[HeldLease, float] = {}
 
     def _pause(self) -> float:
         return _CHECK_SECONDS
 
     def _step(self) -> None:
-        if self.context.watchdog:
-            self.context.watchdog.alive()
-        now = time.monotonic()
+        context, now = self.context, time.monotonic()
+        self._leases.freezes.beat()
+        # The main thread has to end a damaged process. If a damaged lock holds it up, the watchdog does.
+        is_main_stuck = context.databases.is_damaged and now - context.supervised_at > _MAIN_STUCK_SECONDS
+        if context.watchdog and not is_main_stuck:
+            context.watchdog.alive()
+        in_threads = [held for held in self._leases.unconcluded() if held.kill_child is None]
         self._stopping = {
             held: self._stopping.get(held) or self._ask(held, now)
-            for held in self._leases.unconcluded()
+            for held in in_threads
             if held in self._stopping or _must_stop(held, now)
         }
         grace = self.config.settings.stop_grace
@@ -77,22 +86,30 @@ class Timeouts(Service):
             waited = now - stopping.asked_at
             if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
                 stopping.is_interrupted = True
-                _interrupt(held.monitor.control)
+                if self.config.owns_process and held.monitor.control.is_interruptible:
+                    self._on_damage(held)
+                interrupt(held.monitor.control)
             elif not stopping.is_stuck and waited >= grace:
                 stopping.is_stuck = True
                 self._on_stuck(held)
+        if self.context.databases.is_damaged:
+            waiting = (held for held in in_threads if held.monitor.control.waits_for_lock)
+            self._locked_out = {held: self._locked_out.get(held, now) for held in waiting}
 
     @property
     def are_all_stuck(self) -> bool:
         """Whether no task is left that may still end by itself."""
+        before = time.monotonic() - self.config.settings.freeze_timeout
         stuck = {held for held, stopping in self._stopping.items() if stopping.is_stuck}
+        stuck |= {held for held, since in self._locked_out.items() if since < before}
         return stuck.issuperset(self._leases.unconcluded())
 
     def cut_off(self) -> None:
         """Give an outcome to every task that still runs, because the process is about to end."""
-        _in_thread(self._abandon, self._leases.unconcluded())
+        in_thread(self._abandon, self._leases.unconcluded())
 
     def _ask(self, held: HeldLease, now: float) -> _Stopping:
+        held.was_locked_out = held.monitor.control.waits_for_lock
         held.monitor.control.ask()
         if not held.monitor.lost.is_set():
             metrics.increment("tenantfair_worker_events_total", event="timeout")
@@ -100,23 +117,36 @@ class Timeouts(Service):
             self.log.warning("run_timed_out", message, held.lease.run_id, **run_facts(held.lease))
         return _Stopping(now)
 
+    def _on_damage(self, held: HeldLease) -> None:
+        """Isolate the tenant of a task that has to be stopped by force, and have the process replaced."""
+        if held.harm is None:
+            held.harm = "suspected" if held.was_locked_out else "blocked"
+            # The task's thread marks the tenant too, but may never end.
+            in_thread(self.context.marks.add, held.lease, held.harm)
+        if not self.context.databases.is_damaged:
+            self.context.databases.note_damage()
+            message = "Run %s is stopped by force; its process is replaced once the other tasks have ended"
+            self.log.warning("process_damaged", message, held.lease.run_id, **run_facts(held.lease))
+
     def _on_stuck(self, held: HeldLease) -> None:
         metrics.increment("tenantfair_worker_events_total", event="stuck")
         if self.config.owns_process:
             message = "Run %s does not stop; its process will end"
             self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))
-            self.context.databases.retire()
+            self._on_damage(held)
         else:
             message = "Run %s does not stop; its thread is abandoned"
             self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))
-            _in_thread(self._abandon, [held])
+            in_thread(self._abandon, [held])
 
     def _abandon(self, running: Sequence[HeldLease]) -> None:
         taken = [held for held in running if held.conclude()]
         for held in taken:
             held.monitor.control.is_abandoned = True
+            if held.kill_child is not None:
+                held.kill_child()
         try:
-            errors = [_timeout_of(held) for held in taken]
+            errors = [None if self._leases.was_held_up(held) else _timeout_of(held) for held in taken]
             for held in taken:
                 # An open transaction must not commit after this outcome. It may also lock the run's row, or
                 # a row that a receiver of the failure writes.
@@ -156,21 +186,3 @@ def _timeout_of(held: HeldLease) -> Exception | None:
     if held.monitor.lost.is_set() or not control.is_overdue:
         return None
     return timeout_error(control.timeout).with_traceback(control.stack())
-
-
-def _interrupt(control: CallControl) -> None:
-    # List its sessions and processes first: the interrupted task may begin others at once, to clean up.
-    waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
-    stop_leftovers = leftovers.stopper(control)
-    control.interrupt()
-    _in_thread(stop_leftovers)
-    if waiting:
-        _in_thread(cancel_queries, waiting)
-
-
-def _in_thread(function: Callable[..., None], *arguments: object) -> None:
-    """Call a function that may wait for the network or the project's code, without delaying other tasks."""
-    try:
-        threading.Thread(target=function, args=arguments, name="tenantfair-stop", daemon=True).start()
-    except RuntimeError:  # the system has no thread
-        function(*arguments)

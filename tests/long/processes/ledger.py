@@ -13,10 +13,24 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 VARIABLE = "PROCESS_LEDGER"
+
+
+def is_isolated() -> bool:
+    """Return whether this process is a child of a worker's launcher."""
+    return b"TENANTFAIR_LAUNCHER=" in Path("/proc/self/environ").read_bytes()
+
+
+@cache
+def worker_pid() -> int:
+    """Return the process id of the worker that runs this task, in a thread or in a child."""
+    if not is_isolated():
+        return os.getpid()
+    return int(Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(") ")[2].split()[1])
 
 
 @contextmanager
@@ -34,7 +48,8 @@ def _write(event: str, context: Any, **facts: Any) -> None:
         "event": event,
         "run": str(context.run_id),
         "tenant": context.tenant_id,
-        "pid": os.getpid(),
+        "pid": worker_pid(),
+        "child": os.getpid() if is_isolated() else None,
         "attempt": context.attempt,
         "at": time.monotonic(),
         **facts,

@@ -198,6 +198,10 @@ class Stage:
         found: list[dict[str, Any]] = until(starts, f"run {run_id} starts {times} times")
         return found
 
+    def until_completed(self, *run_ids: str) -> None:
+        for run_id in run_ids:
+            until(lambda: self.run(run_id)["status"] == "completed", f"run {run_id} completes")  # noqa: B023
+
     def until_all(self, status: str) -> None:
         until(lambda: set(self.statuses()) == {status}, f"all runs are {status}")
 

@@ -29,21 +29,21 @@ def pass_gate(gate: str) -> None:
 @task(takes_context=True)
 def quick(context: Any) -> int:
     with ledger.execution(context):
-        return os.getpid()
+        return ledger.worker_pid()
 
 
 @task(takes_context=True)
 def hold(context: Any, gate: str) -> int:
     with ledger.execution(context):
         pass_gate(gate)
-    return os.getpid()
+    return ledger.worker_pid()
 
 
 @task(takes_context=True)
 async def hold_async(context: Any, gate: str) -> int:
     with ledger.execution(context):
         pass_gate(gate)
-    return os.getpid()
+    return ledger.worker_pid()
 
 
 @task(takes_context=True)
@@ -53,7 +53,7 @@ def compute(context: Any, seconds: float) -> int:
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             sum(range(1000))
-    return os.getpid()
+    return ledger.worker_pid()
 
 
 @task(takes_context=True)
@@ -64,7 +64,7 @@ def keep_interpreter(context: Any, seconds: float) -> int:
     items = int(5_000_000 * seconds / (time.monotonic() - began))
     with ledger.execution(context):
         sum(range(items))
-    return os.getpid()
+    return ledger.worker_pid()
 
 
 @task(takes_context=True)
@@ -75,7 +75,7 @@ def give_way(context: Any, gate: str) -> int:
             pass_gate(gate)
             if context.should_yield():
                 context.yield_(state="gave way")
-    return os.getpid()
+    return ledger.worker_pid()
 
 
 @task(takes_context=True)
@@ -113,8 +113,8 @@ def query(context: Any) -> None:
 def hold_by_process(context: Any, pid: int, its_gate: str, other_gate: str) -> int:
     """Wait at one gate in the process `pid`, and at another elsewhere."""
     with ledger.execution(context):
-        pass_gate(its_gate if os.getpid() == pid else other_gate)
-    return os.getpid()
+        pass_gate(its_gate if ledger.worker_pid() == pid else other_gate)
+    return ledger.worker_pid()
 
 
 # Longer than any test waits, and still an end for what a failed test leaves.

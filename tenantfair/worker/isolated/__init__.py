@@ -1,0 +1,5 @@
+"""Runs an attempt alone in a child process, where it can harm no other run (decision 0047).
+
+The worker keeps the lease and stores the outcome. `isolator` decides which runs go there, `attempt` follows
+one from a task thread, `launcher` forks the process, and `child` is what runs in it.
+"""

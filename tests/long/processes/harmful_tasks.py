@@ -1,0 +1,143 @@
+"""Tasks that harm their process, and their neighbours. Each hang ends by itself."""
+
+import asyncio
+import ctypes
+import logging
+import os
+import resource
+import signal
+import subprocess
+import threading
+import time
+from pathlib import Path
+
+from django.db import connection
+
+from tenantfair.backend import task_options
+from tenantfair.compat import task
+from tests.long.processes import ledger, tasks
+from tests.long.processes.limited_tasks import HANGS
+
+QUIET = [f"quiet-{number}" for number in range(1, 6)]
+_SHARED_LOCK = threading.Lock()
+
+
+def _segfault():
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    ctypes.string_at(0)
+
+
+def _kill_container():
+    """End the worker and its watchdog at once, as the end of a container's first process does."""
+    if not ledger.is_isolated():
+        for children in Path("/proc/self/task").glob("*/children"):
+            for pid in children.read_text().split():
+                if "watchdog_process" in Path(f"/proc/{pid}/cmdline").read_text():
+                    os.kill(int(pid), signal.SIGKILL)
+    _segfault()
+
+
+def _keep(lock):
+    """Leave a lock taken, as an interruption does that arrives between `acquire()` and `try`."""
+    try:
+        HANGS["loop"]()
+    finally:
+        lock.acquire()
+
+
+HARMS = HANGS | {
+    "nothing": lambda: None,
+    "segfault": _segfault,
+    "exit": lambda: os._exit(3),
+    # What the kernel does to a process that has taken too much memory.
+    "memory": lambda: os.kill(os.getpid(), signal.SIGKILL),
+    "container": _kill_container,
+    "lock": lambda: _keep(_SHARED_LOCK),
+    "logging_lock": lambda: _keep(logging.getLogger("tenantfair").handlers[0].lock),
+    "gil_for_a_while": lambda: ctypes.PyDLL(None).sleep(4),
+    "query": lambda: connection.cursor().execute("SELECT pg_sleep(90)"),
+}
+
+
+@task(takes_context=True)
+def unlimited(context, how):
+    with ledger.execution(context):
+        HARMS[how]()
+
+
+@task_options(timeout=1, retry_backoff=3600)
+@task(takes_context=True)
+def limited(context, how):
+    with ledger.execution(context):
+        HARMS[how]()
+
+
+@task_options(isolated=True, timeout=1, retry_backoff=3600)
+@task(takes_context=True)
+def apart(context, how):
+    with ledger.execution(context):
+        HARMS[how]()
+
+
+@task_options(isolated=True, timeout=1, retry_backoff=3600)
+@task
+async def apart_async():
+    await asyncio.sleep(90)
+
+
+@task_options(isolated=True)
+@task(takes_context=True)
+def apart_with_subprocess(context, path, gate):
+    """Start a process, wait at the gate, and yield there once if the worker drains."""
+    with ledger.execution(context):
+        Path(path).write_text(str(subprocess.Popen(["sleep", "90"]).pid))
+        context.checkpoint("begun")
+        tasks.pass_gate(gate)
+        return {"tenant": context.tenant_id, "next": tasks.quick.enqueue().id}
+
+
+@task_options(isolated=True)
+@task(takes_context=True)
+def apart_until_drain(context):
+    with ledger.execution(context):
+        while not context.should_yield():
+            time.sleep(0.01)
+        context.yield_(state="gave way")
+
+
+@task_options(isolated=True)
+@task(takes_context=True)
+def apart_query_after_gate(context, gate):
+    with connection.cursor() as cursor, ledger.execution(context):
+        tasks.pass_gate(gate)
+        cursor.execute("SELECT 1")
+
+
+@task_options(timeout=2, retry_on=ConnectionError)
+@task(takes_context=True)
+def short(context, gate=None):
+    """A run that any timeout would fail for good."""
+    with ledger.execution(context):
+        if gate is not None:
+            tasks.pass_gate(gate)
+        with _SHARED_LOCK:
+            pass
+        time.sleep(0.2)
+
+
+@task(takes_context=True)
+def long(context, seconds):
+    with ledger.execution(context):
+        time.sleep(seconds)
+        with _SHARED_LOCK:
+            pass
+
+
+@task(takes_context=True)
+def tick(context):
+    with ledger.execution(context):
+        return context.tick.isoformat()
+
+
+def quiet_tenants():
+    return QUIET

@@ -25,7 +25,9 @@ from tenantfair.core.reasons import NOT_DUE, WORDING, Reason
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run
+from tenantfair.runs import isolating
 from tenantfair.runs.capacity import Capacity, read_capacity
+from tenantfair.runs.isolating import IsolationReason
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
 
 # Runs ahead are counted up to this number.
@@ -71,6 +73,9 @@ class Explanation:
     threads: int | None = None
     # How often in a row a worker had no code that fits the run. It is not read for a tenant.
     abandons: int = 0
+    # Why the run, or each run of the tenant, executes in a process of its own, and the task that caused it.
+    isolation: IsolationReason | None = None
+    isolated_for: str | None = None
 
     @property
     def sentence(self) -> str:
@@ -140,14 +145,14 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
-    return _with_bound(now, explanation, capacity, database)
+    return _with_bound(now, _with_isolation(now, explanation, database), capacity, database)
 
 
 def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) -> Explanation:
     """Explain a tenant at `now`; None is the database's clock."""
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
-    return _with_bound(now, explanation, capacity, database)
+    return _with_bound(now, _with_isolation(now, explanation, database), capacity, database)
 
 
 def _scope_key(tenant_id: object) -> str:
@@ -176,6 +181,24 @@ def _with_moves(explanations: list[Explanation], database: Database) -> Iterator
         else:
             limited_by = "move" if (each.reason, each.limited_by) == ("paused", "tenant") else each.limited_by
             yield replace(each, limited_by=limited_by, moved_to=row.moved_to, moving_from=row.moving_from)
+
+
+def _with_isolation(now: datetime | None, why: Explanation, database: Database) -> Explanation:
+    """Add why an unfinished run, or every run of a tenant, executes in a process of its own."""
+    is_run = why.subject == "run"
+    params = {
+        "scope_key": why.tenant_id or TENANTLESS_SCOPE,
+        "run_id": why.run_id if is_run else None,
+        "now": now,
+    }
+    if is_run and why.reason == "finished":
+        return why
+    now, marks, task_path, has_restarted = database.one("explain_isolation", params)
+    if mark := isolating.find_mark(isolating.read_marks(marks), why.tenant_id, task_path, now):
+        return replace(why, isolation=mark.harm, isolated_for=mark.task_path)
+    if is_run and (has_restarted or why.lease_expired):
+        return replace(why, isolation="restarted")
+    return replace(why, isolation="requested") if task_path and isolating.is_requested(task_path) else why
 
 
 def _competing_queues(capacity: Capacity, queue: str) -> list[str] | None:
@@ -241,6 +264,27 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("The group's parent is %s.") % quoted(why.parent)
     if why.will_be_poisoned and why.subject == "run":
         yield _("The run has started too often without an outcome, so its next turn poisons it.")
+    if why.isolation is not None and why.reason != "poisoned":
+        yield from _isolation(why)
+
+
+def _isolation(why: Explanation) -> Iterator[str]:
+    if why.subject == "run":
+        yield _("The run executes in a process of its own.")
+    else:
+        yield _("Each of the tenant's runs executes in a process of its own.")
+    task = {"task": quoted(why.isolated_for or "")}
+    match why.isolation:
+        case "requested":
+            yield _("Its task asks for that.")
+        case "restarted":
+            yield _("Its last start ended without an outcome.")
+        case "crashed":
+            yield _("The tenant's task %(task)s has killed a process.") % task
+        case "blocked":
+            yield _("The tenant's task %(task)s had to be stopped by force.") % task
+        case "suspected":
+            yield _("The tenant's task %(task)s ran in a process that died or froze.") % task
 
 
 def _reason(why: Explanation) -> Iterator[str]:

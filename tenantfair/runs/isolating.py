@@ -7,6 +7,7 @@ of the tenant are isolated. After that only the runs of that task are, until one
 from __future__ import annotations
 
 import json
+import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -14,6 +15,7 @@ from typing import Any, Final, Literal, get_args
 
 from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
+from tenantfair.core.task_options import options_of
 from tenantfair.db import Database
 from tenantfair.tenants import TENANTLESS_SCOPE
 
@@ -35,17 +37,17 @@ class Mark:
     until: float
 
 
-def read_marks(stored: Any) -> list[Mark]:
+def read_marks(text: str | None) -> list[Mark]:
     """Return the marks in a tenant's `isolation` column, the one that lasts longest first."""
-    marks = []
-    for task_path, mark in stored.items() if isinstance(stored, dict) else ():
-        with suppress(KeyError, TypeError, ValueError, OverflowError):  # raw SQL can store anything
-            if mark["harm"] in get_args(Harm):
-                marks.append(Mark(task_path, mark["harm"], float(mark["until"])))
-    return sorted(marks, key=lambda mark: -mark.until)
+    # Raw SQL can store anything.
+    with suppress(AttributeError, KeyError, TypeError, ValueError, OverflowError, RecursionError):
+        stored = json.loads(text or "{}").items()
+        marks = [Mark(task_path, mark["harm"], float(mark["until"])) for task_path, mark in stored]
+        return sorted((mark for mark in marks if mark.harm in get_args(Harm)), key=lambda mark: -mark.until)
+    return []
 
 
-def find_mark(marks: list[Mark], tenant_id: str | None, task_path: str, now: datetime) -> Mark | None:
+def find_mark(marks: list[Mark], tenant_id: str | None, task_path: str | None, now: datetime) -> Mark | None:
     """Return the mark that isolates a run of `task_path`, by preference that task's own.
 
     Tenantless runs have nothing in common, so they are isolated only by the mark of their own task.
@@ -62,16 +64,18 @@ def mark_of(lease: Lease) -> Mark | None:
     """Return the mark that isolated the run when it was claimed."""
     if lease.isolation is None:
         return None
-    try:
-        stored = json.loads(lease.isolation)
-    except (ValueError, RecursionError):
-        return None
-    return find_mark(read_marks(stored), lease.tenant_id, lease.task_path, lease.claimed_at)
+    return find_mark(read_marks(lease.isolation), lease.tenant_id, lease.task_path, lease.claimed_at)
 
 
 def is_restart(lease: Lease) -> bool:
     """Return whether the run's last start had no outcome. A checkpoint resets the count of starts."""
     return lease.attempt > 1 or lease.work_class == "expired"
+
+
+def is_requested(task_path: str) -> bool:
+    """Return whether a task that this process has imported asks for isolation. It imports nothing."""
+    module, _, name = task_path.rpartition(".")
+    return options_of(getattr(sys.modules.get(module), "__dict__", {}).get(name)).isolated
 
 
 def mark_params(harm: Harm) -> dict[str, Any]:

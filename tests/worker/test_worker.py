@@ -37,6 +37,7 @@ from tests.support.worker_parts import (
     until,
     worker_context,
 )
+from tests.worker import worker_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -493,6 +494,33 @@ def test_the_health_file_is_kept_fresh(tmp_path: Path) -> None:
         until(file.exists, "the health file appears")
         os.utime(file, (0, 0))
         until(lambda: file.stat().st_mtime > 0, "the health file is touched again")
+
+
+def test_a_worker_that_claims_no_more_is_unhealthy_once_work_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tenantfair.worker.runtime._NEGLECT_SECONDS", 0.0)
+    monkeypatch.setattr("tenantfair.worker.services.heartbeat._CHECK_SECONDS", 0.02)
+    runs.enqueue(worker_tasks.meet, args=["last task"], tenant_id="acme")
+    with running(worker := Worker(max_tasks=1, concurrency=2)):
+        GATES.wait("last task started")
+        until(lambda: worker.is_healthy, "the worker is healthy")
+
+        due = runs.enqueue(worker_tasks.thread_name, tenant_id="other")
+
+        until(lambda: not worker.is_healthy, "the worker is unhealthy")
+        runs.cancel(due)
+        until(lambda: worker.is_healthy, "the worker is healthy again")
+        GATES["last task"].set()
+
+
+def test_a_worker_without_a_process_of_its_own_says_once_that_it_cannot_isolate(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    ids = [runs.enqueue(worker_tasks.apart, tenant_id="acme") for _ in range(2)]
+
+    run_until_idle(concurrency=1)
+
+    assert [runs.get(run_id).state for run_id in ids] == ["completed"] * 2
+    assert [vars(record).get("event") for record in caplog.records].count("isolation_unavailable") == 1
 
 
 @pytest.mark.parametrize(("using", "listens_on"), [("default", "direct"), ("gpu", "gpu")])

@@ -9,6 +9,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.db import Error, connection, connections, transaction
 
+from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.models import Run
 from tests.support.worker_parts import GATES
@@ -19,6 +20,12 @@ _LOCAL = threading.local()
 @task
 def use_thread_local() -> None:
     _LOCAL.used = True
+
+
+@task_options(isolated=True)
+@task
+def apart() -> None:
+    return None
 
 
 @task

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -10,6 +11,7 @@ from django.core.management.base import CommandError, CommandParser, no_translat
 from tenantfair import databases, runs
 from tenantfair.core.display import printable, scope_label
 from tenantfair.exceptions import InvalidRun, RunNotFound
+from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,
@@ -40,6 +42,7 @@ _ROWS = (
     "max_other_starts",
     "workers",
     "threads",
+    "isolation",
 )
 
 
@@ -84,6 +87,9 @@ def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
     """Return the database that has the run, and the explanation."""
 
     def explain_on(alias: str) -> tuple[str, runs.Explanation]:
+        # An explanation knows the options only of a task that has been imported.
+        with suppress(UnknownTask):
+            find_task(runs.get(text.strip(), using=checked_alias(alias)).task_path)
         explanation = runs.explain(text.strip(), using=checked_alias(alias))
         if explanation.moved_to is not None and explanation.run_id is not None:
             # The tenant has left, so another database may have a newer copy.

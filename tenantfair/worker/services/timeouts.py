@@ -134,6 +134,9 @@ class Timeouts(Service):
             message = "Run %s does not stop; its process will end"
             self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))
             self._on_damage(held)
+            # The other tasks may be waiting for its row locks, and the process waits for those tasks.
+            if (thread := held.monitor.control.thread) is not None:
+                disconnect(thread)
         else:
             message = "Run %s does not stop; its thread is abandoned"
             self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))

@@ -38,7 +38,7 @@ def first_error(stage, run_id):
 
 
 def start_with_subprocess(stage, gate):
-    """Return a run that waits at the gate, and the ids of its child and of the process that it has started."""
+    """Return a run that waits at the gate, and the ids of its child and its subprocess."""
     path = stage.folder / "pid"
     (run_id,) = stage.enqueue("harmful_tasks.apart_with_subprocess", str(path), str(gate))
     until(lambda: stage.run(run_id)["state"], "the task has started a process")

@@ -78,7 +78,7 @@ def test_a_second_signal_ends_the_process_at_once(stage: Stage) -> None:
     assert stage.run(run_id)["claim_token"] is not None
 
 
-def test_a_task_that_outlasts_the_drain_keeps_its_claim_until_the_lease_ends(stage: Stage) -> None:
+def test_a_task_that_outlasts_the_drain_is_given_back(stage: Stage) -> None:
     gate = stage.gate()
     worker = stage.start_worker("--drain-timeout=0.5")
     (run_id,) = stage.enqueue("hold", str(gate))
@@ -88,7 +88,7 @@ def test_a_task_that_outlasts_the_drain_keeps_its_claim_until_the_lease_ends(sta
         worker.signal(signal.SIGTERM)
         assert worker.exit_code() == 75
         ended = time.monotonic()
-        assert stage.run(run_id)["claim_token"] is not None
+        assert (stage.run(run_id)["claim_token"], stage.run(run_id)["claim_attempts"]) == (None, 0)
         stage.start_worker()
         stage.until_started(run_id, times=2)
         gate.open()

@@ -1,4 +1,4 @@
-"""Decides which runs execute in a process of their own (decision 0047).
+"""Decides which runs execute in a process of their own (decision 0048).
 
 A task that has harmed a worker's process leaves a mark on its tenant's row. Until the mark expires, all runs
 of the tenant are isolated. After that only the runs of that task are, until one of them ends normally.

@@ -226,6 +226,7 @@ class Databases:
             self.log.critical("domain_unfit", "No more is claimed: %s", error)
         state.misfit = error
         self.stop_if_all_unfit()
+
     def note_damage(self) -> None:
         """Claim no more, because later tasks would not be safe in this process."""
         self.is_damaged = True

@@ -5,7 +5,7 @@ Each leads a session of its own, so a terminal's signals reach it only through t
 its tasks have started can be ended with it.
 
 A child that claims no more finishes its tasks beside its successor. A lone worker gets a successor in the
-same way: it supervises one, and later hands it over to the process that replaces it (decision 0047).
+same way: it supervises one, and later hands it over to the process that replaces it (decision 0048).
 """
 
 from __future__ import annotations

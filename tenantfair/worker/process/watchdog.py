@@ -6,7 +6,7 @@ memory. `watchdog_process` renews them when that time is stale and this process 
 stopped, dead or deadlocked worker uses none, so its leases expire as they should (decision 0006).
 
 The table also holds the deadline of each running task, so that the watchdog can end a process that such a
-call keeps frozen (decision 0036), and can tell which tasks were running when a worker died (decision 0047).
+call keeps frozen (decision 0036), and can tell which tasks were running when a worker died (decision 0048).
 """
 
 from __future__ import annotations

@@ -103,6 +103,11 @@ class Site:
                     raise ChildFailed(f"timed out under {self.engine.name}, waiting for {condition}")
                 pause(_POLL_SECONDS, *self.children)
 
+    def execute(self, name: str, *parameters: object) -> None:
+        """Run the SQL file `name`."""
+        with self.connection() as connection:
+            connection.execute(load_sql(name), parameters)
+
     def rows(self, name: str) -> list[tuple[Any, ...]]:
         """Return the rows of the SQL file `name`."""
         with self.connection() as connection:

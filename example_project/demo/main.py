@@ -1,14 +1,14 @@
-"""`python -m example_project.demo`: two problems of a shared queue, with real workers.
+"""`python -m example_project.demo`: three problems of a shared queue, with real workers.
 
-Shows quiet customers behind a backlog, then short runs beside long ones. Exits with 0 only if
-tenantfair_certify judged at least 95 % of the waits and found no broken rule.
+Shows quiet customers behind a backlog, short runs beside long ones, and a tenant whose runs crash.
+Exits with 0 only if tenantfair_certify judged at least 95 % of the waits and found no broken rule.
 """
 
 import argparse
 import sys
 from collections.abc import Iterator, Sequence
 
-from example_project.demo import backlog, long_runs
+from example_project.demo import backlog, crashes, long_runs
 from example_project.demo.certificate import Verdicts
 from example_project.devserver.database import server
 from example_project.devserver.postgres import PostgresError
@@ -42,6 +42,8 @@ def _acts(options: argparse.Namespace, server_url: str, verdicts: Verdicts) -> I
     yield from backlog.act(uploads, server_url, verdicts)
     yield ""
     yield from long_runs.act(options.long, server_url, verdicts)
+    yield ""
+    yield from crashes.act(options.crashes, options.long, server_url)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -54,6 +56,7 @@ def _parser() -> argparse.ArgumentParser:
         ("each", 3, "uploads of each quiet customer"),
         ("workers", 2, "worker processes in the first act"),
         ("cap", 8, "runs of one customer at a time in the first act"),
+        ("crashes", 200, "runs of the crashing tenant in the third act"),
         ("windows", 20, "fewest waits that must be judged"),
     ):
         parser.add_argument(
@@ -64,6 +67,6 @@ def _parser() -> argparse.ArgumentParser:
         type=duration(0.4, 10 * MINUTE),
         default=4.0,
         metavar="DURATION",
-        help="length of a long run in the second act (%(default)gs)",
+        help="length of a long run in the second and third act (%(default)gs)",
     )
     return parser

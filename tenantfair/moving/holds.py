@@ -112,7 +112,9 @@ def _hold(route: Route, source: Partition, target: Partition, *, has_limits: boo
     changed = {name: value for name, value in limits.items() if value != earlier[name]}
     if "rate" in changed:
         changed["rate_micros"] = limits["rate_micros"]
-    _set_hold(route, target, moving_from=route.source, moved_to=None, **changed, **_bucket(route))
+    # A task that has harmed the source's workers would harm the target's.
+    state = _bucket(route) | ({"isolation": source.isolation} if source.isolation else {})
+    _set_hold(route, target, moving_from=route.source, moved_to=None, **changed, **state)
     if "max_active" in changed:
         version = target.partition_version + 1
         announce(

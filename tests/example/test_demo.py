@@ -55,8 +55,8 @@ def row(output: str, name: str, pattern: str) -> list[float]:
     return [float(number) for number in found.groups()]
 
 
-def test_the_demo_shows_both_acts_and_is_certified() -> None:
-    with demo_with("--noisy=100", "--quiet=20", "--each=3", "--long=2") as demo:
+def test_the_demo_shows_its_acts_and_is_certified() -> None:
+    with demo_with("--noisy=100", "--quiet=20", "--each=3", "--long=2", "--crashes=20") as demo:
         output, _ = demo.communicate(timeout=300)
 
     assert demo.returncode == 0, output
@@ -69,6 +69,9 @@ def test_the_demo_shows_both_acts_and_is_certified() -> None:
     assert long_under_slots < long_under_starts
     assert jain_under_slots > jain_under_starts
     assert "Alone, that tenant drains 32 runs" in output
+    assert row(output, "crashing", "# +# +# +#")[:3] == [20, 0, 20]
+    assert row(output, "quiet-1", "# +# +#") == [11, 11, 0]
+    assert "killed by signal 11 (SIGSEGV)" in output
     assert re.search(r"judged [\d,]+ of [\d,]+ waits", output)
     assert "No cap was exceeded" in output
     assert leftovers(demo) == []

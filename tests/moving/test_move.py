@@ -86,9 +86,9 @@ def test_unfinished_runs_limits_and_periodic_tasks_arrive_unchanged(east):
     periodic(kwargs={"a": None}, last_tick_at=LONG_AGO)
     policy.put_override("acme", 7)
     policy.configure("acme", weight=3, rate="5/m", burst=2)
-    Partition.objects.filter(pk="acme").update(bucket_empty_at=LONG_AGO)
+    Partition.objects.filter(pk="acme").update(bucket_empty_at=LONG_AGO, isolation={"t.t": {}})
     limits = Partition.objects.filter(pk="acme").values(
-        "max_active", "weight", "rate", "rate_micros", "burst", "bucket_empty_at", "paused"
+        "max_active", "weight", "rate", "rate_micros", "burst", "bucket_empty_at", "paused", "isolation"
     )
     own = "tenant_id = 'acme' AND finished_at IS NULL"
     expected = stored("default", "run", own), stored("default", "periodictask"), limits.get()

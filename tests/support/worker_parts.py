@@ -156,6 +156,9 @@ class DispatcherRig:
         self.live.append(held)
         self.launched.append(held.lease)
 
+    def expect(self, leases: list[HeldLease]) -> None:
+        """Do nothing: no run is isolated here."""
+
     def discard_sessions(self) -> None:
         """Do nothing: no task runs here."""
 

@@ -37,7 +37,7 @@ class Isolator:
         self._importable: set[str] = set()
 
     def shield(self, leases: Iterable[HeldLease]) -> None:
-        """Note the runs that have lost their worker repeatedly. Call it before any of `leases` is launched.
+        """Note the runs that have lost their worker repeatedly.
 
         A child ends with its worker. So while such a run is here, no other starts where it could end that.
         """

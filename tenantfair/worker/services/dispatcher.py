@@ -272,7 +272,7 @@ class Dispatcher(Service):
         context = self.context
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
         taken = context.leases.take(leases, have_threads=True)
-        self._executor.isolator.shield(taken)
+        self._executor.expect(taken)
         may_have_expired = time.monotonic() - asked_at > context.leases.lease_seconds
         unstarted = [held for held in taken if may_have_expired or not self._launch(held)]
         for held in unstarted:

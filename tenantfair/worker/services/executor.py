@@ -15,6 +15,7 @@ import queue
 import threading
 import time
 from collections import deque
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -83,6 +84,10 @@ class Executor:
         # Jobs that wait or run. An abandoned task is still one of them, although the pool has replaced it.
         self._jobs = 0
         self._generation = 0
+
+    def expect(self, leases: Sequence[HeldLease]) -> None:
+        """Note the leases of a claim before any is launched: one of them can decide where the others run."""
+        self.isolator.shield(leases)
 
     def launch(self, held: HeldLease, completer: Completer) -> None:
         """Run `held` in a thread, and give its outcome to `completer`.

@@ -7,6 +7,8 @@ import re
 import subprocess
 import time
 
+from django.db import connection, transaction
+
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tests.long.processes import ledger
@@ -47,6 +49,20 @@ HANGS = {
 def limited(context, how):
     with ledger.execution(context):
         HANGS[how]()
+
+
+@task
+def count():
+    connection.cursor().execute("UPDATE shared SET count = count + 1")
+
+
+@task_options(timeout=1, retry_backoff=3600)
+@task(takes_context=True)
+def count_and_hang(context):
+    with transaction.atomic():
+        count.call()
+        with ledger.execution(context):
+            HANGS["sleep"]()
 
 
 @task(takes_context=True)

@@ -41,48 +41,69 @@ def assert_lost_nothing(stage, neighbour, gate, *, starts):
     assert len(stage.until_started(neighbour)) == starts
 
 
-def test_a_loop_is_stopped_within_its_process(stage):
-    worker, gate = stage.start_worker(), stage.gate()
+@pytest.mark.parametrize(
+    ("how", "options", "frame"),
+    [("loop", PLAIN, "in _loop"), ("sleep", PLAIN, "in limited"), ("c_call", SUPERVISED, "in limited")],
+)
+def test_a_task_that_is_stopped_by_force_costs_its_neighbour_nothing(stage, how, options, frame):
+    worker, gate = stage.start_worker(*options), stage.gate()
     (neighbour,) = stage.enqueue("hold", str(gate), tenant="other")
-    (looping,) = stage.enqueue("limited_tasks.limited", "loop")
+    stage.until_started(neighbour)
+    (hanging,) = stage.enqueue("limited_tasks.limited", how)
+    worker.until_said(f"Run {hanging} is stopped by force")
 
-    assert "in _loop" in timeout_of(stage, looping)
+    # In a successor, because the neighbour still holds the process.
+    stage.until_completed(*stage.enqueue("quick", tenant="other"))
 
     assert_lost_nothing(stage, neighbour, gate, starts=1)
-    assert worker.said().count(" started on ") == 1
+    assert frame in timeout_of(stage, hanging)
+    until(lambda: "Supervising" in worker.said(), "the command supervises the successor")
+    worker.signal(signal.SIGTERM)
+    assert worker.exit_code() == 0
 
 
-@pytest.mark.parametrize(
-    ("how", "options"),
-    [
-        ("sleep", PLAIN),
-        ("c_call", SUPERVISED),
-        ("gil_busy", PLAIN),
-        ("gil_asleep", PLAIN),
-        ("gil_asleep", SUPERVISED),
-    ],
-)
-def test_code_that_cannot_be_interrupted_ends_with_its_process(stage, how, options):
+def test_a_stuck_task_does_not_keep_the_row_locks_that_its_neighbour_waits_for(stage):
+    stage.start_worker()
+    stage.query("CREATE TABLE shared AS SELECT 0 AS count")
+    (hanging,) = stage.enqueue("limited_tasks.count_and_hang")
+    stage.until_started(hanging)
+
+    stage.until_completed(*stage.enqueue("limited_tasks.count", tenant="other"))
+
+    timeout_of(stage, hanging)
+    assert stage.query("SELECT count FROM shared") == [{"count": 1}]
+
+
+@pytest.mark.parametrize(("how", "options"), [("gil_busy", PLAIN), ("gil_asleep", SUPERVISED)])
+def test_code_that_holds_the_gil_ends_with_its_process(stage, how, options):
     worker, gate = stage.start_worker(*options), stage.gate()
     (neighbour,) = stage.enqueue("hold", str(gate), tenant="other")
     stage.until_started(neighbour)
     (hanging,) = stage.enqueue("limited_tasks.limited", how)
 
-    traceback = timeout_of(stage, hanging)
+    timeout_of(stage, hanging)
 
-    assert how.startswith("gil") or "in limited" in traceback
     assert_lost_nothing(stage, neighbour, gate, starts=2)
     assert hanging not in [line["run"] for line in stage.ledger.events("end")]
     worker.signal(signal.SIGTERM)
     assert worker.exit_code() == 0
 
 
-def test_with_manual_recovery_a_neighbour_of_a_stuck_task_starts_again_only_after_a_reap(make_stage):
+def test_a_task_that_holds_the_gil_alone_fails_without_another_start(stage):
+    stage.start_worker()
+    (hanging,) = stage.enqueue("limited_tasks.limited", "gil_asleep")
+
+    timeout_of(stage, hanging)
+
+    assert len(stage.until_started(hanging)) == 1
+
+
+def test_with_manual_recovery_a_neighbour_of_a_frozen_task_starts_again_only_after_a_reap(make_stage):
     stage = make_stage(STOP_GRACE=0.2, LEASE_SECONDS=2, HEARTBEAT_INTERVAL=0.2, LEASE_RECOVERY="manual")
     worker, gate = stage.start_worker(), stage.gate()
     (neighbour,) = stage.enqueue("hold", str(gate), tenant="other")
     stage.until_started(neighbour)
-    stage.enqueue("limited_tasks.limited", "sleep")
+    stage.enqueue("limited_tasks.limited", "gil_asleep")
 
     worker.until_said(f"Run {neighbour} has begun and is not given back")
     until(
@@ -96,7 +117,9 @@ def test_with_manual_recovery_a_neighbour_of_a_stuck_task_starts_again_only_afte
     stage.query(
         "UPDATE tenantfair_policy SET reaper_enabled = true, reaper_dry_run_only = false RETURNING id"
     )
-    assert "1 to be retried" in stage.manage("tenantfair_leases", "reap", "--actor=ann").stdout
+    assert (
+        "1 to be retried" in stage.manage("tenantfair_leases", "reap", "--actor=ann", "--tenant=other").stdout
+    )
     stage.query("UPDATE tenantfair_run SET wake_at = now() WHERE run_id = %s RETURNING id", neighbour)
     stage.until_started(neighbour, times=2)
 

@@ -93,15 +93,14 @@ def test_a_task_that_kills_its_worker_starts_as_often_as_it_may_and_frees_its_sl
     (deadly,) = stage.enqueue("die")
     good = stage.enqueue("quick", count=5)
 
-    for times in (1, 2):
-        worker = stage.start_worker(ready=False)
-        assert worker.exit_code() == -signal.SIGKILL
-        assert len(stage.until_started(deadly, times=times)) == times
-    stage.start_worker()
+    assert stage.start_worker(ready=False).exit_code() == -signal.SIGKILL
+    survivor = stage.start_worker()
+    until(lambda: stage.run(deadly)["poisoned_at"], "the run is poisoned")
     until(lambda: all(stage.run(run_id)["status"] == "completed" for run_id in good), "the good runs follow")
 
     assert stage.run(deadly)["poison_reason"] == "max_claim_attempts_exceeded"
     assert len(stage.until_started(deadly)) == 2
+    assert survivor.process.poll() is None
 
 
 @pytest.mark.parametrize(("task", "count"), [("compute", 64), ("keep_interpreter", 1)])

@@ -138,7 +138,7 @@ def test_a_query_that_an_interrupted_task_makes_to_clean_up_is_not_cancelled(con
         connection.close()
         cancel_queries(target)
 
-    monkeypatch.setattr("tenantfair.worker.services.timeouts.cancel_queries", cancel_late)
+    monkeypatch.setattr("tenantfair.execution.interrupting.cancel_queries", cancel_late)
     configure(STOP_GRACE=3)
     seen = str(uuid4())
     run_id = runs.enqueue(slow_tasks.cleans_up_with_a_query, args=[seen], tenant_id="a")

@@ -120,8 +120,10 @@ def virtual_environment(versions: Combination, folder: Path) -> Path:
     """Return the Python of an environment with the dependencies. The package itself is the working tree."""
     home = folder / f"venv-{versions.python}-{versions.django}"
     python, installed, wanted = home / "bin/python", home / "installed.txt", requirements(versions.django)
-    if not installed.exists() or installed.read_text().splitlines() != wanted:
+    if not installed.exists():
         output_of(interpreter(versions.python, folder), "-m", "venv", "--clear", home)
+        installed.touch()
+    if installed.read_text().splitlines() != wanted:
         output_of(python, "-m", "pip", "install", "--no-input", f"--cache-dir={folder / 'pip'}", *wanted)
         installed.write_text("\n".join(wanted))
     return python

@@ -24,6 +24,8 @@ class Execution:
     database: str
     worker: str
     pid: int
+    ancestors: list[int]
+    attempt: int
     # Of the run. A claim that a worker gave back unstarted does not count.
     first_claimed: float
     claimed: float
@@ -96,6 +98,21 @@ class History:
         """Yield each execution with the next one of its run."""
         for executions in self.runs.values():
             yield from pairwise(executions)
+
+    def causes(self, one, repeat):
+        """Return the kinds of the disturbances that may have cost the run its lease before `repeat`."""
+
+        def is_cause(line):
+            if line.target not in (one.worker, one.database) or line.began > repeat.started:
+                return False
+            if line.kind == "crash":
+                return line.pid in (one.pid, *one.ancestors)
+            if line.kind == "terminate":  # it can only cut off what runs at the end of the drain
+                exits = self.lines("exit", pid=line.pid)
+                return one.outcome is None and any(end.at >= one.started for end in exits)
+            return line.at >= one.claimed
+
+        return {line.kind for line in self.lines("disturbance") if is_cause(line)}
 
     def values(self, option, subject, since, until, default=None):
         """Return each value that an option can have had at some time in the interval."""

@@ -6,7 +6,8 @@ Times are those of the wall clock, which the servers share, so that they compare
 import os
 import time
 import uuid
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from tenantfair.execution import AttemptEnded
 from tests.long.processes import ledger
@@ -41,6 +42,8 @@ def execution(context, **facts):
         database=lease.database,
         worker=os.environ[WORKER],
         pid=os.getpid(),
+        ancestors=_ancestors(),
+        attempt=lease.attempt,
         claimed=lease.claimed_at.timestamp(),
         first_claimed=lease.started_at.timestamp(),
         is_admission=lease.work_class == "queued_ready",
@@ -54,3 +57,11 @@ def execution(context, **facts):
         raise
     finally:
         write("end", execution=number, outcome=outcome)
+
+
+def _ancestors():
+    """Return the parent and its parent: for an isolated run, the launcher and the worker."""
+    found = [os.getppid()]
+    with suppress(OSError):  # it has just been killed
+        found.append(int(Path(f"/proc/{found[0]}/stat").read_text().rpartition(") ")[2].split()[1]))
+    return found

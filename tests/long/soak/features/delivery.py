@@ -86,18 +86,9 @@ def rule_a_rollback_leaves_no_run(history):
 
 
 def rule_a_repeat_has_a_cause(history):
-    def is_cause(line, one, repeat):
-        if line.target not in (one.worker, one.database) or line.began > repeat.started:
-            return False
-        if line.kind == "terminate":  # it can only cut off what runs at the end of the drain
-            return one.outcome is None and any(
-                end.at >= one.started for end in history.lines("exit", pid=line.pid)
-            )
-        return line.at >= one.claimed
-
     for one, repeat in history.successions():
         is_repeat = one.outcome in (None, "returned") or one.ended > repeat.started
-        if is_repeat and not any(is_cause(line, one, repeat) for line in history.lines("disturbance")):
+        if is_repeat and not history.causes(one, repeat):
             yield f"{one} ({one.outcome or 'cut off'}) started again at {repeat.started:.3f}"
 
 

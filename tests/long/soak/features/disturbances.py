@@ -9,7 +9,8 @@ from tests.long.soak.fleet import children, family, send
 from tests.long.soak.tenants import ALIASES
 
 LEASE_SECONDS = 6
-SETTINGS = {"LEASE_SECONDS": LEASE_SECONDS, "DRAIN_TIMEOUT": 3}
+DRAIN_SECONDS = 3
+SETTINGS = {"LEASE_SECONDS": LEASE_SECONDS, "DRAIN_TIMEOUT": DRAIN_SECONDS}
 # Shorter than a lease, and longer.
 ABSENCES = (0.5, 2, LEASE_SECONDS + 1)
 
@@ -69,7 +70,7 @@ def act_on_the_servers(soak, rng):
 
 
 def rule_a_worker_ends_only_when_told(history):
-    codes = {"kill": [-signal.SIGKILL], "terminate": [0, 75]}
+    codes = {"kill": [-signal.SIGKILL], "terminate": [0, 75], "crash": [-signal.SIGKILL, 3]}
     for end in history.lines("exit"):
         if not any(
             end.code in codes.get(line.kind, []) for line in history.lines("disturbance", pid=end.pid)

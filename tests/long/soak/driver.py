@@ -15,12 +15,10 @@ from tenantfair.db import sqlstates
 from tenantfair.exceptions import DatabasesUnavailable, RunBusy, TenantMoved
 from tenantfair.models import Run
 from tests.long.soak import features, record
-from tests.long.soak.fleet import Fleet
+from tests.long.soak.fleet import PATIENCE_SECONDS, Fleet
 from tests.long.soak.history import History
 from tests.long.soak.tenants import ALIASES
 
-# Bounds every wait, so that a soak that hangs ends with a verdict.
-PATIENCE_SECONDS = 120
 # The actors rest while more runs are unfinished, so that a slow machine gets a slower soak.
 LONGEST_BACKLOG = 150
 
@@ -30,6 +28,8 @@ class Soak:
         self._ledger = stage.ledger
         self.servers = servers
         self.fleet = Fleet(stage)
+        # Held while a server is down, and by an actor that needs both.
+        self.outage = threading.Lock()
         self._seed = seed
         self._seconds = seconds
         self._ends_at = 0.0

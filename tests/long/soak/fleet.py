@@ -9,6 +9,8 @@ from pathlib import Path
 from tests.long.processes.stage import is_running, until
 from tests.long.soak import record
 
+# Bounds the waits, so that a soak that hangs ends with a verdict.
+PATIENCE_SECONDS = 120
 COMMANDS = {"lone": ["--concurrency=6"], "supervised": ["--processes=2", "--concurrency=3"]}
 
 
@@ -57,7 +59,7 @@ class Fleet:
             worker = self._workers[name]
             return worker.process.poll() is None and " started on " in worker.said() and worker
 
-        return until(started, f"the {name} worker serves")
+        return until(started, f"the {name} worker serves", PATIENCE_SECONDS)
 
     def stop(self):
         """End the commands in order, and wait until no process of theirs is left."""

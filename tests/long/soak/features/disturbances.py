@@ -63,7 +63,7 @@ def act_on_the_supervised_worker(soak, rng):
 
 def act_on_the_servers(soak, rng):
     for alias in soak.rounds(rng, ALIASES, pause=8):
-        with record.during("disturbance", kind="restart", target=alias, pid=None):
+        with soak.outage, record.during("disturbance", kind="restart", target=alias, pid=None):
             soak.servers[alias].halt(rng.choice(["fast", "immediate"]))
             time.sleep(rng.choice(ABSENCES))
             soak.servers[alias].start()

@@ -1,7 +1,7 @@
 """Tenants move back and forth, in each order of the map and the move, and movers are interrupted."""
 
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 from tenantfair.moving import move_tenant
 from tests.long.soak import record, tenants
@@ -45,6 +45,10 @@ def move(soak, rng, tenant, source, order):
 
 def act_move(soak, rng):
     places = {tenant: tenants.home(tenant) for tenant in MOVING}
+    known_to_both = set()
     for order in soak.rounds(rng, ORDERS, pause=1):
         tenant = rng.choice(MOVING)
-        places[tenant] = move(soak, rng, tenant, places[tenant], order)
+        # A database that has no record of a tenant, and cannot ask the other, takes it for a new one.
+        with soak.outage if order == "map-move" and tenant not in known_to_both else nullcontext():
+            places[tenant] = move(soak, rng, tenant, places[tenant], order)
+        known_to_both.add(tenant)

@@ -6,7 +6,6 @@ from contextlib import ExitStack
 import pytest
 from prometheus_client import REGISTRY, Counter
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
 
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.monitoring.prometheus import DomainCollector
@@ -17,7 +16,7 @@ from tests.support.monitoring.scrapes import scrape
 STARTED = ("tenantfair_worker_events_total", "started")
 
 
-class Custom(Collector):
+class Custom:
     def __init__(self, collect):
         self.collect = collect
 

@@ -35,7 +35,7 @@ class Runtime:
         self, databases: Databases, state: DatabaseState, executor: Executor, ending_file: IO[bytes] | None
     ) -> None:
         self.config = state.config
-        watchdog = _make_watchdog(state, ending_file) if Watchdog.supported else None
+        watchdog = _make_watchdog(state, ending_file)
         self.context = context = Context(databases, state, watchdog)
         self.heartbeat = Heartbeat(context)
         self.completer = Completer(context)

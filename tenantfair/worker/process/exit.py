@@ -128,7 +128,7 @@ def call_later(seconds: float, function: Callable[[], object]) -> None:
 
 def is_own_command_line() -> bool:
     """Return whether running this process's command line again starts the worker and nothing else."""
-    return os.name == "posix" and "tenantfair_worker" in sys.argv[1:] and "tenantfair_worker" in sys.orig_argv
+    return "tenantfair_worker" in sys.argv[1:] and "tenantfair_worker" in sys.orig_argv
 
 
 def command_line() -> list[str]:

@@ -50,9 +50,7 @@ class Ending(NamedTuple):
 
 
 class Watchdog:
-    """Starts the watchdog process and writes its table. `supported` is False where it cannot run."""
-
-    supported: Final = os.name == "posix"
+    """Starts the watchdog process and writes its table."""
 
     def __init__(
         self,

@@ -88,7 +88,7 @@ class Soak:
                 self._backlog = self.count_unfinished()
             if self._backlog < least:
                 least, progress_at = self._backlog, time.monotonic()
-            time.sleep(0.25)
+            time.sleep(0.5)
 
     @contextmanager
     def _reporting(self, actor):

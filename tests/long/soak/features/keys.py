@@ -40,6 +40,8 @@ def act_enqueue(soak, rng):
 
 def is_settled(soak):
     """Wait for the follow-ups, which are no runs yet."""
+    if soak.count_unfinished():
+        return False
     return not any(rule_an_absorbed_enqueue_is_followed_by_a_start(soak.history()))
 
 

@@ -13,7 +13,7 @@ from tests.long.soak.tenants import ALIASES, MOVING, QUIET, SETTLED, home
 
 WITH_ROWS = (SETTLED[0], SETTLED[-1], *MOVING)
 SCHEDULES = {("entry", tenant) for tenant in QUIET} | {("row", tenant) for tenant in WITH_ROWS}
-ENTRY = {"task": f"{__name__}.tick", "args": ["entry"], "every": 2, "tenants": f"{__name__}.listed"}
+ENTRY = {"task": f"{__name__}.tick", "args": ["entry"], "every": 3, "tenants": f"{__name__}.listed"}
 SETTINGS = {"PERIODIC": {"entry": ENTRY}}
 
 
@@ -35,7 +35,7 @@ def closed():
 
 def prepare(soak):
     for tenant in WITH_ROWS:
-        row = PeriodicTask(tenant=tenant, name="row", task=tick.module_path, args=["row"], every=1)
+        row = PeriodicTask(tenant=tenant, name="row", task=tick.module_path, args=["row"], every=2)
         row.save(using=home(tenant))
 
 

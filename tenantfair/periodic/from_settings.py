@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent import futures
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -32,6 +32,8 @@ _LONGEST_BACKOFF_IF_VALID: Final = 4
 # After this many passes over tenants that are owed a tick, which take 2.6 s, they are reported.
 _QUIET_PASSES: Final = 5
 _ABSENCE_SECONDS: Final = 5.0
+# Workers that disagree about an entry for this long are not a deployment: only some are meant to have it.
+_LONGEST_DEPLOYMENT: Final = timedelta(minutes=10)
 
 
 @dataclass(slots=True)
@@ -50,10 +52,18 @@ class _Work:
 
 
 class SettingsTicker(Ticker):
-    """Fires the entries whose runs belong to the database `using`, a piece of each in turn."""
+    """Fires the entries whose runs belong to the database `using`, a piece of each in turn.
 
-    def __init__(self, using: str, *, worker_id: str = "", start: Start | None = None) -> None:
+    A worker that `is_batch` never watches for long, so other workers' settings say nothing about its entries.
+    """
+
+    def __init__(
+        self, using: str, *, worker_id: str = "", start: Start | None = None, is_batch: bool = False
+    ) -> None:
         super().__init__(using, worker_id=worker_id, start=start)
+        self._is_batch = is_batch
+        # By name, when this worker first found that another one lacks the entry.
+        self._disputed_since: dict[str, datetime] = {}
         self._works: dict[str, _Work] = {}
         # By name: the number of consecutive failures, and when to try again by `time.monotonic()`.
         self._failures: dict[str, tuple[int, float]] = {}
@@ -165,9 +175,12 @@ class SettingsTicker(Ticker):
         known = self._since.get((name, schedule))
         recorded = None if stored is None else json.loads(stored["schedules"]).get(schedule)
         since: datetime
-        if stored is None or recorded is None or schedule in json.loads(stored["absent"]):
+        is_absent = stored is not None and schedule in json.loads(stored["absent"]) and not self._is_batch
+        if recorded is None or is_absent:
+            disputed_since = self._disputed_since.setdefault(name, now) if is_absent and known else now
+            params = {"since": known or now, "is_partial": now - disputed_since > _LONGEST_DEPLOYMENT}
             with without_waiting(self._database):
-                (row,) = self._fetch("periodic_register", name=name, schedule=schedule, since=known or now)
+                (row,) = self._fetch("periodic_register", name=name, schedule=schedule, **params)
             since = row["since"]
         else:
             since = datetime.fromisoformat(recorded).astimezone(UTC)

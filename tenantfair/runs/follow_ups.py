@@ -9,9 +9,9 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from django.db import OperationalError
+from django.db import DatabaseError
 
-from tenantfair.db import Database, wakeups
+from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.runs.new import Columns
 
 # A follow-up gets a new id, and the database computes its due time.
@@ -40,9 +40,10 @@ def create_in_batches(database: Database) -> Iterator[int]:
                 passed, created = database.one("follow_up", {"after": before})
                 if created:
                     wakeups.request(database.alias)
-        except OperationalError as error:
-            # Only the commit is excused: the tenant's count is locked, and the next pass tries again.
-            if passed == before or not database.is_contention(error):
+        except DatabaseError as error:
+            # Only the commit is excused, as for a locked count or a deferred constraint of the project's.
+            # Later tenants go on, and the next pass tries again.
+            if passed == before or sqlstates.is_unavailable(error):
                 raise
             created = 0
         yield created

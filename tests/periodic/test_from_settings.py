@@ -126,6 +126,30 @@ def test_an_entry_that_comes_back_waits_for_its_next_tick(settings):
     assert fired() == [("acme", at("2020-01-02 06:00"))]
 
 
+def test_a_batch_fires_an_entry_that_the_other_workers_lack(settings):
+    for entries, time in (({"a": daily()}, "05:00"), ({}, "05:30"), ({"a": daily()}, "07:00")):
+        configure(settings, **entries)
+        SettingsTicker("default", is_batch=bool(entries)).fire(at(f"2020-01-01 {time}"))
+    assert fired() == [("acme", at("2020-01-01 06:00"))]
+
+
+@pytest.mark.parametrize(("together_until", "ticks"), [("05:05", 0), ("05:20", 1)])
+def test_an_entry_that_only_some_workers_have_keeps_its_tick_while_those_restart(
+    settings, together_until, ticks
+):
+    scheduler = SettingsTicker("default")
+    for time in ("05:00", "05:01", together_until):
+        configure(settings, a=daily())
+        scheduler.fire(at(f"2020-01-01 {time}"))
+        configure(settings)
+        fire(f"2020-01-01 {time}")
+
+    configure(settings, a=daily())
+    fire("2020-01-01 06:01")
+
+    assert len(fired()) == ticks
+
+
 def test_a_schedule_that_is_changed_back_waits_for_its_next_tick(settings):
     for cron, time in (("0 6 * * *", "05:00"), ("0 9 * * *", "05:30"), ("0 6 * * *", "07:00")):
         configure(settings, a=daily(cron=cron))

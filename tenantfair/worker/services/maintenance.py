@@ -69,7 +69,9 @@ class Maintenance(Service):
         super().__init__(context, context.state.maintenance_wakeup)
         using, worker_id = self.config.using, self.config.worker_id
         self._helpers = Helpers(self.config, context.connections)
-        self._entries = SettingsTicker(using, worker_id=worker_id, start=self._helpers.start)
+        self._entries = SettingsTicker(
+            using, worker_id=worker_id, start=self._helpers.start, is_batch=self.config.until_idle
+        )
         self._rows = RowTicker(using, worker_id=worker_id, start=self._helpers.start)
         self._retention = Retention(context.connections, self._helpers)
         self._forwarder = Forwarder(context.connections, self._helpers)

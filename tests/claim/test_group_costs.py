@@ -20,82 +20,82 @@ READ = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE re
 
 
 @pytest.fixture
-def domain(db):
+def measured(db):
     with open_measured_domain() as found:
         yield found
 
 
-def build(domain, members):
+def build(measured, members):
     """Replace all tenants by a group whose last member, "z", has a backlog."""
-    domain.db.execute("TRUNCATE tenantfair_run, tenantfair_schedule, tenantfair_partition")
-    domain.policy(cap=1)
-    domain.group("parent", "z")
-    domain.options("z", max_active=100, member_turn=members + 1, joined_turn=members + 1)
-    domain.db.execute(
+    measured.db.execute("TRUNCATE tenantfair_run, tenantfair_schedule, tenantfair_partition")
+    measured.policy(cap=1)
+    measured.group("parent", "z")
+    measured.options("z", max_active=100, member_turn=members + 1, joined_turn=members + 1)
+    measured.db.execute(
         "INSERT INTO tenantfair_partition (scope_key, group_key, member_turn, joined_turn)"
         f" SELECT {MEMBER}, 'parent', n, n FROM generate_series(1, {members}) AS n"
     )
 
 
-def idle(domain, members):
-    domain.override("parent", 50)
+def idle(measured, members):
+    measured.override("parent", 50)
 
 
-def busy(domain, members):
-    domain.override("parent", 50)
-    fill(domain, MEMBER, QUEUED, members)
+def busy(measured, members):
+    measured.override("parent", 50)
+    fill(measured, MEMBER, QUEUED, members)
 
 
-def at_their_caps(domain, members):
-    fill(domain, MEMBER, LIVE, members)
-    fill(domain, MEMBER, QUEUED, members)
+def at_their_caps(measured, members):
+    fill(measured, MEMBER, LIVE, members)
+    fill(measured, MEMBER, QUEUED, members)
 
 
-def at_their_caps_with_shared_slots(domain, members):
-    domain.options(share="slots")
-    at_their_caps(domain, members)
+def at_their_caps_with_shared_slots(measured, members):
+    measured.options(share="slots")
+    at_their_caps(measured, members)
 
 
-def paused(domain, members):
-    domain.db.execute("UPDATE tenantfair_partition SET paused = true WHERE scope_key LIKE 'm%'")
-    fill(domain, MEMBER, QUEUED, members)
+def paused(measured, members):
+    measured.db.execute("UPDATE tenantfair_partition SET paused = true WHERE scope_key LIKE 'm%'")
+    fill(measured, MEMBER, QUEUED, members)
 
 
-def with_future_work(domain, members):
-    fill(domain, MEMBER, {"wake_at": "'2999-01-01'"}, members)
+def with_future_work(measured, members):
+    fill(measured, MEMBER, {"wake_at": "'2999-01-01'"}, members)
 
 
-def busy_in_another_queue(domain, members):
-    fill(domain, MEMBER, QUEUED | {"queue_name": "'bulk'"}, members)
+def busy_in_another_queue(measured, members):
+    fill(measured, MEMBER, QUEUED | {"queue_name": "'bulk'"}, members)
 
 
-def behind_the_parents_cap(domain, members):
-    domain.override("parent", 1)
-    domain.claimed("z")
-    fill(domain, MEMBER, QUEUED, members)
+def behind_the_parents_cap(measured, members):
+    measured.override("parent", 1)
+    measured.claimed("z")
+    fill(measured, MEMBER, QUEUED, members)
 
 
-def rows_read(domain, statement):
+def rows_read(measured, statement):
     """Return what the second of two executions reads. Both are rolled back."""
     for _ in range(2):
-        with domain.db.transaction(force_rollback=True):
-            (before,) = domain.db.execute(READ).fetchone()
-            domain.db.execute(statement)
-            (after,) = domain.db.execute(READ).fetchone()
+        with measured.db.transaction(force_rollback=True):
+            (before,) = measured.db.execute(READ).fetchone()
+            measured.db.execute(statement)
+            (after,) = measured.db.execute(READ).fetchone()
     return int(after - before)
 
 
-def settle(domain):
+def settle(measured):
     """Let claims take up the nudges and places of the writes so far, as those of a worker would."""
     while True:
-        disposition = domain.claim(queues=["unused"], trace=False).call.disposition
-        nudges = domain.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0]
+        disposition = measured.claim(queues=["unused"], trace=False).call.disposition
+        nudges = measured.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0]
         if disposition == "exhausted" and nudges < 10:
             return
 
 
-def costs(domain):
-    domain.db.execute("VACUUM tenantfair_roster, tenantfair_nudge, tenantfair_alarm, tenantfair_partition")
+def costs(measured):
+    measured.db.execute("VACUUM tenantfair_roster, tenantfair_nudge, tenantfair_alarm, tenantfair_partition")
     statements = {
         "claim": claim_statement(4),
         "claim for a set": claim_statement(4, ["default"]),
@@ -108,7 +108,7 @@ def costs(domain):
         "next turn": "SELECT tenantfair_next_turn('parent')",
     }
     return {
-        name: rows_read(domain, sql.SQL(each).format(now=NOW) if isinstance(each, str) else each)
+        name: rows_read(measured, sql.SQL(each).format(now=NOW) if isinstance(each, str) else each)
         for name, each in statements.items()
     }
 
@@ -127,29 +127,29 @@ def costs(domain):
         behind_the_parents_cap,
     ],
 )
-def test_a_larger_group_costs_no_more_rows(domain, shape):
+def test_a_larger_group_costs_no_more_rows(measured, shape):
     found = []
     for members in SIZES:
-        build(domain, members)
-        shape(domain, members)
-        domain.queued("z", 20)
-        settle(domain)
-        found.append(costs(domain))
-        with domain.db.transaction(force_rollback=True):
-            granted = domain.claim(4, queues=["default"]).scopes
+        build(measured, members)
+        shape(measured, members)
+        measured.queued("z", 20)
+        settle(measured)
+        found.append(costs(measured))
+        with measured.db.transaction(force_rollback=True):
+            granted = measured.claim(4, queues=["default"]).scopes
         assert len(granted) == (0 if shape is behind_the_parents_cap else 4)
-    analyze(domain)
-    small, *others = (*found, costs(domain))
+    analyze(measured)
+    small, *others = (*found, costs(measured))
     for large in others:
         assert {name: (small[name], rows) for name, rows in large.items() if rows > small[name] + 20} == {}
 
 
 @pytest.mark.slow
-def test_the_first_claim_after_a_write_for_each_member_costs_no_more_rows(domain):
+def test_the_first_claim_after_a_write_for_each_member_costs_no_more_rows(measured):
     found = []
     # A call takes up 1,024 nudges.
     for members in (max(SIZES[0], 1100), max(SIZES[1], 2200)):
-        build(domain, members)
-        busy(domain, members)
-        found.append([rows_read(domain, claim_statement(4, queues)) for queues in (None, ["default"])])
+        build(measured, members)
+        busy(measured, members)
+        found.append([rows_read(measured, claim_statement(4, queues)) for queues in (None, ["default"])])
     assert all(large < 1.1 * small for small, large in zip(*found, strict=True))

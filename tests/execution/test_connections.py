@@ -76,4 +76,8 @@ def test_with_an_old_libpq_behind_a_pooler_the_session_is_cut():
 
         session.pgconn.get_result()
         assert session.broken
-    sql("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(20)'", "default")
+    sql(
+        "SELECT pg_cancel_backend(pid) FROM pg_stat_activity"
+        " WHERE datname = current_database() AND query = 'SELECT pg_sleep(20)'",
+        "default",
+    )

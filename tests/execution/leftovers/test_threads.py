@@ -35,7 +35,9 @@ def _configured(request, configure, monkeypatch):  # noqa: F811
 
 def count(condition):
     return sql(
-        f"SELECT count(*) FROM pg_stat_activity WHERE application_name = 'others' {condition}", "default"
+        "SELECT count(*) FROM pg_stat_activity"
+        f" WHERE datname = current_database() AND application_name = 'others' {condition}",
+        "default",
     )[0]
 
 

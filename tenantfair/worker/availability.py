@@ -94,6 +94,7 @@ class Availability:
             self.log.error("database_unwritable", message, str(error).strip())
         if self._config.has_several and isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
             # Make the tasks fail that wait for this silent database, so that others can use their threads.
+            self._connections.silent_at = time.monotonic()
             disconnect_waiting(self._database.alias)
 
     def succeeded(self, thread: str) -> None:

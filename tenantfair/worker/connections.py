@@ -81,6 +81,8 @@ class WorkerConnections:
         self.deadline_seconds = min(max(heartbeat, _SHORTEST_DEADLINE), _LONGEST_DEADLINE)
         # The search path and role of a session that Django has set up, for sessions made without it.
         self.session_settings: dict[str, str] = {}
+        # When an attempt to connect last timed out, if the worker has other databases to serve.
+        self.silent_at = 0.0
 
     def probe(self) -> None:
         """Find out whether the server accepts our session options, and whether a pooler is in between.

@@ -5,6 +5,7 @@ A lease is renewed for all that time, which outlasts its task when a row is lock
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -93,8 +94,19 @@ class HeldLeases:
                     held.row = self._free_rows.pop()
                     self._watchdog.write_row(held.row, held.lease)
                     if self._owns_process:
-                        held.monitor.control.on_deadline = partial(self._watchdog.write_deadline, held.row)
+                        held.monitor.control.on_deadline = partial(self._write_deadline, held)
+                        self._write_deadline(held, math.inf)
         return taken
+
+    def _write_deadline(self, held: HeldLease, deadline: float) -> None:
+        # Imports and signal receivers are the project's code too, so a task also runs outside its call.
+        if self._watchdog and held.row is not None and not held.ended:
+            self._watchdog.write_deadline(held.row, deadline or math.inf)
+
+    def note_absent(self, held: HeldLease) -> None:
+        """Tell the watchdog that no code of `held` runs in this process: it is isolated or has ended."""
+        if self._watchdog and held.row is not None:
+            self._watchdog.write_deadline(held.row, 0.0)
 
     def _monitor(self, lease: Lease) -> LeaseMonitor:
         return LeaseMonitor(draining=self.draining, excuses=partial(self._excuses, lease, time.monotonic()))
@@ -124,6 +136,7 @@ class HeldLeases:
         self._threads.end_task(held, had_thread=held.has_thread)
         with self._changed:
             held.ended = True
+            self.note_absent(held)
 
     def lose(self, held: HeldLease) -> bool:
         """Mark `held` as lost unless it has ended, and return whether it was marked.

@@ -403,6 +403,10 @@ class Worker:
     def _finish(self, *, is_clean: bool) -> None:
         """End the watchdogs and write the last reports, however the worker has ended."""
         self._databases.abandon_boots()
+        for runtime in self._runtimes:
+            for held in runtime.context.leases.unconcluded():
+                if held.kill_child is not None:
+                    held.monitor.control.is_abandoned = True  # or the end of its child would count as a crash
         self._executor.isolator.close()
         for runtime in self._runtimes:
             runtime.finish(is_clean=is_clean)

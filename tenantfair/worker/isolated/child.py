@@ -1,18 +1,21 @@
 """The process of one isolated attempt, and the messages between it and the worker.
 
 The child sends its process id, receives an `Order`, and calls the task in its main thread. A second thread
-receives the worker's requests. The worker kills the child's process group once it has the outcome.
+receives the worker's requests and watches the time limit.
+The worker kills the child's process group once it has the outcome.
 """
 
 from __future__ import annotations
 
 import faulthandler
 import logging
+import math
 import os
 import queue
 import signal
 import sys
 import threading
+import time
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -24,7 +27,7 @@ from django.db import connections
 from tenantfair.claim.records import Lease
 from tenantfair.db import sqlstates, wakeups
 from tenantfair.execution import LeaseMonitor, execute, leftovers
-from tenantfair.execution.connections import TaskConnections
+from tenantfair.execution.connections import TaskConnections, disconnect_waiting
 from tenantfair.execution.interrupting import interrupt
 from tenantfair.metrics.store import Key, export
 from tenantfair.runs import Outcome
@@ -32,7 +35,14 @@ from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.process.signals import StopRequests
 
+# How long an interrupted task may go on.
+KILL_SECONDS: Final = 1.0
+# The exit code with which `faulthandler` ends a process.
+EXIT_TIMED_OUT: Final = 1
+
+_CHECK_SECONDS: Final = 0.05
 _FLUSH_SECONDS: Final = 2.0
+_STDERR: Final = 2
 
 
 class Order(NamedTuple):
@@ -45,11 +55,16 @@ class Order(NamedTuple):
 
 
 class Request(Enum):
-    """To the child: the worker drains, has lost the run, or stops the task. A bool answers `Outage`."""
+    """To the child: the worker drains, or has lost the run. A bool answers `Outage`."""
 
     DRAIN = auto()
     LOSE = auto()
-    STOP = auto()
+
+
+class Silent(NamedTuple):
+    """To the child: a database does not answer, so the task must not wait for it."""
+
+    alias: str
 
 
 class Started(NamedTuple):
@@ -63,6 +78,10 @@ class Deadline(NamedTuple):
 
     moment: float
     timeout: float | None
+
+
+class TimedOut:
+    """From the child: the call has ended after its deadline."""
 
 
 class Outage(NamedTuple):
@@ -84,15 +103,14 @@ class Child:
     def __init__(self, worker: Connection[Any, Any]) -> None:
         self._worker = worker
         self._monitor = LeaseMonitor(excuses=self._is_excused)
-        control = self._monitor.control
-        control.on_deadline = lambda moment: worker.send(Deadline(moment, control.timeout))
+        self._monitor.control.on_deadline = self._on_deadline
         self._answers: queue.SimpleQueue[bool] = queue.SimpleQueue()
 
     def run(self) -> None:
         """Make the attempt and send its outcome."""
         os.setsid()
         # After a fatal signal, the worker's output shows where the task was.
-        faulthandler.enable(file=2)
+        faulthandler.enable(file=_STDERR)
         # A service manager may signal all processes of a worker. The worker then decides how the task ends.
         with StopRequests(), leftovers.watching():
             self._worker.send(Started(os.getpid()))
@@ -107,18 +125,34 @@ class Child:
             _flush()
             self._worker.send(Ended(outcome, export()))
 
+    def _on_deadline(self, moment: float) -> None:
+        control = self._monitor.control
+        if 0.0 < moment < math.inf:
+            # This timer needs no GIL.
+            seconds = max(moment - time.monotonic(), 0.0) + KILL_SECONDS
+            faulthandler.dump_traceback_later(seconds, exit=True, file=_STDERR)
+        else:
+            faulthandler.cancel_dump_traceback_later()
+        if not moment and control.is_overdue:
+            self._worker.send(TimedOut())
+        self._worker.send(Deadline(moment, control.timeout))
+
     def _listen(self) -> None:
+        monitor = self._monitor
         with suppress(EOFError, OSError):
             while True:
-                match self._worker.recv():
+                match self._worker.recv() if self._worker.poll(_CHECK_SECONDS) else None:
                     case Request.DRAIN:
-                        self._monitor.draining.set()
+                        monitor.draining.set()
                     case Request.LOSE:
-                        self._monitor.lost.set()
-                    case Request.STOP:
-                        self._stop()
-                    case answer:
+                        monitor.lost.set()
+                    case Silent(alias):
+                        disconnect_waiting(alias)
+                    case bool(answer):
                         self._answers.put(answer)
+                is_overdue = monitor.control.thread is not None and monitor.control.is_overdue
+                if not monitor.control.is_asked and (monitor.lost.is_set() or is_overdue):
+                    self._stop()
         # Without the worker the lease is not renewed, and the run will start again elsewhere.
         os.killpg(0, signal.SIGKILL)
 

@@ -33,8 +33,6 @@ class Isolator:
         self._shielded: list[HeldLease] = []
         # By path, whether each task that this process has imported asks for isolation.
         self._requests: dict[str, bool] = {}
-        # The tasks that a child has imported without harm, so that the launcher may import them too.
-        self._importable: set[str] = set()
 
     def shield(self, leases: Iterable[HeldLease]) -> None:
         """Note the runs that have lost their worker repeatedly.
@@ -60,21 +58,20 @@ class Isolator:
         assert self.launcher is not None  # noqa: S101 - `wants()` has said so
         lease = held.lease
         metrics.increment("tenantfair_worker_events_total", event="isolated")
+        context.leases.note_absent(held)
         try:
-            sockets = self.launcher.fork(lease.task_path if lease.task_path in self._importable else None)
+            fork = self.launcher.fork()
         except OSError as error:
             return not_launched(held, context, str(error))
-        attempt = IsolatedAttempt(held, context, sockets)
+        attempt = IsolatedAttempt(held, context, fork)
         outcome = attempt.run()
         if isinstance(outcome, Crashed):
             held.harm = "crashed"
         elif attempt.has_timed_out:
             # A task that asks for isolation is expected to need it, and never blocks a thread.
             held.harm = None if self._requests.get(lease.task_path) else "blocked"
-        elif not isinstance(outcome, Abandoned | Released):
-            self._importable.add(lease.task_path)
-            if isolating.can_clear(lease):
-                context.marks.clear(lease)
+        elif not isinstance(outcome, Abandoned | Released) and isolating.can_clear(lease):
+            context.marks.clear(lease)
         return outcome
 
     def close(self) -> None:

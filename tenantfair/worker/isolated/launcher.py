@@ -3,8 +3,10 @@
 A fork takes milliseconds and shares its memory. The worker itself cannot fork, because its threads hold locks
 and connections. So at the first need it runs its own command line again, and that process only forks.
 
-For each attempt the worker passes two sockets. One goes to the child. On the other the launcher reads a task
-to import, and writes the child's exit code. When the worker ends, the launcher kills all children.
+For each attempt the worker passes two sockets. One goes to the child. On the other the launcher writes the
+child's exit code. When the worker ends, the launcher kills all children.
+
+It imports no task: a module may start threads or open connections, which a fork would lose or share.
 """
 
 from __future__ import annotations
@@ -21,12 +23,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection, wait
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NoReturn
 
+from django.core.cache import caches
 from django.db import connections
 
-from tenantfair.execution import UnknownTask, pools
-from tenantfair.execution.resolve import find_task
+from tenantfair.execution import pools
 from tenantfair.metrics import store
 from tenantfair.worker.isolated.child import Child
 
@@ -36,11 +38,26 @@ _CHECK_SECONDS: Final = 0.5
 _CLOSING_SECONDS: Final = 0.5
 
 
-class Sockets(NamedTuple):
-    """The connections of one attempt. Both are closed at the other end if no child can be started."""
+class Fork:
+    """The worker's connections to a child that it has asked for, and the `launcher` that is to start it."""
 
-    child: Connection[Any, Any]
-    exit_code: Connection[Any, Any]
+    def __init__(self, launcher: subprocess.Popen[bytes]) -> None:
+        self.launcher = launcher
+        self.child, childs_end = Pipe()
+        # Gives the child's exit code, or None if it could not be forked.
+        self.exit_code, launchers_end = Pipe()
+        self.other_ends = (childs_end, launchers_end)
+
+    def close_other_ends(self) -> None:
+        """Close this process's copies of them. On macOS that is safe only once they have been received."""
+        for end in self.other_ends:
+            end.close()
+
+    def close(self) -> None:
+        """Close all connections."""
+        self.close_other_ends()
+        self.child.close()
+        self.exit_code.close()
 
 
 class Launcher:
@@ -52,16 +69,16 @@ class Launcher:
         self._lock = threading.Lock()
         self._running: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
-    def fork(self, task_path: str | None) -> Sockets:
-        """Ask for a child, which inherits the imported `task_path`. Raises `OSError`."""
-        (child, childs_end), (exit_code, launchers_end) = Pipe(), Pipe()
-        with childs_end, launchers_end, self._lock:
-            exit_code.send(task_path)
+    def fork(self) -> Fork:
+        """Ask for a child. Raises `OSError`."""
+        with self._lock:
             if self._running is None or self._running[0].poll() is not None:
                 self._stop()
                 self._running = self._start()
-            socket.send_fds(self._running[1], [b"."], [childs_end.fileno(), launchers_end.fileno()])
-        return Sockets(child, exit_code)
+            process, requests = self._running
+            fork = Fork(process)
+            socket.send_fds(requests, [b"."], [end.fileno() for end in fork.other_ends])
+        return fork
 
     def close(self) -> None:
         """End the launcher and its children."""
@@ -116,6 +133,7 @@ class _Forker:
     def serve(self) -> NoReturn:
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_IGN)
+        _prepare()
         self._waker.setblocking(False)
         signal.set_wakeup_fd(self._waker.fileno(), warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
@@ -143,10 +161,9 @@ class _Forker:
         exit_code: Connection[Any, Any] = Connection(descriptors[1])
         with worker:
             try:
-                _prepare(exit_code.recv())
                 pid = os.fork()
             except OSError:
-                exit_code.close()
+                _answer_and_close(exit_code, None)
                 return True
             if pid == 0:
                 self._become_child(worker, exit_code)
@@ -175,16 +192,18 @@ class _Forker:
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
                 kill_group(pid)
-                with self._children.pop(pid) as exit_code, suppress(OSError):
-                    exit_code.send(os.waitstatus_to_exitcode(status))
+                _answer_and_close(self._children.pop(pid), os.waitstatus_to_exitcode(status))
 
 
-def _prepare(task_path: str | None) -> None:
-    """Import a task for all later children, and drop what a child must not share."""
-    if task_path is not None:
-        with suppress(UnknownTask):
-            find_task(task_path)
+def _answer_and_close(exit_code: Connection[Any, Any], code: int | None) -> None:
+    with exit_code, suppress(OSError):  # the worker no longer waits for it
+        exit_code.send(code)
+
+
+def _prepare() -> None:
+    """Drop what the project's setup has opened, and children must not share."""
     connections.close_all()
+    caches.close_all()
     pools.open_on_demand()
     sys.stdout.flush()
     sys.stderr.flush()

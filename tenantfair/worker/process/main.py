@@ -25,6 +25,7 @@ from tenantfair.worker.process.exit import (
     own_environment,
     take_over,
 )
+from tenantfair.worker.process.signals import hold_signals
 from tenantfair.worker.process.supervisor import OVERLAP_SECONDS, Supervisor, SupervisorLink
 
 _SWITCH_SECONDS: Final = 0.001
@@ -151,6 +152,8 @@ class WorkerProcess:
         if self._replacer is None or self._supervisor is None:
             return False
         self._supervisor.check(worker.stop_requests)
+        # A signal must not end the next process before it supervises: the successor is running tasks.
+        hold_signals()
         self._replacer.bequeath(self._supervisor.bequeath(EXIT_DRAINED if _has_retired(worker) else code))
         return True
 

@@ -87,6 +87,19 @@ class StopRequests:
         os.close(writer)
 
 
+def hold_signals() -> None:
+    """Keep requests to stop pending in the main thread, also through an `exec`."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+    for number in _SIGNALS:
+        # Another thread may still receive one.
+        signal.signal(number, lambda number, _: signal.raise_signal(number))
+
+
+def release_signals() -> None:
+    """Deliver the signals that `hold_signals()` has kept, and later ones."""
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+
+
 def describe_exit(code: int) -> str:
     """Return how a process has ended, given its exit code or its negated signal."""
     if code >= 0:

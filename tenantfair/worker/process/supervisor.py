@@ -34,7 +34,7 @@ from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT, Worker
 from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.metrics_server import MetricsServer, open_server
-from tenantfair.worker.process.signals import StopRequests, describe_exit
+from tenantfair.worker.process.signals import StopRequests, describe_exit, release_signals
 from tenantfair.worker.waiting import backoff
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -270,6 +270,7 @@ class Supervisor:
         self.serve_metrics()
         try:
             with self._requests:
+                release_signals()
                 log.info("supervisor_started", "Supervising %d worker processes", len(self._slots))
                 while self.check():
                     if self._is_heir or os.getpid() == 1:

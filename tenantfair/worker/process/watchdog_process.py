@@ -132,9 +132,9 @@ class _Watch:
             # Another watchdog has ended the worker.
             self._query(self._sql)
             self._record_outcomes(self._load_settle(), self._blame())
-        elif self._ending and (running := self._running()):
+        elif self._ending and (self._running() or shared_file is not None):
             # The worker has died. Its leases expire as if this process had died too.
-            self._mark(running, "suspected")
+            self._mark(self._running(), "suspected")
             self._query(self._spare_sql, [row for row in self._rows() if not self._is_alone(row)])
 
     def _watch(self) -> None:

@@ -20,6 +20,7 @@ from tests.long.processes.limited_tasks import HANGS
 
 QUIET = [f"quiet-{number}" for number in range(1, 6)]
 _SHARED_LOCK = threading.Lock()
+_END = time.monotonic() + 90
 
 
 def _segfault():
@@ -45,7 +46,21 @@ def _keep(lock):
         lock.acquire()
 
 
+def _crash_behind_a_detached_fork():
+    """Crash while a process outside the group holds all that this one has open."""
+    read, write = os.pipe()
+    if os.fork() == 0:
+        os.setsid()
+        os.write(write, b".")
+        while not (Path(os.environ[ledger.VARIABLE]).parent / "done").exists() and time.monotonic() < _END:
+            time.sleep(0.1)
+        os._exit(0)
+    os.read(read, 1)
+    os._exit(3)
+
+
 HARMS = HANGS | {
+    "detached_fork": _crash_behind_a_detached_fork,
     "nothing": lambda: None,
     "segfault": _segfault,
     "exit": lambda: os._exit(3),
@@ -77,6 +92,12 @@ def limited(context, how):
 def apart(context, how):
     with ledger.execution(context):
         HARMS[how]()
+
+
+@task_options(isolated=True)
+@task
+def apart_unlimited(how):
+    HARMS[how]()
 
 
 @task_options(isolated=True, timeout=1, retry_backoff=3600)

@@ -103,6 +103,56 @@ def test_a_run_that_crashes_its_child_starts_as_often_as_it_may(make_stage):
     assert worker.process.poll() is None
 
 
+def test_a_crash_is_noticed_although_a_detached_process_keeps_the_childs_connection(stage):
+    stage.start_worker()
+    try:
+        error = first_error(stage, stage.enqueue("harmful_tasks.apart_unlimited", "detached_fork")[0])
+    finally:
+        (stage.folder / "done").touch()
+
+    assert "exit code 3" in error["traceback"]
+
+
+def test_the_time_limit_holds_while_the_worker_cannot_run(stage):
+    worker = stage.start_worker()
+    (run_id,) = stage.enqueue("harmful_tasks.apart", "gil_asleep")
+    (child,) = children(stage, run_id)
+
+    worker.signal(signal.SIGSTOP)
+
+    until_gone([child])
+    worker.signal(signal.SIGCONT)
+    assert first_error(stage, run_id)["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
+
+
+def test_a_forced_stop_is_no_crash_of_an_isolated_run(stage):
+    worker = stage.start_worker("--drain-timeout=3600")
+    run_id, processes = start_with_subprocess(stage, stage.gate())
+    worker.signal(signal.SIGTERM)
+    worker.until_said(" drains")
+
+    worker.signal(signal.SIGTERM)
+
+    assert worker.exit_code() == 1
+    until_gone(processes)
+    assert (stage.run(run_id)["errors"], marks(stage)) == ([], {})
+    assert "The process of run" not in worker.said()
+
+
+def test_an_import_that_holds_the_gil_is_not_blamed_on_a_neighbour(make_stage):
+    stage = make_stage(FREEZE_TIMEOUT=2, LEASE_SECONDS=600)
+    stage.start_worker()
+    (neighbour,) = stage.enqueue("hold", str(gate := stage.gate()), tenant="other")
+    stage.until_started(neighbour)
+
+    stage.enqueue("frozen_import.task")
+
+    stage.until_started(neighbour, times=2)
+    gate.open()
+    stage.until_completed(neighbour)
+    assert (marks(stage), marks(stage, "other")) == ({"task": "suspected"}, {"hold": "suspected"})
+
+
 def test_with_manual_recovery_a_crashed_run_keeps_its_lease(make_stage):
     stage = make_stage(LEASE_RECOVERY="manual")
     worker = stage.start_worker()

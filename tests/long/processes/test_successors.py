@@ -1,6 +1,7 @@
 """A process that claims no more finishes its long tasks beside a successor, with or without a supervisor."""
 
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -72,6 +73,22 @@ def test_a_signal_drains_a_lone_worker_and_its_successor(stage):
     assert not is_running(successor)
     for run in map(stage.run, (first, second)):
         assert (run["claim_token"], run["claim_attempts"]) == (None, 0)
+
+
+def test_a_signal_while_a_lone_worker_replaces_itself_still_drains_its_successor(stage):
+    worker = stage.start_worker("--max-rss=150M")
+    _, first_gate, _ = hold(stage)
+    outgrow(stage, worker)
+    _, second_gate, _ = hold(stage)
+    first_gate.open()
+    until(lambda: b"TENANTFAIR_BEQUEST" in Path(f"/proc/{worker.pid}/environ").read_bytes(), "the exec")
+
+    worker.signal(signal.SIGTERM)
+
+    worker.until_said(" drains")
+    second_gate.open()
+    assert worker.exit_code() == 0
+    assert set(stage.statuses()) == {"completed"}
 
 
 def test_max_tasks_counts_on_in_the_successor_of_a_lone_worker(stage):

@@ -46,6 +46,20 @@ MUTANTS = (
         "runs/test_finishing.py::test_a_retry_past_the_limit_fails",
     ),
     Mutant(
+        "crash-counts",
+        "A crash keeps its start counted, so that the run is poisoned in the end.",
+        SqlStatement("finish_runs", "held.step IN ('released', 'crashed')", "held.step = 'released'"),
+        "runs/test_isolating.py::test_a_crash_keeps_the_start_frees_the_slot_and_leads_to_poison",
+    ),
+    Mutant(
+        "mark-renewed",
+        "A run that ends normally does not clear a mark that was renewed since its claim.",
+        SqlStatement(
+            "clear_mark", "<= to_jsonb(%(claimed_at)s::float8)", "<> to_jsonb(%(claimed_at)s::float8)"
+        ),
+        "runs/test_isolating.py::test_a_mark_that_was_renewed_since_the_claim_stays",
+    ),
+    Mutant(
         "early-signal",
         "A run does not wait for a signal that it already has.",
         SqlStatement("finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"),

@@ -8,6 +8,7 @@ FILES = manifest.INSTALLED_BY["0013_functions"]
 SUPERSEDED = manifest.superseded_by("0013_functions")
 REPLACED = {name for file in SUPERSEDED for name in manifest.functions_of(file)}
 ADDED = [name for file in FILES for name in manifest.functions_of(file) if name not in REPLACED]
+REMOVED = ("tenantfair_members", "tenantfair_rotation", "tenantfair_group_work")
 
 
 class Migration(migrations.Migration):
@@ -15,7 +16,10 @@ class Migration(migrations.Migration):
 
     operations = [
         migrations.RunSQL(
-            load("lock_beside_workers") + "".join(map(install, FILES)) + load("enlist_all"),
+            load("lock_beside_workers")
+            + "".join(map(install, FILES))
+            + pinned(f"DROP FUNCTION {', '.join(REMOVED)};")
+            + load("enlist_all"),
             load("lock_beside_workers")
             + "".join(map(install, SUPERSEDED))
             + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),

@@ -135,7 +135,7 @@ def test_a_long_message_keeps_its_beginning_and_its_end(caplog):
 
 
 @pytest.mark.parametrize(
-    "lease", [lambda: lease_for(object), lambda: lease_for(list, args=[])], ids=["result", "arguments"]
+    "lease", [lambda: lease_for(object), lambda: lease_for(list, args={})], ids=["result", "arguments"]
 )
 def test_a_failure_without_an_error_of_the_task_is_one_record_too(lease, caplog):
     execute(lease())

@@ -13,10 +13,11 @@ from tenantfair.models import Run
 from tenantfair.moving import MoveResult
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.helpers import Helpers
 from tenantfair.worker.services.maintenance import Forwarder
 from tests.moving.support import BOTH, claim, enqueue, forward, ids_on, move, periodic
 from tests.support.factories import LONG_AGO
+from tests.support.worker_parts import worker_context
 
 ROLES_PAGE = Path(__file__).parents[2] / "docs/howto/roles.md"
 # Makes each insert of a run hang until its client has gone.
@@ -45,16 +46,20 @@ def execute(alias, statement):
         cursor.execute(statement)
 
 
+def forwarder_of(context):
+    return Forwarder(context.connections, Helpers(context.config, context.connections))
+
+
 def test_with_one_database_it_makes_no_query(db, django_assert_num_queries):
-    forwarder = Forwarder(WorkerConnections("default", "w"))
+    forwarder = forwarder_of(worker_context())
     with django_assert_num_queries(0):
         forwarder.step()
         forwarder.begin()
 
 
 def test_a_target_that_hangs_is_given_up_and_gets_the_run_later(east):
-    connections_of = WorkerConnections("default", "w")
-    forwarder = Forwarder(connections_of)
+    context = worker_context()
+    connections_of, forwarder = context.connections, forwarder_of(context)
     move()
     forwarder.begin()
     assert not forwarder.is_sending

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import logging
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -17,8 +18,12 @@ from tenantfair import runs
 from tenantfair.compat import signals
 from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
-from tenantfair.execution import execute
+from tenantfair.execution import AttemptEnded, execute, pools
+from tenantfair.execution.control import CallControl
 from tenantfair.models import Run
+from tenantfair.runs import isolating
+from tenantfair.worker.isolated.attempt import IsolatedAttempt
+from tenantfair.worker.isolated.launcher import Fork
 from tenantfair.worker.services import executor
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
@@ -131,7 +136,38 @@ def run_timed_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def task_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
     context = worker_context(worker_id=WORKER, owns_process=True)
+    monkeypatch.setattr(context.marks, "add", lambda *_: None)
     Timeouts(context, Completer(context))._on_stuck(hold(context, claimed_lease(tenant_id=TENANT)))
+
+
+def process_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
+    task_stuck(monkeypatch)
+
+
+def mark_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(isolating, "mark_tenant", refuse)
+    worker_context(worker_id=WORKER).marks.add(claimed_lease(tenant_id=TENANT), "crashed")
+
+
+def run_crashed(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = worker_context(worker_id=WORKER)
+    with closing(Fork(launcher=None)) as fork:
+        attempt = IsolatedAttempt(hold(context, claimed_lease(tenant_id=TENANT)), context, fork)
+        attempt._pid = -1
+        attempt._outcome_without_answer()
+
+
+def isolation_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+    run_in("queued", tenant_id=TENANT, task_path="tests.worker.worker_tasks.apart")
+    run_until_idle(worker_id=WORKER)
+
+
+def run_put_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    turns = pools._Turns()
+    turns._sizes, turns._leases[1] = {"default": 1}, claimed_lease(tenant_id=TENANT)
+    monkeypatch.setattr(turns, "_wait", lambda *_: False)
+    with pytest.raises(AttemptEnded):
+        turns.take(1, CallControl(), "default")
 
 
 OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
@@ -153,6 +189,11 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         fence_lost,
         run_timed_out,
         task_stuck,
+        process_damaged,
+        mark_failed,
+        run_crashed,
+        isolation_unavailable,
+        run_put_off,
     )
 }
 

@@ -40,7 +40,8 @@ def test_whatever_opened_a_transaction_it_ends_with_its_task(
 
     run_until_idle(concurrency=1)
 
-    assert [runs.get(run.run_id).state for run in (left, after)] == ["scheduled", "completed"]
+    # The back-off is random, so the retry may be due already.
+    assert (runs.get(left.run_id).failures > 0, runs.get(after.run_id).state) == (True, "completed")
     assert notes() == {"committed"}
     assert "transaction_left_open" in [getattr(record, "event", None) for record in caplog.records]
 

@@ -190,5 +190,3 @@ AS $tenantfair_restartable$
         ORDER BY run.claimed_at, run.id
     )
 $tenantfair_restartable$;
-
-DROP FUNCTION IF EXISTS tenantfair_members;

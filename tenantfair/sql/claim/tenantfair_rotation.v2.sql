@@ -138,5 +138,3 @@ BEGIN
     END LOOP;
 END
 $tenantfair_rotate$;
-
-DROP FUNCTION IF EXISTS tenantfair_rotation;

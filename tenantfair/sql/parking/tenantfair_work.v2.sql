@@ -190,5 +190,3 @@ BEGIN
     WHERE work.claimed_at IS NULL;
 END
 $tenantfair_outlook$;
-
-DROP FUNCTION IF EXISTS tenantfair_group_work;

@@ -183,7 +183,10 @@ class _Pruning(Deletion):
             moment, pk = _in_utc(self.passed[0]), self.passed[1]
             later = Q(GreaterThan(FINISHED_IN_UTC, moment)) | Q(pk__gt=pk)
             old = old.filter(GreaterThanOrEqual(FINISHED_IN_UTC, moment), later)
-        rows = list(old.order_by(FINISHED_IN_UTC, "pk").values_list(FINISHED_IN_UTC, "pk")[: self.batch_size])
+        oldest = old.order_by(FINISHED_IN_UTC, "pk").values_list(FINISHED_IN_UTC, "pk")[: self.batch_size]
+        # The planner has no statistics for that expression, and could sort all runs of a status instead.
+        with plans.index_scans_only(self.database.alias), plans.without_sorts(self.database.alias):
+            rows = list(oldest)
         self.is_at_end, before = len(rows) < self.batch_size, self.deleted
         if rows:
             self.passed = rows[-1][0].replace(tzinfo=UTC), rows[-1][1]

@@ -10,6 +10,7 @@ import pytest
 from django.contrib import admin
 from django.contrib.auth.models import Permission, User
 from django.db import connection, transaction
+from django.db.models.functions import Now
 from django.urls import path, reverse
 from django.utils import timezone, translation
 
@@ -173,7 +174,8 @@ def serve(settings, models, limited=(), **options):
 @pytest.fixture
 def worker():
     policy_in_force(reaper_enabled=True, reaper_dry_run_only=False)
-    return worker_status(threads=9)
+    # A report from the future stays fresh, however long the test takes.
+    return worker_status(threads=9, seen_at=Now() + timedelta(hours=1))
 
 
 @pytest.fixture

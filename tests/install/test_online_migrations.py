@@ -59,6 +59,8 @@ def paused(execute, session, meanwhile):
         writer.execute("BEGIN")
         enqueue(writer, "in flight")
         writer.execute("LOCK TABLE tenantfair_partition IN ROW EXCLUSIVE MODE")
+        if writer.execute("SELECT to_regclass('tenantfair_periodictask')").fetchone()[0]:
+            writer.execute("LOCK TABLE tenantfair_periodictask IN ROW EXCLUSIVE MODE")
 
         def watch():
             try:
@@ -100,10 +102,10 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     with connection.execute_wrapper(watch):
         migrate(alias)
 
-    # Six indexes are on the runs, and four on the tenants.
-    assert sorted(read >= RUNS for read in builds) == [False] * 4 + [True] * 6
+    # Seven indexes are on the runs, six on the tenants and one on the periodic tasks.
+    assert sorted(read >= RUNS for read in builds) == [False] * 7 + [True] * 7
     assert sum(others) < 1000
-    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(10))})
+    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(14))})
 
 
 class Interrupted(Exception):

@@ -74,10 +74,6 @@ def limit_exit(code: int, deadline: float) -> None:
     exiting = threading.Event()
     process = os.getpid()
 
-    def warn() -> None:
-        message = "Threads, processes or exit hooks that tasks left behind have not ended; they are cut off"
-        log.warning("exit_forced", message)
-
     def begin() -> None:
         if os.getpid() == process:
             for number in (signal.SIGTERM, signal.SIGINT):
@@ -88,7 +84,10 @@ def limit_exit(code: int, deadline: float) -> None:
     def watch() -> None:
         exiting.wait()
         time.sleep(seconds_left(deadline))
-        exit_now(code, warn)
+        # First, because the exit goes on as soon as a process that it waits for is killed.
+        message = "Threads, processes or exit hooks that tasks left behind have not ended; they are cut off"
+        log.warning("exit_forced", message)
+        exit_now(code)
 
     # Started now, because no thread can be started once the interpreter exits.
     call_later(0.0, watch)

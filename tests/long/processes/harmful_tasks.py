@@ -20,6 +20,7 @@ from tests.long.processes.limited_tasks import HANGS
 
 QUIET = [f"quiet-{number}" for number in range(1, 6)]
 _SHARED_LOCK = threading.Lock()
+_NEIGHBOUR_WAITS, _GIL_WAS_HELD = threading.Event(), threading.Event()
 _END = time.monotonic() + 90
 
 
@@ -69,7 +70,6 @@ HARMS = HANGS | {
     "container": _kill_container,
     "lock": lambda: _keep(_SHARED_LOCK),
     "logging_lock": lambda: _keep(logging.getLogger("tenantfair").handlers[0].lock),
-    "gil_for_a_while": lambda: ctypes.PyDLL(None).sleep(4),
     "query": lambda: connection.cursor().execute("SELECT pg_sleep(90)"),
 }
 
@@ -136,11 +136,27 @@ def apart_query_after_gate(context, gate):
 
 @task_options(timeout=2, retry_on=ConnectionError)
 @task(takes_context=True)
-def short(context, gate=None):
+def short_beside_the_gil(context):
+    """Wait until a neighbour has taken the GIL for longer than the time limit."""
+    with ledger.execution(context):
+        if not ledger.is_isolated():
+            _NEIGHBOUR_WAITS.set()
+            _GIL_WAS_HELD.wait()
+
+
+@task(takes_context=True)
+def hold_the_gil_beside_it(context):
+    with ledger.execution(context):
+        _NEIGHBOUR_WAITS.wait()
+        ctypes.PyDLL(None).sleep(3)
+        _GIL_WAS_HELD.set()
+
+
+@task_options(timeout=2, retry_on=ConnectionError)
+@task(takes_context=True)
+def short(context):
     """A run that any timeout would fail for good."""
     with ledger.execution(context):
-        if gate is not None:
-            tasks.pass_gate(gate)
         with _SHARED_LOCK:
             pass
         time.sleep(0.2)

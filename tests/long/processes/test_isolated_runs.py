@@ -291,12 +291,10 @@ def test_no_run_starts_in_a_thread_beside_one_that_has_lost_two_workers(stage):
 def test_a_time_limit_that_passes_while_another_task_holds_the_gil_fails_nothing(make_stage):
     stage = make_stage(STOP_GRACE=600, LEASE_SECONDS=600)
     stage.start_worker()
-    (short,) = stage.enqueue("harmful_tasks.short", str(gate := stage.gate()), tenant="other")
-    (holder,) = stage.enqueue("harmful_tasks.unlimited", "gil_for_a_while")
-    for run_id in (short, holder):
-        stage.until_started(run_id)
+    (holder,) = stage.enqueue("harmful_tasks.hold_the_gil_beside_it")
+    stage.until_started(holder)
 
-    gate.open()
+    (short,) = stage.enqueue("harmful_tasks.short_beside_the_gil", tenant="other")
 
     stage.until_completed(holder, short)
     assert [child is None for child in children(stage, short)] == [True, False]

@@ -25,7 +25,8 @@ def main(tenants):
         except OperationalError:
             connection.close()
         else:
-            print(result.id, flush=True)
+            # One write, because two enqueuers share the file.
+            print(f"{result.id}\n", end="", flush=True)
 
 
 if __name__ == "__main__":

@@ -40,12 +40,12 @@ def test_a_call_that_has_not_reached_every_member_is_not_exhausted(domain):
 
 
 def test_members_that_keep_writing_and_can_start_nothing_starve_no_other(domain):
-    build(domain, 100)
+    build(domain, 400)
     pause_members(domain)
     domain.queued("z")
     started = []
-    for _ in range(2):
-        fill(domain, MEMBER, QUEUED, 100)
+    for _ in range(7):
+        fill(domain, MEMBER, QUEUED, 400)
         started += domain.claim().scopes
     assert started == ["z"]
 

@@ -20,9 +20,12 @@ from tests.support.randomized.model_check import Checker, open_model_domain
 
 def drain(domain, **options):
     started = []
-    while (found := domain.claim(256, **options)).call.disposition != "exhausted":
-        started += found.scopes
-    return started + found.scopes
+    for _ in range(100):
+        batch = domain.claim(256, **options)
+        started += batch.scopes
+        if batch.call.disposition == "exhausted":
+            return started
+    raise AssertionError("the claims never end")
 
 
 def pause_members(domain):

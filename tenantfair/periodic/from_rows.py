@@ -16,10 +16,13 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from django.db import Error
+
 from tenantfair import databases, placement
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database
 from tenantfair.db.deadlines import Deadline
+from tenantfair.exceptions import RunBusy
 from tenantfair.models import Run
 from tenantfair.periodic import owners
 from tenantfair.periodic.entries import GRACE, LONGEST_CRON, Entry, InvalidEntry
@@ -105,7 +108,7 @@ class RowTicker(Ticker):
         """
         try:
             return self._fire_batch(now)
-        except Exception as error:
+        except (Error, RunBusy) as error:
             if not is_lock_timeout(error):
                 raise
             self._report_failure("rows", error)  # a whole table is locked

@@ -604,7 +604,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 44dfafb69ca3ce78e1a3afc2e0adb04a
+--     body md5 0b8bd32b067f8cc086db6a88b94edf17
 
 -- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
 --         p_policy tenantfair_policy,
@@ -622,7 +622,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_share integer)
 --     RETURNS SETOF tenantfair_candidate
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 378a30c25d9b91c543d9f0522b1a548e
+--     body md5 a642e30c783050ba50d86674922e76a2
 
 -- FUNCTION tenantfair_group_running(p_parent text, p_request tenantfair_request, p_limit integer)
 --     RETURNS integer

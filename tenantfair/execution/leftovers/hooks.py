@@ -115,7 +115,7 @@ class _Hooks:
         self._users = 0
         self._installed: dict[tuple[object, str], Any] = {}
 
-    def add_user(self) -> None:
+    def __enter__(self) -> None:
         with self._lock:
             self._users += 1
             if self._users > 1:
@@ -127,7 +127,7 @@ class _Hooks:
                     self._installed[holder, name] = _wrapped(getattr(holder, name), wrapper)
                     setattr(holder, name, self._installed[holder, name])
 
-    def remove_user(self) -> None:
+    def __exit__(self, *_: object) -> None:
         with self._lock:
             self._users -= 1
             if self._users:
@@ -146,11 +146,8 @@ _hooks: Final = _Hooks()
 @contextmanager
 def watching() -> Iterator[None]:
     """Notice what tasks start and which connections they open, during the block. Blocks may overlap."""
-    _hooks.add_user()
-    try:
+    with _hooks:
         yield
-    finally:
-        _hooks.remove_user()
 
 
 def _wrapped(original: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable[..., Any]:

@@ -115,7 +115,7 @@ DECLARE
     v_tried  text[] := '{}';
     v_spent  text[] := '{}';
     v_passed tid[] := '{}';
-    v_vain   integer := 0;
+    v_empty  integer := 0;
     v_own    tenantfair_candidate[];
     v_all    tenantfair_candidate[];
     v_found  integer := 0;
@@ -124,7 +124,7 @@ BEGIN
     IF p_parent.paused THEN
         RETURN;
     END IF;
-    WHILE v_found < p_share AND v_vain < c_most LOOP
+    WHILE v_found < p_share AND v_empty < c_most LOOP
         SELECT * INTO v_turn, v_scope
         FROM tenantfair_next_place(p_parent.scope_key, p_request.queues, c_room > 0, v_turn, v_scope);
         EXIT WHEN NOT FOUND;
@@ -139,7 +139,7 @@ BEGIN
         THEN
             -- The place is outdated. If the member has a later one, this loop comes to it.
             PERFORM tenantfair_refresh(p_parent.scope_key, ARRAY[v_scope], p_policy, p_request);
-            v_vain := v_vain + 1;
+            v_empty := v_empty + 1;
             CONTINUE;
         END IF;
         v_tried := v_tried || v_scope;
@@ -151,7 +151,7 @@ BEGIN
         IF cardinality(v_own) = 0 THEN
             v_spent := v_spent || v_scope;
             v_passed := v_passed || v_member.partition;
-            v_vain := v_vain + 1;
+            v_empty := v_empty + 1;
         ELSIF tenantfair_lock_one(v_own) THEN
             v_all := v_all || v_own;
             v_found := v_found + 1;
@@ -169,10 +169,10 @@ BEGIN
     IF v_spent <> '{}' THEN
         PERFORM tenantfair_refresh(p_parent.scope_key, v_spent, p_policy, p_request);
     END IF;
-    IF v_vain = c_most OR c_is_cut THEN
+    IF v_empty = c_most OR c_is_cut THEN
         RETURN QUERY
         SELECT (ROW(NULL, NULL, partition, 'passed', NULL, NULL, NULL)::tenantfair_candidate).*
-        FROM unnest(CASE v_vain WHEN c_most THEN v_passed END || NULL::tid) AS partition;
+        FROM unnest(CASE v_empty WHEN c_most THEN v_passed END || NULL::tid) AS partition;
     END IF;
 END
 $tenantfair_group_candidates$;

@@ -1,4 +1,4 @@
--- Records when tenants have left this database, after the commit of their markers. So whoever has seen a tenant
+-- Records when tenants have left this database, after the commit of their markers. So a session that has seen a tenant
 -- without its marker has looked before that time. The last ten times are kept.
 UPDATE tenantfair_partition
 SET move_state = (move_state - 'leaving') || jsonb_build_object('left_at', jsonb_path_query_array(

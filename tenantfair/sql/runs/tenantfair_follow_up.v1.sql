@@ -66,7 +66,7 @@ BEGIN
         TRUNCATE tenantfair_absorbed;
     ELSIF TG_RELID = 'tenantfair_partition'::regclass::oid THEN
         DELETE FROM tenantfair_absorbed WHERE scope_key = OLD.scope_key;
-    -- Whoever deletes or cancels a run withdraws what it has absorbed so far.
+    -- Deleting or cancelling a run withdraws the enqueues that it has absorbed so far.
     ELSIF TG_OP = 'DELETE' OR NEW.status = 'cancelled' OR tenantfair_starts_afresh(OLD.wake_at, OLD.state) THEN
         DELETE FROM tenantfair_absorbed WHERE id = ANY (ARRAY (
             SELECT id FROM tenantfair_absorbed

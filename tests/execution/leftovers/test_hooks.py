@@ -21,9 +21,15 @@ def state():
 
 
 @pytest.fixture(autouse=True)
-def _no_other_user():
-    if hooks._hooks._users:
-        pytest.skip("an earlier test has abandoned a task's thread")
+def _no_other_user(monkeypatch):
+    """Begin without the hooks of threads that earlier tests have abandoned."""
+    earlier = hooks._hooks
+    monkeypatch.setattr(hooks, "_hooks", hooks._Hooks())
+    for receiver in hooks._RECEIVERS:
+        connection_created.disconnect(receiver)
+    yield
+    for receiver in hooks._RECEIVERS if earlier._users else ():
+        connection_created.connect(receiver)
 
 
 @pytest.mark.django_db(transaction=True)

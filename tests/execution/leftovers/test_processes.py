@@ -188,7 +188,7 @@ def test_a_helper_and_a_pool_in_globals_outlive_the_attempt_that_started_them(at
         sleeper.until_started()
         has_started.set()
         while end == "is stopped":
-            time.sleep(0.01)
+            time.sleep(0.01)  # the task hangs, in steps between which it can be interrupted
         assert end == "returns"
 
     with KEPT["pool"]:

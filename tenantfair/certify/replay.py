@@ -13,6 +13,7 @@ from typing import NamedTuple
 from tenantfair.certify.domain import Domain, check_limits
 from tenantfair.certify.record import (
     NEVER,
+    Alarm,
     Batch,
     Call,
     Change,
@@ -83,7 +84,11 @@ class _Judge:
             for root in sorted(self._grant(batch, claim, edited)):
                 if rotation.waits.at(root):
                     rotation.review(root, claim)
-        walk.finish()
+        # A call parks the position of a due alarm without a visit if a write has just taken its work away.
+        alarms = {
+            each.position for batch in call.batches for each in batch.changes if isinstance(each, Alarm)
+        }
+        walk.finish(root for root in sorted(changed) if self._domain[root].position in alarms)
 
     def _grant(self, batch: Batch, claim: Claim, edited: set[str]) -> set[str]:
         """Apply a batch, check its limits, and return the roots that it affects."""
@@ -168,8 +173,11 @@ class Walk:
             for root, own in grants.items():
                 self._turn(root, own, moved[root])
 
-    def finish(self) -> None:
-        """Follow the cursor to its end, and check that the call had a reason to stop there."""
+    def finish(self, to_review: Iterable[str]) -> None:
+        """Follow the cursor to its end, and check that the call had a reason to stop there.
+
+        The waits at the roots `to_review` end with this call if their tenants can no longer start a run.
+        """
         claim, before, after = self._claim, self._claim.before, self._claim.after
         broken = self._verdict.broken
         self._pass_to(after.laps, after.position)
@@ -196,6 +204,8 @@ class Walk:
                 broken(Rule.WALK, "the lap's end was dropped while a tenant waited", unvisited)
             elif self._has_rounds:
                 broken(Rule.QUANTUM, "several rounds were served, and a tenant was not visited", unvisited)
+        for root in to_review:
+            self._rotation.review(root, claim)
         self._waits.finished_calls += 1
 
     def _turn(self, root: str, grants: Sequence[Grant], moved: Set[str]) -> None:

@@ -179,6 +179,26 @@ def test_a_run_that_is_cancelled_during_a_call_is_no_miss(backlogged_domain):
     assert certified(play).violations == []
 
 
+def test_a_timers_wait_ends_with_the_call_during_which_its_tenant_is_held_back(domain):
+    domain.replace(markers.with_statement("take_alarms", "PERFORM tests_barrier();"))
+
+    def play():
+        domain.queued("target", wake=5)
+        claim(domain)
+        gate, caller = Gate(domain), domain.session()
+        call = in_background(lambda: claim(domain, by=caller, now=at(10)))
+        gate.await_arrival()
+        domain.options("target", paused=True)
+        gate.open()
+        assert result(call).scopes == []
+        claim(domain, now=at(11))
+
+    certificate = certified(play)
+    assert certificate.violations == []
+    (wait,) = waits_of(certificate, "target")
+    assert wait.seen.calls == 1
+
+
 def test_a_timers_wait_begins_when_its_alarm_is_taken(backlogged_domain):
     def play():
         for n in range(40):

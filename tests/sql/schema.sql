@@ -1167,7 +1167,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 289f507ad9520e3d6aa03aadce05e01c
+--     body md5 9c9324538d0fff8fc2f9ef561360ac8b
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

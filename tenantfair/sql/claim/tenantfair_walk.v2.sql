@@ -154,6 +154,7 @@ BEGIN
     v_call.laps_before := v_cursor.laps;
     v_call.cursor_before := v_cursor.ring_position;
     v_call.cursor_after := v_cursor.ring_position;
+    -- step: take_alarms
     v_alarms := ARRAY (
         SELECT ring_position FROM tenantfair_due_alarms(p_request.now, p_request.expired_before, p_policy.scan_budget)
         WHERE NOT p_policy.paused

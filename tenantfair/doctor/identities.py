@@ -24,5 +24,5 @@ class Identity(NamedTuple):
 def identities_behind(database: Database) -> list[Identity]:
     """Return those of all the app's tables. One that the role may not read is left out."""
     rows = database.rows("doctor_identities", {"tables": schema.tables()})
-    found = (Identity._make([*columns, database.raw(query)[0][0]]) for *columns, query in rows)
+    found = (Identity._make([*columns, *database.raw(query)[0]]) for *columns, query in rows)
     return [identity for identity in found if identity.last < identity.highest]

@@ -87,6 +87,25 @@ def test_new_tenants_follow_after_a_cut_over(alias: str) -> None:
         assert positions(session)["later"] == max(positions(session).values())
 
 
+def test_runs_that_commit_between_any_two_statements_are_not_taken_for_a_sequence_behind() -> None:
+    """Moving the sequence to the highest number that the repair saw would hand out numbers twice."""
+    policy_in_force(max_active=1000)
+    with sessions() as another:
+        writer = another()
+
+        def after_an_enqueue(execute, statement, *rest):
+            if "max(" in statement:
+                enqueue(writer, "acme")
+            return execute(statement, *rest)
+
+        writer.execute("SET lock_timeout = '1s'")
+        with connections["default"].execute_wrapper(after_an_enqueue):
+            assert "identity_behind" not in ids(doctor.examine())
+            assert doctor.repair() == []
+
+        assert counts(writer)["acme"] > 0
+
+
 def test_runs_of_an_open_transaction_are_counted_once(alias: str) -> None:
     """The repair waits for nobody who has not begun to commit, and the later commit adds its own runs."""
     damage(change("unfinished_count = 0", ACME, "schedule"))

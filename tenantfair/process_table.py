@@ -20,7 +20,8 @@ MARK: Final = "TENANTFAIR_STARTED_BY"
 MARK_PREFIX: Final = secrets.token_hex(4)
 # In a PID namespace that has not mounted its own /proc, the numbers there are those of other processes.
 EXISTS: Final = os.path.exists("/proc/self/stat") and os.readlink("/proc/self") == str(os.getpid())
-_LOADING_MILLISECONDS: Final = 20
+# On a busy machine, a process may wait long for the processor while its program is loaded.
+_LOADING_SECONDS: Final = 1.0
 # A killed process ends at once, unless it waits for a device or returns much memory.
 _DYING_SECONDS: Final = 1.0
 _DYING_STEP_SECONDS: Final = 0.002
@@ -47,9 +48,7 @@ def pids() -> set[int]:
 
 def read(pid: int) -> Process | None:
     """Return the process `pid`, or None if it has ended."""
-    # The name, in parentheses, may hold anything.
-    fields = (_file(pid, "stat") or b"").rpartition(b")")[2].split()
-    if not fields or fields[0] in (b"Z", b"X"):
+    if not (fields := _status(pid)):
         return None
     return Process(pid, started=int(fields[19]), parent=int(fields[1]), session=int(fields[3]))
 
@@ -114,14 +113,28 @@ def _signal(pid: int) -> bool:
 
 
 def _environment(process: Process) -> bytes:
-    """Return the environment of a process. It reads as empty for a moment while a program is loaded."""
-    for _ in range(_LOADING_MILLISECONDS):
+    """Return the environment of a process. It reads as empty while a program is loaded."""
+    give_up_at = time.monotonic() + _LOADING_SECONDS
+    # Kernel threads, which have none, are in session 0.
+    while process.session and time.monotonic() < give_up_at:
+        before = _code_address(process.pid)
         environment = _file(process.pid, "environ")
-        # Kernel threads, which have none, are in session 0.
-        if environment != b"" or process.session == 0:
+        if environment != b"" or (before != 0 and before == _code_address(process.pid)):
             return environment or b""
         time.sleep(0.001)
     return b""
+
+
+def _code_address(pid: int) -> int | None:
+    """Return where the program of a process begins: 0 while it is loaded, and None after its end."""
+    return int(fields[23]) if (fields := _status(pid)) else None
+
+
+def _status(pid: int) -> list[bytes]:
+    """Return the fields of a process from its state on, or none if it has ended."""
+    # The name, in parentheses, may hold anything.
+    fields = (_file(pid, "stat") or b"").rpartition(b")")[2].split()
+    return fields if fields and fields[0] not in (b"Z", b"X") else []
 
 
 def _file(pid: int, name: str) -> bytes | None:

@@ -324,7 +324,7 @@ def is_stopped(pid: int) -> bool:
 
 def exists(pid: int) -> bool:
     """Return whether a process exists and has not ended."""
-    return _status(pid, slice(1), "state")[:1] not in ("", "Z")
+    return _status(pid, slice(1), "state")[:1] not in ("", "Z", "X")
 
 
 def _status(pid: int, fields: slice, keyword: str) -> str:

@@ -221,7 +221,7 @@ class Walk:
 
         runs = sum(grant.runs for grant in grants)
         weight = self._domain[root].options.weight
-        used, greatest = (0, weight) if is_new else self._rotation.turn
+        used, greatest = (0, weight) if is_new or self._has_passed_in_vain(root) else self._rotation.turn
         self._rotation.turn = (used + runs, max(greatest, weight))
         self._check_size(root, runs, *self._rotation.turn)
         for grant in grants:
@@ -231,6 +231,16 @@ class Walk:
         for wait in self._waits.at(root):
             wait.shares_turn = True
         self._waits.count(root, weight, runs, is_new_turn=is_new)
+
+    def _has_passed_in_vain(self, root: str) -> bool:
+        """Return whether the call passed a root more often than it served it.
+
+        The root's open turn may then have ended without a grant, and its grant be of a turn in the next lap.
+        """
+        domain, before, after = self._domain, self._claim.before, self._claim.after
+        passes = after.laps - before.laps + (after.position >= domain[root].position)
+        turns = (batch.grants for batch in self._call.batches if not batch.is_loan)
+        return passes > sum(any(domain[each.scope].root == root for each in grants) for grants in turns)
 
     def _check_size(self, root: str, runs: int, in_turn: int, weight: int) -> None:
         if self._domain.policy.share == "slots":

@@ -199,6 +199,24 @@ def test_a_timers_wait_ends_with_the_call_during_which_its_tenant_is_held_back(d
     assert wait.seen.calls == 1
 
 
+def test_a_turn_that_follows_a_whole_lap_is_not_added_to_the_one_that_was_open(domain):
+    def play():
+        domain.policy(50)
+        domain.queued("heavy", 2)
+        domain.options("heavy", weight=3)
+        assert claim(domain, 2).scopes == ["heavy"] * 2
+        domain.finish(*domain.queued("gone"))
+        gate, caller = Gate(domain), domain.session()
+        call = in_background(lambda: claim(domain, by=caller))
+        gate.await_arrival()
+        domain.queued("heavy", 3)
+        gate.open()
+        assert result(call).scopes + claim(domain, 2).scopes == ["heavy"] * 3
+
+    domain.replace(markers.with_statement("pick", "PERFORM tests_barrier();"))
+    assert certified(play).violations == []
+
+
 def test_a_timers_wait_begins_when_its_alarm_is_taken(backlogged_domain):
     def play():
         for n in range(40):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tenantfair.db import wakeups
 from tests.support.claims import ClaimDomain, open_claim_domain
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 
@@ -29,6 +30,15 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if collection_path.match("test_*.py") and SLOW_MODULE.search(collection_path.read_text("utf-8")):
         return True
     return True if collection_path in SLOW_FOLDERS else None
+
+
+@pytest.fixture(autouse=True)
+def _patient_wakeups() -> Iterator[None]:
+    """Keep a starved machine, or the failure of an earlier test, from costing a test its wake-up."""
+    wakeups._silent_until.clear()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(wakeups, "_PATIENCE_SECONDS", 10)
+        yield
 
 
 @pytest.fixture

@@ -85,6 +85,10 @@ class Statement:
         `read` must have no side effects, because the commit may fail. An interrupt or any other break in the
         exchange closes the session.
         """
+        with self.session.lock:
+            return self._exchange(params, read)
+
+    def _exchange(self, params: Mapping[str, Any], read: Reader[T]) -> T:
         pgconn = self._pgconn
         try:
             pgconn.enter_pipeline_mode()

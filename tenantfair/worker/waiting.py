@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import threading
+import time
 from typing import Final
 
 _FIRST_BACKOFF: Final = 0.05
@@ -20,12 +21,20 @@ class Wakeup:
         self.changed = threading.Condition()
         self.is_requested = False
         self.is_stopped = False
+        # When `notify()` was last called, until the waiting thread has acted on that.
+        self.notified_at: float | None = None
 
     def request(self) -> None:
         """End the current wait, or else the next one. Requests do not add up."""
         with self.changed:
             self.is_requested = True
             self.changed.notify()
+
+    def notify(self) -> None:
+        """Call `request()` because a notification has arrived."""
+        with self.changed:
+            self.notified_at = time.monotonic()
+            self.request()
 
     def stop(self) -> None:
         """End the current wait and all later ones."""

@@ -15,14 +15,10 @@ from django.db.models import Model, QuerySet, deletion
 from django.db.models.sql import Query, where
 from django.forms import ModelForm
 from django.utils import autoreload
-from psycopg import sql
 
 from tenantfair.compat import TaskResult
-from tenantfair.db import internals, pipeline, wakeups
+from tenantfair.db import internals, pipeline
 from tenantfair.models import Run
-from tenantfair.sql import statement
-from tests.support.db.rows import connect
-from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import policy_in_force, run_in
 from tests.support.worker_parts import run_until_idle
 
@@ -88,20 +84,6 @@ def test_a_worker_runs_without_pipeline_mode_when_the_driver_lacks_a_part(module
     run_until_idle(max_tasks=1)
 
     assert Run.objects.get().status == "completed"
-
-
-def test_a_wake_up_is_sent_without_the_calls_of_libpq(monkeypatch):
-    monkeypatch.setattr(wakeups, "_LIBPQ_CALLS", ("no_such_call",))
-    monkeypatch.setattr(wakeups._Line, "_finish", None)
-    with connect() as ear:
-        (channel,) = ear.execute(statement("wakeup_channel")).fetchone()
-        ear.execute(sql.SQL("LISTEN {}").format(sql.Identifier(channel)))
-        line = wakeups._Line("default")
-        line.begin()
-        line.send()
-        line.close()
-
-        assert list(ear.notifies(timeout=LONGEST_WAIT_SECONDS, stop_after=1))
 
 
 @pytest.mark.parametrize(

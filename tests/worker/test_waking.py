@@ -1,5 +1,6 @@
 """An idle worker starts work when time or an edit allows it. Its poll interval here never ends."""
 
+import math
 import threading
 from contextlib import contextmanager
 from datetime import timedelta
@@ -38,7 +39,7 @@ def events(name):
 
 @contextmanager
 def idle_worker():
-    """Run a worker, and wait until it has made the poll that its listener asks for once it is connected."""
+    """Run a worker, and wait until it has made the polls that its listener asks for on connecting."""
     asked = set()
     request, wait = Wakeup.request, Dispatcher._wait
     is_idle = threading.Event()
@@ -50,7 +51,7 @@ def idle_worker():
 
     def note_wait(dispatcher):
         with (wakeup := dispatcher._wakeup).changed:
-            if wakeup in asked and not wakeup.is_requested:
+            if wakeup in asked and not wakeup.is_requested and dispatcher._again_at == math.inf:
                 is_idle.set()
         return wait(dispatcher)
 

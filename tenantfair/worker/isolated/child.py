@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 from django.db import connections
 
 from tenantfair.claim.records import Lease
-from tenantfair.db import sqlstates, wakeups
+from tenantfair.db import sqlstates
 from tenantfair.execution import LeaseMonitor, execute, leftovers
 from tenantfair.execution.connections import TaskConnections, disconnect_waiting
 from tenantfair.execution.interrupting import interrupt
@@ -177,7 +177,6 @@ def _flush() -> None:
     with suppress(Exception):  # the task may have broken any of these, and its outcome must still be sent
         connections.close_all()
     with suppress(Exception):
-        wakeups.sender.flush()
         flush_reports(_FLUSH_SECONDS)
         logging.shutdown()
         sys.stdout.flush()

@@ -7,6 +7,9 @@ up to 2 ms for threads whose outcomes are being stored, so that one call serves 
 Then it sleeps for a random part of the poll interval, or until the next scheduled run or token is due. A
 freed thread or a notification ends the sleep, and any number of them during a poll cause one more poll. After
 a failure it backs off, for the poll interval at most.
+
+A notification causes two polls, because its sender keeps silent about the next few commits. The first skips
+the idle check if the previous notification brought this worker something (decision 0022).
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from django.db import Error
 
 from tenantfair import claim, metrics
 from tenantfair.claim.records import ClaimBatch, Lease, Preference
-from tenantfair.db import sqlstates
+from tenantfair.db import sqlstates, wakeups
 from tenantfair.exceptions import (
     ClaimUnavailable,
     ConfigurationError,
@@ -82,6 +85,10 @@ class Dispatcher(Service):
         self._more_until = 0.0
         self._due_at = math.inf
         self._preference: Preference = "ready"
+        # Whether this poll follows a notification, whether the last such poll was granted something, and when
+        # the second poll of the last notification is due.
+        self._is_notified = self._was_notified_of_work = False
+        self._again_at = math.inf
         self._swept_at = -math.inf
         self._sweep_after = 0
         self._refused_since: float | None = None
@@ -99,12 +106,23 @@ class Dispatcher(Service):
                 if self._failures == 0:
                     # No query is pending and the last one succeeded, so the dispatcher is healthy.
                     self.answered_at = now
-                due = self._earliest if wakeup.is_requested else self._latest
+                requested_at = now if wakeup.is_requested else self._again_at
+                due = min(max(requested_at, self._earliest), self._latest)
                 if now >= due:
-                    wakeup.is_requested = False
+                    self._take_requests(now)
                     return True
                 wakeup.changed.wait(min(due - now, _BEAT_SECONDS))
             return False
+
+    def _take_requests(self, now: float) -> None:
+        """Let the poll that begins `now` answer all requests so far."""
+        wakeup = self._wakeup
+        self._is_notified = wakeup.notified_at is not None
+        if wakeup.notified_at is not None:
+            self._again_at = wakeup.notified_at + wakeups.SPACING_SECONDS
+        if now >= self._again_at:
+            self._again_at = math.inf
+        wakeup.is_requested, wakeup.notified_at = False, None
 
     def _step(self) -> None:
         try:
@@ -146,7 +164,9 @@ class Dispatcher(Service):
         metrics.increment("tenantfair_worker_events_total", event="poll")
         if woken := self._sweep():
             self.log.warning("wakeups_lost", "The sweep woke %d parked tenants that had work", woken)
-        was_granted = self._claim_a_lap()
+        was_granted = self._claim_a_lap(check_first=not (self._is_notified and self._was_notified_of_work))
+        if self._is_notified:
+            self._was_notified_of_work = was_granted
         self._threads.release()
         if not was_granted and not self._threads.is_waiting:
             self._availability.require_writable()
@@ -175,12 +195,11 @@ class Dispatcher(Service):
                 self._wakeup.changed.wait(left)
         return self._reserve()
 
-    def _claim_a_lap(self) -> bool:
+    def _claim_a_lap(self, *, check_first: bool) -> bool:
         """Claim until no thread is free or every tenant was visited; return whether anything was granted."""
         # The cursor at which the walk ends: one lap after the start of its first call.
         end: tuple[int, int] | None = None
         was_granted = False
-        check_first = True
         while (demand := self._gather_and_reserve()) > 0:
             batch, asked_at = self._claim(demand, check_first=check_first)
             self.answered_at = time.monotonic()

@@ -114,7 +114,7 @@ class Listener(Service):
             self._failures = self._deaf_trials = 0
             self.hears.set()
             # Notifications may have been missed while this worker did not listen.
-            self.context.state.dispatcher_wakeup.request()
+            self.context.state.dispatcher_wakeup.notify()
             with selectors.DefaultSelector() as selector:
                 selector.register(session, selectors.EVENT_READ)
                 selector.register(self._stop_receiver, selectors.EVENT_READ)
@@ -136,7 +136,7 @@ class Listener(Service):
         """Read the pending notifications without blocking. Those without a payload cause one wake-up."""
         if "" in [notification.payload for notification in session.notifies(timeout=0)]:
             metrics.increment("tenantfair_worker_events_total", event="wakeup")
-            self.context.state.dispatcher_wakeup.request()
+            self.context.state.dispatcher_wakeup.notify()
 
     def _passes_trial(self, connection: BaseDatabaseWrapper) -> bool:
         """Return whether a notification reaches this connection while it is idle, as real ones have to."""

@@ -26,7 +26,7 @@ QUICK, FULL, THOROUGH = (8, 0), (60, 1), (3_000, 20)
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
     """Yield a row for each case that is not done yet."""
     django.setup()
-    # The thread that sends wake-ups would be one more session.
+    # A wake-up would be one more statement, sent or not by the clock.
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LISTEN": False}
     from tests.long.interleavings.bed import database
     from tests.long.interleavings.explore import Explorer

@@ -1,4 +1,4 @@
-"""The listener, the sender of wake-ups and the watchdog find the tables that Django's connections find."""
+"""The listener and the watchdog find the tables that Django's connections find."""
 
 import pytest
 from django.db import connection, connections
@@ -25,7 +25,6 @@ def hidden_tables(request, monkeypatch):
 
     policy_in_force()
     lease = claimed_lease()
-    until(lambda: wakeups.sender._thread is None, "the sender has closed its connection")
     with connection.cursor() as cursor:
         cursor.execute("CREATE ROLE hidden SUPERUSER; ALTER SCHEMA public RENAME TO hidden")
         cursor.execute("SET search_path = hidden")
@@ -37,7 +36,6 @@ def hidden_tables(request, monkeypatch):
             yield lease
         finally:
             connection_created.disconnect(set_search_path)
-            until(lambda: wakeups.sender._thread is None, "the sender has closed its connection")
             cursor.execute("ALTER SCHEMA hidden RENAME TO public; DROP ROLE hidden; RESET search_path")
 
 

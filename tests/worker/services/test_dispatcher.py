@@ -15,6 +15,7 @@ from tenantfair import claim, metrics
 from tenantfair.claim import due_work_exists
 from tenantfair.claim.engines import TenantFair
 from tenantfair.claim.records import Answer, ClaimBatch
+from tenantfair.db import wakeups
 from tenantfair.exceptions import ClaimUnavailable, InactiveEngine, SchemaMismatch
 from tenantfair.models import Policy, Run
 from tenantfair.worker.services.dispatcher import _turns
@@ -606,3 +607,39 @@ def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytes
             rig.until_launched(1)
 
     assert (asking.times, rig.demands) == (1, [1])
+
+
+def test_a_notification_is_followed_by_one_more_poll_when_its_sender_may_send_again(clock: Clock) -> None:
+    dispatcher = DispatcherRig(threads=1).dispatcher
+    dispatcher._step_safely()
+    wakeup, began = dispatcher._wakeup, clock.now
+    wakeup.changed.wait = lambda seconds: setattr(clock, "now", clock.now + max(seconds, 1e-6))
+    dispatcher._latest = began + 60
+    wakeup.notify()
+    wakeup.notified_at = began
+
+    polls = [clock.now - began for _ in range(3) if dispatcher._wait()]
+
+    assert polls == pytest.approx([0, wakeups.SPACING_SECONDS, 60], abs=1e-5)
+
+
+def test_the_idle_check_is_skipped_only_while_notifications_bring_work(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    dispatcher, checks, check = DispatcherRig(threads=9).dispatcher, [], claim.next_claim_in
+    monkeypatch.setattr(claim, "next_claim_in", lambda **options: checks.append(1) or check(**options))
+
+    def is_checked(*, has_work: bool, is_notified: bool = True) -> bool:
+        checks.clear()
+        if has_work:
+            run_in("queued")
+        (dispatcher._wakeup.notify if is_notified else dispatcher.wake)()
+        dispatcher._wait()
+        dispatcher._step_safely()
+        return bool(checks)
+
+    assert is_checked(has_work=True)
+    assert not is_checked(has_work=True)
+    assert is_checked(has_work=False, is_notified=False)
+    assert not is_checked(has_work=False)
+    assert is_checked(has_work=False)

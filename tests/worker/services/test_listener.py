@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import math
-import os
 import select
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
@@ -17,21 +15,18 @@ import psycopg
 import pytest
 from django.db import connection, transaction
 from django.utils import timezone
-from psycopg import sql
-from psycopg.pq import TransactionStatus
 
 from tenantfair import runs
 from tenantfair.backend import for_tenant
 from tenantfair.claim.records import Lease
 from tenantfair.db import wakeups
-from tenantfair.models import Run
 from tenantfair.runs import NewRun
-from tenantfair.sql import statement
 from tenantfair.worker import Worker
 from tenantfair.worker.services.listener import Listener
 from tests.support import tasks
 from tests.support.db.domains import scratch_domain
-from tests.support.db.rows import Session, connect, in_background, sessions
+from tests.support.db.notifications import Ear
+from tests.support.db.rows import connect, in_background, sessions
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import NEVER, logging_that_raises, running, until, worker_context
@@ -41,31 +36,6 @@ pytestmark = pytest.mark.django_db(transaction=True)
 ERROR = {"exception_class_path": "builtins.ValueError", "traceback": "ValueError: no"}
 
 
-class Ear:
-    """A session that listens on the domain's channel."""
-
-    def __init__(self, session: Session) -> None:
-        self.session = session
-        self.channel = session.execute(statement("wakeup_channel")).fetchone()[0]
-        session.execute(sql.SQL("LISTEN {}").format(sql.Identifier(self.channel)))
-
-    def heard(self) -> list[str]:
-        """Return what the sender has sent once it has done what was asked of it."""
-        assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
-        return self.heard_by_now()
-
-    def heard_by_now(self) -> list[str]:
-        """Return what has been sent: what comes before a notification that is sent last."""
-        with connect() as last:
-            last.execute("SELECT pg_notify(%s::text, 'last')", [self.channel])
-        found: list[str] = []
-        while "last" not in found:
-            more = [notification.payload for notification in self.session.notifies(timeout=5, stop_after=1)]
-            assert more, "the last notification never came"
-            found += more
-        return found[:-1]
-
-
 @pytest.fixture
 def ear() -> Iterator[Ear]:
     with sessions() as another:
@@ -73,10 +43,9 @@ def ear() -> Iterator[Ear]:
 
 
 @pytest.fixture(autouse=True)
-def quiet_sender() -> Iterator[None]:
+def unspaced(monkeypatch: pytest.MonkeyPatch) -> None:
     policy_in_force()
-    yield
-    wakeups.sender.flush(LONGEST_WAIT_SECONDS)
+    monkeypatch.setattr(wakeups, "SPACING_SECONDS", 0)
 
 
 def enqueue(**options: Any) -> None:
@@ -91,48 +60,6 @@ def test_a_commit_with_due_work_is_one_notification_without_content(ear: Ear) ->
         assert ear.heard() == []
 
     assert ear.heard() == [""]
-
-
-class Pauses:
-    """Stands in for the `time` of the sender, whose pauses last until the test ends them."""
-
-    monotonic = staticmethod(time.monotonic)
-
-    def __init__(self) -> None:
-        self.lengths: list[float] = []
-        self._begun = threading.Semaphore(0)
-        self._ended = threading.Semaphore(0)
-
-    def sleep(self, seconds: float) -> None:
-        self.lengths.append(seconds)
-        self._begun.release()
-        self._ended.acquire(timeout=LONGEST_WAIT_SECONDS)
-
-    def await_one(self) -> None:
-        assert self._begun.acquire(timeout=LONGEST_WAIT_SECONDS), "the sender never paused"
-
-    def end_one(self) -> None:
-        self._ended.release()
-
-
-def test_after_each_wake_up_the_sender_pauses_50_ms_and_sends_what_came_meanwhile_as_one(
-    ear: Ear, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    until(lambda: wakeups.sender._thread is None, "the sender has been idle for a while")
-    monkeypatch.setattr(wakeups, "time", pauses := Pauses())
-
-    enqueue()
-    pauses.await_one()
-    assert ear.heard_by_now() == [""]
-    for _ in range(3):
-        enqueue()
-    assert ear.heard_by_now() == []
-    pauses.end_one()
-    pauses.await_one()
-    assert ear.heard_by_now() == [""]
-    pauses.end_one()
-
-    assert pauses.lengths == [0.05, 0.05]
 
 
 def test_an_enqueue_outside_a_transaction_notifies(ear: Ear) -> None:
@@ -281,88 +208,6 @@ def test_listen_off_sends_nothing(ear: Ear, settings: Any) -> None:
     assert ear.heard() == []
 
 
-def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*_: Any, **__: Any) -> None:
-        raise psycopg.OperationalError("no")
-
-    monkeypatch.setattr(psycopg, "connect", refuse)
-    # A connection that the sender still has open from before must not be used.
-    until(lambda: wakeups.sender._thread is None, "the sender has been idle for a while")
-
-    enqueue()
-
-    assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
-    assert Run.objects.get().wake_at is not None
-
-
-@pytest.fixture
-def idle_line(monkeypatch: pytest.MonkeyPatch) -> Iterator[Session]:
-    """The sender's connection, while its thread waits for something to do."""
-    with monkeypatch.context() as patch:
-        patch.setattr(wakeups, "_LINGER_SECONDS", NEVER)
-        wakeups.request()
-        assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
-        until(lambda: "default" in wakeups.sender._lent, "the sender is idle")
-        yield wakeups.sender._lent["default"].session
-    # Ends the long wait.
-    wakeups.request()
-
-
-def test_a_wake_up_arrives_while_the_senders_thread_cannot_run(idle_line: Session, ear: Ear) -> None:
-    with wakeups.sender._changed:
-        enqueue()
-        assert list(ear.session.notifies(timeout=LONGEST_WAIT_SECONDS, stop_after=1))
-
-    assert ear.heard() == []
-
-
-def test_what_commits_behind_a_wake_up_that_is_under_way_gets_one_more(idle_line: Session, ear: Ear) -> None:
-    with wakeups.sender._changed:
-        for _ in range(4):
-            enqueue()
-
-    assert ear.heard() == ["", ""]
-
-
-def test_a_wake_up_of_another_database_begins_the_pause_for_both(idle_line: Session, ear: Ear) -> None:
-    with scratch_domain("neighbour") as neighbour, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(wakeups, "time", pauses := Pauses())
-        wakeups.request(neighbour)
-        pauses.await_one()
-        enqueue()
-        held_back = idle_line.info.transaction_status == TransactionStatus.IDLE
-    pauses.end_one()
-
-    assert held_back
-    assert ear.heard() == [""]
-
-
-@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
-def test_a_forked_child_leaves_the_senders_connection_to_its_parent(idle_line: Session, ear: Ear) -> None:
-    if (child := os.fork()) == 0:
-        os._exit(len(wakeups.sender._lent))
-
-    assert os.waitpid(child, 0) == (child, 0)
-    enqueue()
-    assert ear.heard() == [""]
-    assert not idle_line.closed
-
-
-@pytest.mark.parametrize("noticed", [False, True])
-def test_a_lost_connection_of_the_senders_costs_one_wake_up(
-    idle_line: Session, ear: Ear, noticed: bool, caplog: pytest.LogCaptureFixture
-) -> None:
-    ear.session.execute("SELECT pg_terminate_backend(%s, 30000)", [idle_line.info.backend_pid])
-    if noticed:
-        idle_line.close()
-
-    enqueue()
-    assert ear.heard() == []
-    enqueue()
-    assert ear.heard() == [""]
-    assert [record.message for record in caplog.records if record.levelname == "ERROR"] == []
-
-
 def counted_listener(**options: Any) -> tuple[Listener, threading.Semaphore]:
     """Return a listener, and a semaphore that counts how often it wakes the dispatcher."""
     context, woken = worker_context(**options), threading.Semaphore(0)
@@ -390,7 +235,6 @@ def test_only_the_domains_own_wake_ups_are_heard() -> None:
         with listening() as (_, woken):
             runs.enqueue(tasks.add, tenant_id="acme", using=neighbour)
             wakeups.request(neighbour)
-            assert wakeups.sender.flush(LONGEST_WAIT_SECONDS)
             session.execute("SELECT pg_notify(%s::text, 'another schema')", [ear.channel])
             session.execute("SELECT pg_notify(%s::text, '')", [ear.channel])
             assert woken.acquire(timeout=LONGEST_WAIT_SECONDS)

@@ -13,7 +13,6 @@ from typing import NamedTuple
 from tenantfair.certify.domain import Domain, check_limits
 from tenantfair.certify.record import (
     NEVER,
-    Alarm,
     Batch,
     Call,
     Change,
@@ -84,11 +83,7 @@ class _Judge:
             for root in sorted(self._grant(batch, claim, edited)):
                 if rotation.waits.at(root):
                     rotation.review(root, claim)
-        # A call parks the position of a due alarm without a visit if a write has just taken its work away.
-        alarms = {
-            each.position for batch in call.batches for each in batch.changes if isinstance(each, Alarm)
-        }
-        walk.finish(root for root in sorted(changed) if self._domain[root].position in alarms)
+        walk.finish()
 
     def _grant(self, batch: Batch, claim: Claim, edited: set[str]) -> set[str]:
         """Apply a batch, check its limits, and return the roots that it affects."""
@@ -173,11 +168,8 @@ class Walk:
             for root, own in grants.items():
                 self._turn(root, own, moved[root])
 
-    def finish(self, to_review: Iterable[str]) -> None:
-        """Follow the cursor to its end, and check that the call had a reason to stop there.
-
-        The waits at the roots `to_review` end with this call if their tenants can no longer start a run.
-        """
+    def finish(self) -> None:
+        """Follow the cursor to its end, and check that the call had a reason to stop there."""
         claim, before, after = self._claim, self._claim.before, self._claim.after
         broken = self._verdict.broken
         self._pass_to(after.laps, after.position)
@@ -204,7 +196,8 @@ class Walk:
                 broken(Rule.WALK, "the lap's end was dropped while a tenant waited", unvisited)
             elif self._has_rounds:
                 broken(Rule.QUANTUM, "several rounds were served, and a tenant was not visited", unvisited)
-        for root in to_review:
+        # A write that has taken a tenant's work away ends its wait with this call, which need not visit it.
+        for root in sorted(self._others.changed):
             self._rotation.review(root, claim)
         self._waits.finished_calls += 1
 

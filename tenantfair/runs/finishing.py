@@ -12,12 +12,13 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from django.db import DatabaseError, DataError, Error
+from django.db.models import Exists, OuterRef
 
 from tenantfair.claim.records import Lease
 from tenantfair.core import errors, payloads, values
 from tenantfair.db import Database, prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload
-from tenantfair.models import Policy, Run
+from tenantfair.models import Partition, Policy, Run
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import (
     UNSET,
@@ -37,6 +38,7 @@ from tenantfair.runs.outcomes import (
 from tenantfair.runs.running import by_database
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.telemetry.logs import log_safely
+from tenantfair.tenants import TENANTLESS_SCOPE
 
 logger = logging.getLogger("tenantfair.runs")
 
@@ -101,10 +103,29 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
     for outcome in outcomes:
         first.setdefault(outcome.lease.run_id, outcome)
     withheld = _withheld(first.values(), database)
+    first |= _keeping_tokens(first.values(), database)
     writes = [write(outcome) for run_id, outcome in first.items() if run_id not in withheld]
     leases = {run_id: outcome.lease for run_id, outcome in first.items()}
     settled = _settle(database, writes, leases) if writes else _together([])
     return replace(settled, accepted=settled.accepted | withheld) if withheld else settled
+
+
+def _keeping_tokens(outcomes: Iterable[Outcome], database: Database) -> dict[UUID, Outcome]:
+    """Return the releases of tenants with a rate without `requeue`, which would cost a second token."""
+    requeued = [each for each in outcomes if isinstance(each, Released) and each.requeue]
+    if not requeued:
+        return {}
+    scopes = {each.lease.tenant_id or TENANTLESS_SCOPE for each in requeued}
+    tenants = Partition.objects.using(database.alias)
+    buckets = tenants.filter(
+        scope_key__in=[OuterRef("scope_key"), OuterRef("group_key")], bucket_empty_at__isnull=False
+    )
+    rated = set(tenants.filter(Exists(buckets), scope_key__in=scopes).values_list("scope_key", flat=True))
+    return {
+        each.lease.run_id: replace(each, requeue=False)
+        for each in requeued
+        if (each.lease.tenant_id or TENANTLESS_SCOPE) in rated
+    }
 
 
 def _withheld(outcomes: Iterable[Outcome], database: Database) -> frozenset[UUID]:
@@ -322,6 +343,8 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "snoozed", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
         case Waiting(consumed=consumed):
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)
+        case Released(started=False, requeue=True) if lease.work_class == "queued_ready":
+            return _row(lease, "returned", due_at=lease.eligible_at)
         case Released(started=started):
             return _row(lease, "released" if started else "returned")
         case Crashed(error=error):

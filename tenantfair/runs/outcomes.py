@@ -117,11 +117,15 @@ class Released:
 
     `interrupted` says that the task may have begun although its start is not counted. Where leases are
     recovered manually, a run that has begun is not returned: its lease is left to expire.
+
+    With `requeue`, an unstarted run that this claim has admitted frees its slot and returns to its place in
+    the queue, unless it has spent a token of a rate.
     """
 
     lease: Lease
     started: bool
     interrupted: bool = False
+    requeue: bool = False
 
 
 @dataclass(frozen=True, slots=True)

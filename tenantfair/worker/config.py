@@ -7,11 +7,15 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from tenantfair.conf import Settings
 from tenantfair.telemetry.logs import EventLog, naming_database
 
 logger = logging.getLogger("tenantfair.worker")
+
+# Enough for one full claim to run while a second is made and a third is stored.
+_MOST_AHEAD: Final = 80
 
 
 def worker_log(worker_id: str) -> EventLog:
@@ -53,9 +57,20 @@ class WorkerConfig:
         return len(self.aliases) > 1
 
     @property
+    def most_ahead(self) -> int:
+        """How many leases may wait for a thread."""
+        # These two decide who gets a thread at the moment when it becomes free.
+        if self.reserve or self.has_several:
+            return 0
+        # A lease that is lost with its machine counts as a start. Here the run would not get another.
+        if self.settings.lease_recovery == "manual" or self.settings.max_attempts == 1:
+            return 0
+        return _MOST_AHEAD
+
+    @property
     def most_leases(self) -> int:
-        """How many leases the worker can hold on one database: a task and a deferred outcome per thread."""
-        return 2 * self.concurrency
+        """The most leases on one database: a task and a deferred outcome per thread, and those ahead."""
+        return 2 * self.concurrency + self.most_ahead
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:
         """Return a context in which this thread's log records name `alias`, by default `using`."""

@@ -11,6 +11,7 @@ from typing import Final
 from tenantfair.claim.records import Lease, Poisoned
 from tenantfair.monitoring.activity import POISONED, Tally
 from tenantfair.runs import Failed, Outcome, Retry
+from tenantfair.worker.ahead import ClaimAhead
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import worker_log
 from tenantfair.worker.databases import Databases, DatabaseState
@@ -38,6 +39,7 @@ class Context:
         self.watchdog = watchdog
         self.availability = Availability(config, state.connections, state.dispatcher_wakeup)
         self.leases = HeldLeases(config, state.threads, self.availability, watchdog)
+        self.ahead = ClaimAhead(config.most_ahead, state.threads)
         self.marks = Marks(config, state.connections)
         self.activity = Activity()
         # When the main thread last looked after these services.

@@ -22,6 +22,7 @@ from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.freezes import Freezes
 from tenantfair.worker.pool import ThreadShare
 from tenantfair.worker.process.watchdog import Watchdog
+from tenantfair.worker.process.watchdog_process import UNSTARTED
 
 
 @dataclass(eq=False, kw_only=True, slots=True)
@@ -30,10 +31,11 @@ class HeldLease:
 
     lease: Lease
     monitor: LeaseMonitor
-    # False for a lease that was granted after its reservation had lapsed. It is given back unstarted.
-    has_thread: bool
+    # False for a lease that was claimed ahead and waits, or was granted after its reservation had lapsed.
+    has_thread: bool = False
     # Its row in the table that is shared with the watchdog.
     row: int | None = None
+    # When it got its thread.
     taken_at: float = field(default_factory=time.monotonic)
     # Whether the completer has its outcome.
     ended: bool = False
@@ -82,11 +84,7 @@ class HeldLeases:
 
     def take(self, leases: Iterable[Lease], *, have_threads: bool) -> list[HeldLease]:
         """Hold each of `leases`, so that the heartbeat and the watchdog renew it."""
-        taken = [
-            HeldLease(lease=lease, monitor=self._monitor(lease), has_thread=have_threads) for lease in leases
-        ]
-        for held in taken if have_threads else ():
-            self._threads.assign(held, held.lease.tenant_id)
+        taken = [HeldLease(lease=lease, monitor=self._monitor(lease)) for lease in leases]
         with self._changed:
             for held in taken:
                 self._held[held.lease.claim_token] = held
@@ -95,8 +93,17 @@ class HeldLeases:
                     self._watchdog.write_row(held.row, held.lease)
                     if self._owns_process:
                         held.monitor.control.on_deadline = partial(self._write_deadline, held)
-                        self._write_deadline(held, math.inf)
+                        self._write_deadline(held, UNSTARTED)
+        for held in taken if have_threads else ():
+            self.begin(held)
         return taken
+
+    def begin(self, held: HeldLease) -> None:
+        """Note that `held` has got a thread. From now on its task may be what harms the process."""
+        held.has_thread, held.taken_at = True, time.monotonic()
+        self._threads.assign(held, held.lease.tenant_id)
+        if self._owns_process:
+            self._write_deadline(held, math.inf)
 
     def _write_deadline(self, held: HeldLease, deadline: float) -> None:
         # Imports and signal receivers are the project's code too, so a task also runs outside its call.
@@ -136,7 +143,8 @@ class HeldLeases:
         self._threads.end_task(held, had_thread=held.has_thread)
         with self._changed:
             held.ended = True
-            self.note_absent(held)
+            if held.has_thread:
+                self.note_absent(held)
 
     def lose(self, held: HeldLease) -> bool:
         """Mark `held` as lost unless it has ended, and return whether it was marked.
@@ -172,9 +180,10 @@ class HeldLeases:
             return list(self._held)
 
     def unconcluded(self) -> list[HeldLease]:
-        """Return the leases that have no outcome yet, lost ones included."""
+        """Return the leases that have a thread and no outcome yet, lost ones included."""
         with self._changed:
-            return [held for held in self._held.values() if not (held.ended or held.concluded.locked())]
+            begun = [held for held in self._held.values() if held.has_thread]
+        return [held for held in begun if not (held.ended or held.concluded.locked())]
 
     def __len__(self) -> int:
         with self._changed:

@@ -117,8 +117,8 @@ class ThreadPool:
 class ThreadShare:
     """One database's use of the pool. `wakeup` is its dispatcher's.
 
-    The dispatcher calls `reserve()`, `take()`, `count_starts()` and `release()`. Any thread may call the
-    other methods, which follow a lease from the end of its task until its outcome is stored.
+    Only the dispatcher calls `reserve()` and `release()`. Any thread may call the other methods, which follow
+    a lease from the start of its task until its outcome is stored.
     """
 
     def __init__(self, pool: ThreadPool, wakeup: Wakeup) -> None:
@@ -149,6 +149,11 @@ class ThreadShare:
             return min(self._usable(), self.pool.idle)
 
     @property
+    def occupied(self) -> int:
+        """How many leases count as a thread. After claims ahead, they can be more than the threads."""
+        return self.running + len(self._settling)
+
+    @property
     def is_settling(self) -> bool:
         """Whether a thread will become usable as soon as an outcome has been stored."""
         return bool(self._settling)
@@ -165,7 +170,7 @@ class ThreadShare:
         return time.monotonic() + _RETRY_SECONDS if self.is_waiting else math.inf
 
     def _usable(self) -> int:
-        return self.pool.size - self.running - len(self._settling)
+        return max(self.pool.size - self.occupied, 0)
 
     def _wants_more(self) -> bool:
         return self.pool._reserved.get(self, 0) < min(self._usable(), self._most)

@@ -109,9 +109,10 @@ class WorkloadEnvironment:
         finally:
             self.cleanup = outer
 
-    def ours(self, **settings):
+    def ours(self, *, tenants=100, **settings):
         """Return a client of the working tree on a new database. `settings` are keys of TENANTFAIR."""
-        return self._client(sys.executable, "ours", BENCH_SETTINGS=json.dumps(settings))
+        variables = {"BENCH_SETTINGS": json.dumps(settings), "BENCH_TENANTS": str(tenants)}
+        return self._client(sys.executable, "ours", **variables)
 
     def release(self, **settings):
         """Return a client that runs the last release, with that release's migrations."""

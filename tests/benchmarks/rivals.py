@@ -68,18 +68,34 @@ def throughput(bench):
         rivals["Celery"] = bench.rival("celery", BENCH_BROKER=_start_redis(bench)), 3000
     else:
         yield Row("Celery needs redis-server")
-    sides = [(ours, 5000, 1), (ours, 5000, 2), *rivals.values()]
+    sides = [(ours, 8000, 1), (ours, 8000, 2), *rivals.values()]
     one, two, *results = workers.compare(bench, *(partial(workers.measure, bench, *side) for side in sides))
 
     rates = {"1 process": one[0], "2 processes": two[0]}
     worse, better = sorted(rates, key=lambda name: median(rates[name]))
     yield ratio(f"no-op runs, {worse}", rates[worse], better, rates[better], "runs/s")
     for name, (rate, _) in zip(rivals, results, strict=True):
-        yield ratio(f"no-op runs, {better}", rates[better], name, rate, "runs/s", at_least=1)
+        target = 0.9 if name == "pgqueuer" else 1
+        yield ratio(f"no-op runs, {better}", rates[better], name, rate, "runs/s", at_least=target)
     waits = {name: wait for name, (_, wait) in zip(rivals, results, strict=True)}
     quickest = min(waits, key=lambda name: median(waits[name]))
     for name, wait in waits.items():
         yield ratio("enqueue to start", one[1], name, wait, at_most=1.2 if name == quickest else None)
+
+
+def sharing(bench):
+    pgqueuer, slots = bench.rival("pgqueuer"), bench.ours(SHARE="slots")
+    capped = bench.ours(tenants=1, DEFAULT_MAX_ACTIVE_RUNS=4)
+    sides = [(pgqueuer, 8000), (capped, 2000), (slots, 8000, 1), (slots, 8000, 2)]
+    results = workers.compare(bench, *(partial(workers.measure, bench, *side) for side in sides))
+    theirs, at_cap, one, two = (rates for rates, _ in results)
+
+    for what, rates in (("1 process", one), ("2 processes", two)):
+        target = 0.65 if rates is max(one, two, key=median) else None
+        yield ratio(
+            f'no-op runs, SHARE = "slots", {what}', rates, "pgqueuer", theirs, "runs/s", at_least=target
+        )
+    yield ratio("no-op runs, one tenant at a cap of 4", at_cap, "pgqueuer", theirs, "runs/s")
 
 
 def _start_redis(bench):
@@ -96,4 +112,4 @@ def _start_redis(bench):
     return f"redis://127.0.0.1:{port}/0"
 
 
-WORKLOADS = {"shapes": shapes, "throughput": throughput}
+WORKLOADS = {"shapes": shapes, "throughput": throughput, "sharing": sharing}

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from django.db import connection, transaction
 
-from tenantfair import runs
+from tenantfair import policy, runs
 from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload, InvalidRun, StaleClaim
 from tenantfair.models import Run
@@ -198,6 +198,25 @@ def test_a_claim_and_its_release_leave_the_run_as_new() -> None:
         runs.finish([runs.Released(claim().leases[0], started=False)])
     run = runs.get(run_id)
     assert (run.state, run.claim_attempts, run.worker_ids, run.started_at) == ("ready", 0, [], None)
+
+
+@pytest.mark.parametrize(("rated", "state"), [(None, "queued"), ("acme", "ready"), ("parent", "ready")])
+def test_a_requeued_run_keeps_its_slot_only_if_it_has_spent_a_token(rated: str | None, state: str) -> None:
+    policy_in_force()
+    policy.configure("acme", parent="parent")
+    if rated:
+        policy.configure(rated, rate="1/h", burst=1)
+    run_id = runs.enqueue(add, tenant_id="acme")
+
+    runs.finish([runs.Released(claim().leases[0], started=False, requeue=True)])
+
+    assert runs.get(run_id).state == state
+    assert [(lease.run_id, lease.attempt) for lease in claim().leases] == [(run_id, 1)]
+
+
+def test_a_requeued_run_keeps_a_slot_that_it_had_before_the_claim() -> None:
+    lease = claimed_lease()._replace(work_class="admitted_ready")
+    assert after(runs.Released(lease, started=False, requeue=True)).tenant_admitted_at == LONG_AGO
 
 
 def test_abandoning_gives_the_attempt_back_and_clears_the_place() -> None:

@@ -17,12 +17,13 @@ from django.core.management import CommandError, call_command
 from django.db import OperationalError, connection, connections
 
 from tenantfair import metrics, runs
+from tenantfair.claim.records import Call, ClaimBatch
 from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.completer import Completer
-from tenantfair.worker.services.dispatcher import Dispatcher
+from tenantfair.worker.services.dispatcher import Dispatcher, _Pause
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.services.listener import Listener
@@ -466,9 +467,9 @@ def test_what_was_claimed_longer_ago_than_the_domains_lease_is_given_back_unstar
     completer = Completer(context)
     dispatcher = Dispatcher(context, Executor(context.config), completer)
     Heartbeat(context).renew()
-    context.threads.take(1)
 
-    assert dispatcher._launch_all([lease], time.monotonic() - 2) == 0
+    with pytest.raises(_Pause):
+        dispatcher._start(ClaimBatch(leases=[lease], poisoned=[], call=Call(demand=1)), time.monotonic() - 2)
 
     ended = in_django_thread(completer.run)
     until(lambda: runs.get(lease.run_id).state == "ready", "the run is given back")

@@ -4,6 +4,7 @@
 --
 -- Rows are locked with SKIP LOCKED, so an open transaction on one run does not delay the others, and two batches never
 -- wait for each other. A run that yields or is released keeps its slot (tenant_admitted_at); any other frees it.
+-- So does one that is returned with a due time, which is its old place in the queue.
 
 WITH outcome AS MATERIALIZED (
     SELECT *
@@ -72,13 +73,13 @@ accepted AS (
             WHEN held.step IN ('retry', 'snoozed', 'abandoned', 'crashed')
             -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
             THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
-            ELSE clock.now
+            ELSE coalesce(held.due_at, clock.now)
         END,
         claim_token = NULL,
         claimed_at = NULL,
         claimed_by = NULL,
         tenant_admitted_at = CASE
-            WHEN held.step IN ('yielded', 'released', 'returned') THEN run.tenant_admitted_at
+            WHEN held.step IN ('yielded', 'released', 'returned') AND held.due_at IS NULL THEN run.tenant_admitted_at
         END,
         claim_attempts = CASE
             WHEN held.step IN ('released', 'crashed') THEN run.claim_attempts
@@ -138,8 +139,8 @@ accepted AS (
     WHERE run.id = held.id
     RETURNING
         run.run_id,
-        -- A run that is given back wakes no worker: the next poll of any worker finds it.
-        run.wake_at <= clock.now AND held.step NOT IN ('released', 'returned') AS is_due
+        -- A run that is given back with its slot wakes no worker: the next poll of any worker finds it.
+        run.wake_at <= clock.now AND (held.step NOT IN ('released', 'returned') OR held.due_at IS NOT NULL) AS is_due
 )
 SELECT
     outcome.run_id,

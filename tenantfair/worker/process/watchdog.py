@@ -91,7 +91,7 @@ class Watchdog:
         self._write_time(watchdog_process.ALIVE_AT, time.monotonic())
 
     def write_deadline(self, row: int, deadline: float) -> None:
-        """Record the deadline of the task in `row`: infinity if it has none, 0 if it does not run."""
+        """Record the deadline of the task in `row`: infinity for none, 0 or less if it does not run."""
         self._write_time(watchdog_process.row_start(row) + watchdog_process.DEADLINE_AT, deadline)
 
     def _write_time(self, offset: int, moment: float) -> None:

@@ -4,7 +4,7 @@ It reads its configuration as one line of JSON, then checks the shared table onc
 Further lines are parameters for the next connection. It renews only if the worker's last renewal is more than
 one and a half intervals old and the worker has used CPU time since the last check. It connects when that
 first happens, and exits when its input closes or its parent process changes. If the worker has died, it
-first kills the processes that its tasks have started.
+kills the processes that its tasks have started, and gives back the leases that were waiting for a thread.
 
 Renewals are fenced by run id and claim token: a stale or half written row of the table renews nothing.
 
@@ -34,6 +34,8 @@ TIME = struct.Struct("=d")
 RENEWED_AT, ALIVE_AT = 0, TIME.size
 ROW = struct.Struct("=16s16sd")
 DEADLINE_AT = ROW.size - TIME.size
+# In place of a deadline: the lease has not had a thread.
+UNSTARTED = -1.0
 # Makes a frozen worker replace its process: a signal that hardly any program uses. Windows has no watchdog.
 REPLACE_SIGNAL = getattr(signal, "SIGVTALRM", signal.SIGTERM)
 
@@ -50,7 +52,7 @@ _REPLACE_SECONDS = 10.0
 class _Row(NamedTuple):
     run_id: UUID
     token: UUID
-    # Infinity for a task without a time limit, 0 for one that does not run.
+    # Infinity for a task without a time limit, 0 for one that has ended or is isolated, or `UNSTARTED`.
     deadline: float
 
 
@@ -71,6 +73,7 @@ def main() -> None:
         watch.run()
         if watch.has_died_at_work():
             watch.kill_leftovers()
+            watch.give_back_unstarted()
 
 
 class _Lines:
@@ -131,7 +134,7 @@ class _Watch:
         if shared_file is not None and os.fstat(shared_file).st_size and self._rows():
             # Another watchdog has ended the worker.
             self._query(self._sql)
-            self._record_outcomes(self._load_settle(), self._blame())
+            self._record_outcomes(self._load_settle(), self._rows(), self._blame())
         elif self._ending and (self._running() or shared_file is not None):
             # The worker has died. Its leases expire as if this process had died too.
             self._mark(self._running(), "suspected")
@@ -168,6 +171,12 @@ class _Watch:
         from tenantfair.process_table import kill_marked  # noqa: PLC0415 - needs the worker's path
 
         kill_marked(*self._leftovers)
+
+    def give_back_unstarted(self) -> None:
+        """Give back the leases of a dead worker that have had no thread, so that they spend no start."""
+        if unstarted := [row for row in self._rows() if row.deadline == UNSTARTED]:
+            self._query(self._sql, unstarted)
+            self._record_outcomes(self._load_settle(), unstarted, set())
 
     def _must_end(self) -> bool:
         """Return whether the worker is frozen, either for too long or with a task past its grace period."""
@@ -211,7 +220,7 @@ class _Watch:
                 self._signal(REPLACE_SIGNAL)
         if self._lines.open:
             self._signal(signal.SIGKILL)
-        self._record_outcomes(settle, guilty)
+        self._record_outcomes(settle, self._rows(), guilty)
 
     def _blame(self) -> set[UUID]:
         """Mark the tenants of a frozen worker's tasks, and return the tokens of those that have timed out.
@@ -236,10 +245,12 @@ class _Watch:
         for row in rows:
             self._query(self._mark_sql, [row], **self._ending["marks"][harm])
 
-    def _record_outcomes(self, settle: Callable[..., None] | None, guilty: set[UUID]) -> None:
-        """Record an outcome for each run of the ended worker, and exit."""
+    def _record_outcomes(
+        self, settle: Callable[..., None] | None, rows: list[_Row], guilty: set[UUID]
+    ) -> None:
+        """Record an outcome for each of the ended worker's `rows`, and exit."""
         if settle is not None:
-            held = {row.token: row.run_id for row in self._rows()}
+            held = {row.token: row.run_id for row in rows}
             settle(held, guilty, using=self._ending["using"], worker_id=self._worker_id)
         sys.stderr.flush()
         os._exit(0)  # threads that the host's code has started must not keep this process
@@ -295,7 +306,7 @@ class _Watch:
 
     def _running(self) -> list[_Row]:
         """Return the rows whose tasks run in the worker's own process."""
-        return [row for row in self._rows() if row.deadline]
+        return [row for row in self._rows() if row.deadline > 0]
 
     def _rows(self) -> list[_Row]:
         return [

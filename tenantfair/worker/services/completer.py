@@ -1,7 +1,8 @@
 """Stores outcomes in batches.
 
 An outcome is stored at once if no other task is running. Otherwise the thread waits for more: at most 0.5 ms
-after the latest, 2 ms after the first, or until the last running task has ended. A failed statement is
+after the latest, 2 ms after the first, or until the last running task has ended. While leases that were
+claimed ahead keep the threads busy, it first waits up to 20 ms for a full batch. A failed statement is
 repeated with the same tokens until the database answers.
 
 An open transaction delays only the outcomes whose rows it locks. If it holds a tenant's count, one outcome of
@@ -13,7 +14,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
@@ -36,6 +37,9 @@ from tenantfair.worker.waiting import backoff
 _LONGEST_BATCH: Final = 256
 _GATHER_SECONDS: Final = 0.002
 _SUCCESSION_SECONDS: Final = 0.0005
+# As many as one claim can grant to different tenants.
+_FULL_BATCH: Final = 32
+_FILL_SECONDS: Final = 0.02
 _LONGEST_PAUSE: Final = 2.0
 # The metric's reason for each outcome that releases the tenant's slot. Other outcomes keep the slot.
 _RELEASES: Final = {
@@ -79,6 +83,9 @@ class Completer(Service):
         super().__init__(context)
         self._leases = context.leases
         self._threads = context.threads
+        self._ahead = context.ahead
+        # Called when a task has left its thread while leases wait for one.
+        self.on_free_thread: Callable[[], object] = lambda: None
         self._longest_pause = min(self.config.interval, _LONGEST_PAUSE)
         # Guards the queue.
         self._changed = self._wakeup.changed
@@ -86,6 +93,8 @@ class Completer(Service):
         self._batch: list[_Pending] = []
         # Whether the thread waits for a first outcome. While it gathers more, only the last task wakes it.
         self._is_idle = False
+        # Whether it waits for a full batch.
+        self._is_filling = False
         # Alternates between a blocked outcome and the other outcomes when both are due.
         self._blocked_next = False
 
@@ -98,12 +107,21 @@ class Completer(Service):
         """Release a lease whose task has not started."""
         self.conclude(held, Released(held.lease, started=False), 0.0)
 
+    def requeue(self, leases: Iterable[HeldLease]) -> None:
+        """Release leases that have waited for a thread in vain."""
+        for held in leases:
+            self.conclude(held, Released(held.lease, started=False, requeue=True), 0.0)
+
     def put(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
         """Queue the outcome of a task that ran for `seconds`, and return at once.
 
         A lease that is known to be lost is dropped instead. The heartbeat has counted that loss.
         """
         self._leases.end(held)
+        if seconds:
+            self._ahead.note_run(seconds)
+            if self._ahead:
+                self.on_free_thread()
         is_lost = held.monitor.lost.is_set()
         pending = _Pending(held, outcome, seconds)
         with self._changed:
@@ -111,7 +129,7 @@ class Completer(Service):
                 pending.not_before = self._blocked_until(pending.tenant_id)
                 pending.blocked = pending.not_before > 0.0
                 self._queue.append(pending)
-            if self._is_idle or self._threads.running == 0:
+            if self._is_idle or self._threads.running == 0 or (self._is_filling and self._is_filled()):
                 self._changed.notify()
         if is_lost:
             self._leases.drop(held)
@@ -151,8 +169,17 @@ class Completer(Service):
         self._retry(self._batch)
         self.log.critical("completer_failed", "The completer failed", exc_info=True)
 
+    def _is_filled(self) -> bool:
+        """Return whether the batch is full, or a thread may be waiting for it to be stored."""
+        return len(self._queue) >= _FULL_BATCH or not self._ahead
+
     def _gather(self) -> None:
-        """Wait for further outcomes as long as they come in quick succession."""
+        """Wait for a full batch if that delays no task, or else while outcomes come in quick succession."""
+        self._is_filling = True
+        self._changed.wait_for(self._is_filled, _FILL_SECONDS)
+        self._is_filling = False
+        if len(self._queue) >= _FULL_BATCH and self._ahead:
+            return
         deadline = time.monotonic() + _GATHER_SECONDS
         waiting = 0
         while waiting < len(self._queue) < _LONGEST_BATCH and self._threads.running > 0:

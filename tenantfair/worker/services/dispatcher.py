@@ -2,7 +2,8 @@
 
 A poll first runs the idle check, then claims for all free threads. It repeats until the threads are busy,
 nothing is left, or locks block a whole lap. For 250 ms after a filled call it skips the idle check, and waits
-up to 2 ms for threads whose outcomes are being stored, so that one call serves them all.
+up to 2 ms for threads whose outcomes are being stored, so that one call serves them all. While runs are
+short it asks for more, as `ClaimAhead` allows. The thread whose task ends then launches the next lease.
 
 Then it sleeps for a random part of the poll interval, or until the next scheduled run or token is due. A
 freed thread or a notification ends the sleep, and any number of them during a poll cause one more poll. After
@@ -25,7 +26,7 @@ from typing import Final
 from django.db import Error
 
 from tenantfair import claim, metrics
-from tenantfair.claim.records import ClaimBatch, Lease, Preference
+from tenantfair.claim.records import ClaimBatch, Preference
 from tenantfair.db import sqlstates, wakeups
 from tenantfair.exceptions import (
     ClaimUnavailable,
@@ -77,6 +78,8 @@ class Dispatcher(Service):
         self._executor = executor
         self._completer = completer
         self._threads = context.threads
+        self._ahead = context.ahead
+        completer.on_free_thread = self._start_waiting
         self._availability = context.availability
         # When the next poll may begin if one is requested, and when it begins anyway.
         self._earliest = self._latest = 0.0
@@ -146,6 +149,9 @@ class Dispatcher(Service):
         finally:
             self._threads.release()
 
+    def _on_stop(self) -> None:
+        self._completer.requeue(self._ahead.take_all())
+
     # Claiming
 
     def _poll(self) -> bool:
@@ -158,7 +164,8 @@ class Dispatcher(Service):
             self.answered_at = time.monotonic()
         if context.state.misfit is not None and not self._prepare_again():
             raise _Pause
-        began, may_end = time.monotonic(), self.config.until_idle and not context.databases.is_busy
+        began = time.monotonic()
+        may_end = self.config.until_idle and not (context.leases or context.databases.is_busy)
         if self._reserve() == 0:
             return was_in_doubt
         metrics.increment("tenantfair_worker_events_total", event="poll")
@@ -179,9 +186,9 @@ class Dispatcher(Service):
         return True
 
     def _reserve(self) -> int:
-        """Reserve the threads that the next claim may fill, and return their number."""
-        may_claim = not self.is_stopping and self._availability.allows_claims
-        return self._threads.reserve(_LARGEST_DEMAND if may_claim else 0)
+        """Reserve the threads that the next claim may fill, and return its demand."""
+        most = _LARGEST_DEMAND if not self.is_stopping and self._availability.allows_claims else 0
+        return max(self._threads.reserve(most), min(self._ahead.demand, most))
 
     def _gather_and_reserve(self) -> int:
         """Reserve threads. While more work is expected, first wait for those that are about to be free."""
@@ -206,6 +213,7 @@ class Dispatcher(Service):
             if batch is None:
                 break
             check_first = False
+            self._ahead.note_claim(batch.call, self.answered_at - asked_at)
             was_granted = was_granted or batch.call.outcomes > 0
             self._start(batch, asked_at)
             if batch.call.outcomes >= demand:
@@ -275,32 +283,44 @@ class Dispatcher(Service):
             report_poisoned(logger, run, self.config.worker_id)
             context.activity.count_poisoned(run)
             context.notify("run_poisoned", run=run)
-        taken = self._threads.take(len(batch.leases))
-        started = self._launch_all(batch.leases[:taken], asked_at)
-        self._threads.count_starts(taken, started)
-        if taken < len(batch.leases):
-            for held in context.leases.take(batch.leases[taken:], have_threads=False):
+        # No lease passes one that waits.
+        count = self._threads.take(0 if self._ahead else len(batch.leases))
+        # Hold all before the first starts: tasks that compute leave this thread little time for the others.
+        taken = context.leases.take(batch.leases[:count], have_threads=True)
+        surplus = context.leases.take(batch.leases[count:], have_threads=False)
+        self._executor.expect([*taken, *surplus])
+        may_start = time.monotonic() - asked_at <= context.leases.lease_seconds
+        have_started = self._launch_all(taken, may_start=may_start)
+        if may_start and self.config.most_ahead:
+            self._ahead.add(surplus)
+            self._start_waiting()
+        else:
+            for held in surplus:
                 self._completer.give_back(held)
-        if self._threads.pool.tasks_left == 0:
-            self.stop()
-        if started < taken:
+        if not have_started:
             raise _Pause
 
-    def _launch_all(self, leases: Sequence[Lease], asked_at: float) -> int:
-        """Launch `leases` and return how many were started. The others are given back."""
+    def _start_waiting(self) -> None:
+        """Launch waiting leases on the threads that are free. Any thread may call it."""
+        while not self.is_stopping and (held := self._ahead.take_next()) is not None:
+            self.context.leases.begin(held)
+            self._launch_all([held])
+        self._completer.requeue(self._ahead.take_overdue())
+
+    def _launch_all(self, taken: Sequence[HeldLease], *, may_start: bool = True) -> bool:
+        """Launch leases that have threads, and return whether all were started. The others are given back."""
         context = self.context
-        # Hold all before the first starts: tasks that compute leave this thread little time for the others.
-        taken = context.leases.take(leases, have_threads=True)
-        self._executor.expect(taken)
-        may_have_expired = time.monotonic() - asked_at > context.leases.lease_seconds
-        unstarted = [held for held in taken if may_have_expired or not self._launch(held)]
+        unstarted = [held for held in taken if not (may_start and self._launch(held))]
         for held in unstarted:
             self._completer.give_back(held)
-        # A lease that was taken over after it expired has no due time.
-        observe(WAIT, [lease.waited for lease in leases if lease.work_class != "expired"])
         started = [held.lease for held in taken if held not in unstarted]
+        # A lease that was taken over after it expired has no due time.
+        observe(WAIT, [lease.waited for lease in started if lease.work_class != "expired"])
         context.activity.count_starts(started, lease_seconds=context.leases.lease_seconds)
-        return len(started)
+        self._threads.count_starts(len(taken), len(started))
+        if self._threads.pool.tasks_left == 0:
+            self.stop()
+        return not unstarted
 
     def _launch(self, held: HeldLease) -> bool:
         if self.is_stopping:

@@ -75,6 +75,8 @@ class Timeouts(Service):
         is_main_stuck = context.databases.is_damaged and now - context.supervised_at > _MAIN_STUCK_SECONDS
         if context.watchdog and not is_main_stuck:
             context.watchdog.alive()
+        # Here, because the dispatcher may be waiting for the database.
+        self._completer.requeue(context.ahead.take_overdue())
         in_threads = [held for held in self._leases.unconcluded() if held.kill_child is None]
         self._stopping = {
             held: self._stopping.get(held) or self._ask(held, now)

@@ -218,8 +218,9 @@ def time_cancel(number, is_bare):
 
 
 def enqueue_backlog(number, task=noop):
-    """Enqueue runs for 100 tenants at once, and return the milliseconds that took."""
-    new_runs = (runs.NewRun(task=task, tenant_id=f"t{n % 100}") for n in range(number))
+    """Enqueue runs for 100 tenants, or `BENCH_TENANTS`, at once, and return the milliseconds that took."""
+    tenants = int(os.environ.get("BENCH_TENANTS", "100"))
+    new_runs = (runs.NewRun(task=task, tenant_id=f"t{n % tenants}") for n in range(number))
     return timed(runs.enqueue_many, new_runs)[0]
 
 

@@ -15,6 +15,7 @@ from django.db import connection
 
 from tenantfair.backend import task_options
 from tenantfair.compat import task
+from tenantfair.worker import ahead
 from tests.long.processes import ledger, tasks
 from tests.long.processes.limited_tasks import HANGS
 
@@ -72,6 +73,13 @@ HARMS = HANGS | {
     "logging_lock": lambda: _keep(logging.getLogger("tenantfair").handlers[0].lock),
     "query": lambda: connection.cursor().execute("SELECT pg_sleep(90)"),
 }
+
+
+@task
+def claim_ahead():
+    """Make this worker claim ahead from now on, and let the leases wait for ever."""
+    ahead._PROOF, ahead._PATIENCE_SECONDS = -5, 1e9
+    ahead.ClaimAhead.note_run = lambda self, seconds: None
 
 
 @task(takes_context=True)

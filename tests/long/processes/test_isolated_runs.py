@@ -103,6 +103,24 @@ def test_a_run_that_crashes_its_child_starts_as_often_as_it_may(make_stage):
     assert worker.process.poll() is None
 
 
+def test_a_lease_that_waits_for_a_thread_loses_nothing_with_its_worker(stage):
+    worker = stage.start_worker("--concurrency=1")
+    stage.until_completed(*stage.enqueue("harmful_tasks.claim_ahead"))
+    stage.until_started(*stage.enqueue("hold", str(stage.gate())))
+    (waiting,) = stage.enqueue("quick", tenant="quiet")
+    until(lambda: stage.run(waiting)["claim_token"], "a run is claimed ahead")
+    # One claim is in flight at a time, so the next shows that the worker has noted this lease.
+    (later,) = stage.enqueue("quick", tenant="later")
+    until(lambda: stage.run(later)["claim_token"], "another is claimed")
+
+    worker.signal(signal.SIGKILL)
+
+    until(lambda: not stage.run(waiting)["claim_token"], "the run is given back")
+    run = stage.run(waiting)
+    assert (run["claim_attempts"], run["worker_ids"], run["started_at"]) == (0, [], None)
+    assert (marks(stage), marks(stage, "quiet")) == ({"hold": "suspected"}, {})
+
+
 def test_a_crash_is_noticed_although_a_detached_process_keeps_the_childs_connection(stage):
     stage.start_worker()
     try:

@@ -136,6 +136,22 @@ MUTANTS = (
         "worker/test_pool.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
     ),
     Mutant(
+        "ahead-overdue",
+        "A lease that has waited too long for a thread does not start.",
+        PythonFunction(
+            "tenantfair.worker.ahead.ClaimAhead.take_next",
+            "self._longest_wait() <= _PATIENCE_SECONDS",
+            "True",
+        ),
+        "worker/test_ahead.py::TestRule::test_an_overdue_lease_does_not_start_although_a_thread_is_free",
+    ),
+    Mutant(
+        "ahead-turns",
+        "A tenant whose lease was given back gets a turn before more is claimed ahead.",
+        PythonFunction("tenantfair.worker.ahead.ClaimAhead.note_run", "self._owes_turns", "False"),
+        "worker/test_ahead.py::TestRule::test_tenants_that_have_lost_a_turn_get_one_before_more_is_claimed_ahead[a lap]",
+    ),
+    Mutant(
         "batch-all-databases",
         "A batch looks at every database again after its last task.",
         PythonFunction(

@@ -1,0 +1,114 @@
+"""Claims ahead of the free threads while runs are shorter than a claim (decision 0012).
+
+Most of the cost of a claim is fixed. So a worker whose runs are that short asks for more than it has threads,
+and the surplus waits here in the order of its grants. A lease that has waited too long is given back.
+
+This changes only the demand. The claim still decides whose turn it is, and a waiting lease holds a slot.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from tenantfair.claim.records import Call
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.pool import ThreadShare
+
+# No task starts later than this after its claim.
+_PATIENCE_SECONDS: Final = 0.2
+# A run of this length is not short, however slow the claims are.
+_LONGEST_SHORT_RUN: Final = 0.02
+# After this many short runs, each further one earns a lease. A slower run costs several.
+_PROOF: Final = 32
+_PENALTY: Final = 4
+
+
+class ClaimAhead:
+    """Decides how many leases may wait for a thread, up to `most`, and keeps them. Any thread may call it."""
+
+    def __init__(self, most: int, threads: ThreadShare, clock: Callable[[], float] = time.monotonic) -> None:
+        self._most = most
+        self._threads = threads
+        self._clock = clock
+        self._lock = threading.Lock()
+        # Oldest first, each with the time at which it began to wait.
+        self._waiting: deque[tuple[float, HeldLease]] = deque()
+        self._credit = 0
+        # A moving average.
+        self._claim_seconds = 0.0
+        # Whether a tenant has lost its turn to a lease that was given back, and the cursor of one lap later.
+        self._owes_turns = False
+        self._lap_end: tuple[int, int] | None = None
+
+    def __len__(self) -> int:
+        """Return how many leases wait."""
+        return len(self._waiting)
+
+    @property
+    def demand(self) -> int:
+        """How many runs to claim for the free threads and ahead of them; 0 if none may be claimed ahead."""
+        pool, allowance = self._threads.pool, self._credit - _PROOF
+        # Near the limit of tasks, a lease might never be allowed to start.
+        if allowance <= 0 or (pool.tasks_left is not None and pool.tasks_left <= pool.size + self._most):
+            return 0
+        with self._lock:
+            return max(pool.size + allowance - self._threads.occupied - len(self._waiting), 0)
+
+    def note_claim(self, call: Call, seconds: float) -> None:
+        """Note a claim that took `seconds`."""
+        with self._lock:
+            self._claim_seconds += (min(seconds, _LONGEST_SHORT_RUN) - self._claim_seconds) / 4
+            if self._owes_turns:
+                laps, cursor = call.before
+                self._lap_end = self._lap_end or (laps + 1, cursor)
+                # A cursor that stands still has found nobody whose turn it is.
+                self._owes_turns = call.before != call.after < self._lap_end
+
+    def note_run(self, seconds: float) -> None:
+        """Note a task that has ended after `seconds`."""
+        with self._lock:
+            # With few threads, even short runs can be too long for so many leases.
+            is_behind = self._longest_wait() > _PATIENCE_SECONDS / 2
+            if self._owes_turns or seconds > _PATIENCE_SECONDS:
+                self._credit = 0
+            elif is_behind or seconds >= self._claim_seconds:
+                self._credit = max(self._credit - _PENALTY, 0)
+            else:
+                self._credit = min(self._credit + 1, _PROOF + self._most)
+
+    def add(self, leases: Iterable[HeldLease]) -> None:
+        """Let `leases` wait for threads."""
+        now = self._clock()
+        with self._lock:
+            self._waiting.extend((now, held) for held in leases)
+
+    def take_next(self) -> HeldLease | None:
+        """Occupy a free thread for the lease that has waited longest, unless that is overdue."""
+        with self._lock:
+            if self._waiting and self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1):
+                return self._waiting.popleft()[1]
+            return None
+
+    def take_overdue(self) -> list[HeldLease]:
+        """Call `take_all()` if a lease has waited too long."""
+        with self._lock:
+            is_overdue = self._longest_wait() > _PATIENCE_SECONDS
+        return self.take_all() if is_overdue else []
+
+    def take_all(self) -> list[HeldLease]:
+        """Return the waiting leases, to be given back, and claim nothing ahead for one lap of the tenants.
+
+        Otherwise the tenant that comes after one with long runs could lose its turn in every lap.
+        """
+        with self._lock:
+            leases = [held for _, held in self._waiting]
+            self._waiting.clear()
+            self._credit, self._owes_turns, self._lap_end = 0, True, None
+        return leases
+
+    def _longest_wait(self) -> float:
+        return self._clock() - self._waiting[0][0] if self._waiting else 0.0

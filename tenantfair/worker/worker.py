@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import secrets
@@ -22,6 +23,8 @@ from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import pools
 from tenantfair.metrics.exposition import LocalCollector
+from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
+from tenantfair.telemetry.unread import skip_unread_records
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
@@ -162,6 +165,8 @@ class Worker:
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self.config)
+            for name in FRAMEWORK_LOGGERS:
+                skip_unread_records(logging.getLogger(name))
             with self._requests, pools.fitted_to(self.config.concurrency):
                 return self._work()
         finally:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -16,6 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from tenantfair.db import prepared
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE, sqlstate
 from tenantfair.exceptions import SchemaMismatch
+from tenantfair.jitter import jittered
 from tenantfair.sql import statement
 
 T = TypeVar("T")
@@ -82,10 +82,21 @@ class Database:
         """Run a statement and return its rows by column name."""
         with self.connection.cursor() as cursor:
             cursor.execute(statement(name), params)
-            if cursor.description is None:
-                return []
-            columns = [column.name for column in cursor.description]
-            return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]
+            return _dicts(cursor)
+
+    def in_one_message(self, sql: str, params: Mapping[str, Any]) -> list[dict[str, Any]]:
+        """Run several statements in one round trip, and return the last one's rows by column name.
+
+        Outside a transaction the server runs them as one. So a local setting works behind a pooler, and no
+        lock is held while a task keeps this thread from running.
+        """
+        connection: Any = self.connection
+        with connection.cursor() as cursor, connection.wrap_database_errors:
+            # Several statements cannot be prepared, whatever the host's `prepare_threshold` says.
+            cursor.cursor.execute(connection.ops.compose_sql(sql, params), prepare=False)
+            while cursor.nextset():
+                pass
+            return _dicts(cursor)
 
     def raw(self, sql: str, params: Params = None) -> list[Row]:
         """Run SQL that is not a file of its own, such as DDL that the server built, and return its rows."""
@@ -161,9 +172,16 @@ class Database:
             except OperationalError as error:
                 if not self._can_repeat(error):
                     raise
-            time.sleep(random.uniform(0, min(_LONGEST_PAUSE, 0.005 * 2**attempt)))  # noqa: S311 - jitter
+            time.sleep(jittered(min(_LONGEST_PAUSE, 0.005 * 2**attempt), spread=1))
         return work()
 
     def _can_repeat(self, error: OperationalError) -> bool:
         # Inside a transaction, only the caller can repeat the whole of it.
         return sqlstate(error) in {SERIALIZATION_FAILURE, DEADLOCK_DETECTED} and not self.in_transaction
+
+
+def _dicts(cursor: Any) -> list[dict[str, Any]]:
+    if cursor.description is None:
+        return []
+    columns = [column.name for column in cursor.description]
+    return [dict(zip(columns, row, strict=True)) for row in cursor.fetchall()]

@@ -96,17 +96,6 @@ def prune(*, using: str) -> None:
 
 
 def send_report(database: Database, name: str, params: Mapping[str, Any]) -> tuple[Any, ...] | None:
-    """Run the SQL file `name` with a short lock timeout, and return the first row of its last statement.
-
-    Everything goes in one message, which the server runs as one transaction. So the timeout also works behind
-    a pooler, and no lock is held while a task keeps this thread from running.
-    """
-    connection: Any = database.connection
-    message = connection.ops.compose_sql(statement("report_settings") + statement(name), params)
-    with connection.cursor() as cursor, connection.wrap_database_errors:
-        # Several statements cannot be prepared, whatever the host's `prepare_threshold` says.
-        cursor.cursor.execute(message, prepare=False)
-        while cursor.nextset():
-            pass
-        row: tuple[Any, ...] | None = cursor.fetchone() if cursor.description else None
-    return row
+    """Run the SQL file `name` with a short lock timeout, and return the first row of its last statement."""
+    rows = database.in_one_message(statement("report_settings") + statement(name), params)
+    return tuple(rows[0].values()) if rows else None

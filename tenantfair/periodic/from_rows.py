@@ -23,6 +23,7 @@ from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database
 from tenantfair.db.deadlines import Deadline
 from tenantfair.exceptions import RunBusy
+from tenantfair.jitter import jittered
 from tenantfair.models import Run
 from tenantfair.periodic import owners
 from tenantfair.periodic.entries import GRACE, LONGEST_CRON, Entry, InvalidEntry
@@ -112,15 +113,19 @@ class RowTicker(Ticker):
             if not is_lock_timeout(error):
                 raise
             self._report_failure("rows", error)  # a whole table is locked
-            return _RETRY_LOCKED.total_seconds()
+            return jittered(_RETRY_LOCKED.total_seconds())
+
+    def rest(self, now: datetime, check_at: datetime | None) -> float:
+        """Take a result of periodic_next_row.sql, and return for how many seconds there is nothing to do."""
+        self._look(now)
+        if self._calls:
+            return 0
+        return math.inf if check_at is None else max((check_at - now).total_seconds(), 0)
 
     def _fire_batch(self, now: datetime | None) -> float:
-        with without_waiting(self._database):
-            (next_row,) = self._fetch("periodic_next_row")
+        (next_row,) = self._fetch_alone("periodic_next_row")
         now = now or next_row["clock"]
-        self._look(now)
-        wait = math.inf if next_row["check_at"] is None else (next_row["check_at"] - now).total_seconds()
-        if wait > 0 and not self._calls:
+        if wait := self.rest(now, next_row["check_at"]):
             return wait
         self._commit(
             self._distribute([self._judge(row, now) for row in self._read(now)]), now, self._database

@@ -18,6 +18,7 @@ from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
+from tenantfair.jitter import jittered
 from tenantfair.periodic import owners
 from tenantfair.periodic.entries import Entry, InvalidEntry, read_named, read_schedule
 from tenantfair.periodic.fan_out import Pass, Progress
@@ -88,8 +89,7 @@ class SettingsTicker(Ticker):
         self._mark_absent(entries)
         if not configured:
             return math.inf
-        with without_waiting(self._database):
-            rows = self._fetch("periodic_ticks", names=list(entries))
+        rows = self._fetch_alone("periodic_ticks", names=list(entries))
         now = now or rows[0]["clock"]
         self._look(now)
         stored = {row["name"]: row for row in rows}
@@ -101,8 +101,7 @@ class SettingsTicker(Ticker):
             self._mark_absent_at = time.monotonic() + _ABSENCE_SECONDS
             schedules = {name: _schedule_of(raw) for name, raw in entries.items()}
             self._since = {key: since for key, since in self._since.items() if key in schedules.items()}
-            with without_waiting(self._database):
-                self._fetch("periodic_mark_absent", schedules=json.dumps(schedules))
+            self._fetch_alone("periodic_mark_absent", schedules=json.dumps(schedules))
 
     @cached_property
     def _may_write(self) -> bool:
@@ -122,6 +121,7 @@ class SettingsTicker(Ticker):
             else:
                 longest = _LONGEST_BACKOFF_IF_VALID if databases.is_unreachable(error) else _LONGEST_BACKOFF
                 failures, wait = failures + 1, min(2**failures, longest)
+            wait = jittered(wait)
             self._failures[name] = failures, time.monotonic() + wait
             self._report_failure(repr(name), error)
         else:

@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from itertools import takewhile
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 from uuid import UUID
 
 from django.db import Error, transaction
@@ -21,6 +21,7 @@ from tenantfair.exceptions import RunBusy
 from tenantfair.models import Run
 from tenantfair.runs import unique_keys
 from tenantfair.runs.new import Columns
+from tenantfair.sql import statement
 
 # Long enough for another commit to release a tenant's count.
 _LOCK_TIMEOUT: Final = "50ms"
@@ -66,6 +67,14 @@ def without_waiting(database: Database) -> Iterator[None]:
         yield
         if not is_outermost:
             database.execute("set_lock_timeout", [before])
+
+
+def run_without_waiting(database: Database, sql: str, params: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the rows of one statement, as if it were alone in `without_waiting()`, in one round trip."""
+    # The timeout must not last until the end of the caller's transaction.
+    with without_waiting(database) if database.in_transaction else nullcontext():
+        message = statement("periodic_lock_timeout") + sql
+        return database.in_one_message(message, {**params, "lock_timeout": _LOCK_TIMEOUT})
 
 
 def insert_some(

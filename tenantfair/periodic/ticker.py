@@ -17,8 +17,9 @@ from tenantfair import metrics
 from tenantfair.core.errors import bounded
 from tenantfair.db import Database
 from tenantfair.periodic.entries import GRACE, InvalidEntry
-from tenantfair.periodic.inserting import Outcome
+from tenantfair.periodic.inserting import Outcome, run_without_waiting
 from tenantfair.periodic.owners import TenantMap
+from tenantfair.sql import statement
 from tenantfair.telemetry.logs import EventLog
 
 logger = logging.getLogger("tenantfair.worker")
@@ -74,13 +75,16 @@ class Ticker:
             self._watching_since = now
         self._looked_at = now
 
-    def _fetch(self, statement: str, /, **params: Any) -> list[dict[str, Any]]:
+    def _fetch(self, name: str, /, **params: Any) -> list[dict[str, Any]]:
         """Run a statement and return its rows, with aware times.
 
         The statements return times in UTC without a zone, because Django drops the zone when USE_TZ is off.
         """
-        rows = self._database.dicts(statement, params)
-        return [{column: _aware(value) for column, value in row.items()} for row in rows]
+        return list(map(with_aware_times, self._database.dicts(name, params)))
+
+    def _fetch_alone(self, name: str, /, **params: Any) -> list[dict[str, Any]]:
+        """Do what `_fetch()` does, in a transaction of its own that waits for no lock."""
+        return list(map(with_aware_times, run_without_waiting(self._database, statement(name), params)))
 
     def _call_here(self, lane: str, function: Callable[[], T], /) -> Future[T]:
         future: Future[T] = Future()
@@ -163,6 +167,11 @@ def fulfil(future: Future[T], function: Callable[[], T]) -> None:
 def summary(error: BaseException) -> str:
     """Describe an error without text from the project's code or the database, which may quote payloads."""
     return str(error) if isinstance(error, InvalidEntry) else type(error).__name__
+
+
+def with_aware_times(row: dict[str, Any]) -> dict[str, Any]:
+    """Return `row` with its times marked as UTC."""
+    return {column: _aware(value) for column, value in row.items()}
 
 
 def _aware(value: object) -> object:

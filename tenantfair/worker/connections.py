@@ -1,8 +1,8 @@
 """The worker's own connections: dedicated, READ COMMITTED, named after the worker.
 
-Each service thread has one, installed under the project's alias for that thread alone. Tasks use the
-project's connections unchanged. Session settings are passed as connection parameters and never by SET, which
-behind a pooler would affect other clients.
+Each service thread installs one under the project's alias, for that thread alone. Tasks use the project's
+connections unchanged. Session settings are passed as connection parameters and never by SET, which behind a
+pooler would affect other clients.
 
 If the server accepts those parameters and no pooler is in between, statements are prepared. They are planned
 once per session, as index lookups only, so a plan made for a small table still fits a large one.
@@ -11,6 +11,7 @@ once per session, as index lookups only, so a plan made for a small table still 
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any, Final
@@ -49,6 +50,8 @@ _SERVER_OPTIONS: Final = (
 )
 # psycopg's default. It applies to statements that do not ask to be prepared at their first use.
 _PREPARE_THRESHOLD: Final = 5
+# How long a thread waits for a shared connection before it opens its own. An idle step is far shorter.
+_TURN_SECONDS: Final = 0.05
 
 
 def _project_options(alias: str) -> Mapping[str, Any]:
@@ -61,6 +64,45 @@ def _project_options(alias: str) -> Mapping[str, Any]:
 def _installed(connection: BaseDatabaseWrapper) -> Iterator[BaseDatabaseWrapper]:
     with dedicated.installed(connection), closing(connection):
         yield connection
+
+
+class SharedConnection:
+    """A connection that threads use in turn. One that finds it taken uses its own, so none delays another."""
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        connection.inc_thread_sharing()
+        self._connection = connection
+        self._lock = threading.Lock()
+        self._threads: set[int] = set()
+
+    @contextmanager
+    def joined(self) -> Iterator[None]:
+        """Count this thread as a user during the block. The last one to leave closes the connection."""
+        self._threads.add(threading.get_ident())
+        try:
+            yield
+        finally:
+            self._threads.discard(threading.get_ident())
+            if not self._threads:
+                with self._lock:
+                    self._connection.close()
+
+    @contextmanager
+    def turn(self) -> Iterator[None]:
+        """Close this thread's own connection and install the shared one for the block, if that is free."""
+        own = connections[self._connection.alias]
+        has_own = own.connection is not None
+        # An open connection is not given up for a closed one, because the server may be full.
+        is_useful = self._connection.connection is not None or not has_own
+        if not (is_useful and self._lock.acquire(timeout=0 if has_own else _TURN_SECONDS)):
+            yield
+            return
+        try:
+            own.close()
+            with dedicated.installed(self._connection):
+                yield
+        finally:
+            self._lock.release()
 
 
 class WorkerConnections:
@@ -121,6 +163,10 @@ class WorkerConnections:
         `server_options` are added to ours, if the server accepts those.
         """
         return _installed(self._wrapper(alias or self.alias, server_options))
+
+    def shared(self) -> SharedConnection:
+        """Return a new connection for several threads."""
+        return SharedConnection(self._wrapper(self.alias))
 
     def for_project(self, alias: str) -> AbstractContextManager[BaseDatabaseWrapper]:
         """Do what `own()` does, without the server options that suit only our own statements."""

@@ -13,6 +13,8 @@ from django.db import Error, InterfaceError, OperationalError
 from tenantfair import policy, schema
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
+from tenantfair.jitter import jittered
+from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
@@ -46,6 +48,8 @@ class DatabaseState:
         self.lease_seconds = config.settings.lease_seconds
         # The migrations that were applied when the schema was last verified.
         self._migrations: set[str] | None = None
+        # What `watch()` last read, if there is nothing to do while that stays the same.
+        self._settled: tuple[object, ...] | None = None
         # Whether the boot has waited for the database, and until when it has spared other workers' leases.
         self.has_met_outage = False
         self._spared_until = -math.inf
@@ -90,10 +94,16 @@ class DatabaseState:
 
     def watch(self) -> None:
         """Notice migrations and other workers' settings. Raises what `prepare()` does if they do not fit."""
-        if schema.applied_migrations(self.config.using) != self._migrations:
-            self._verify_schema()
-        self.limits.watch()
-        self.lease_seconds = policy.get_default(using=self.config.using).lease_seconds
+        settled, self._settled = self._settled, None
+        # Without recorded migrations, their table may be missing.
+        values = self.connections.database.one("watched_values") if self._migrations else None
+        if values is None or values != settled:
+            if schema.applied_migrations(self.config.using) != self._migrations:
+                self._verify_schema()
+            self.limits.watch()
+            self.lease_seconds = policy.get_default(using=self.config.using).lease_seconds
+        if values is not None and values[0] == settings_digest(self.config.settings):
+            self._settled = values
 
     def _verify_schema(self) -> None:
         # Read first, so that a migration that commits meanwhile is noticed the next time.
@@ -158,7 +168,7 @@ class Databases:
                     self.requests.poke()
                     if not self._config.has_several:
                         return
-                    self._boots_abandoned.wait(longest_pause)
+                    self._boots_abandoned.wait(jittered(longest_pause))
                 else:
                     # In this order, or the new dispatcher could see the error of an earlier attempt.
                     state.misfit = None

@@ -19,7 +19,7 @@ from tenantfair.worker.config import WorkerConfig
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
 
-# Dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
+# While tasks run: dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
 _OWN_CONNECTIONS: Final = 7
 
 

@@ -44,6 +44,8 @@ class Runtime:
         self.maintenance = Maintenance(context)
         self.listener = Listener(context) if self.config.listen else None
         self.reporter = Reporter(context, self.listener)
+        self.reporter.borrow_from(self.heartbeat)
+        self.maintenance.borrow_from(self.completer)
         # In the order of their start. The reporter is not listed: it outlasts them, and health ignores it.
         self._services: list[Service] = [
             self.heartbeat,

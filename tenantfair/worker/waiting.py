@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import random
 import threading
 import time
 from typing import Final
+
+from tenantfair.jitter import jittered
 
 _FIRST_BACKOFF: Final = 0.05
 _LOGGED_FAILURES: Final = 10
@@ -53,7 +54,7 @@ class Wakeup:
 def backoff(failures: int, *, longest: float) -> float:
     """Return the seconds to wait after `failures` in a row: doubling from 50 ms to `longest`, with jitter."""
     ceiling = min(longest, _FIRST_BACKOFF * 2.0 ** min(failures, 30))
-    return random.uniform(ceiling / 2, ceiling)  # noqa: S311 - jitter
+    return jittered(ceiling, spread=0.5)
 
 
 def is_logged(failures: int) -> bool:

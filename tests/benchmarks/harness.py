@@ -66,6 +66,12 @@ class Client:
             return json.loads(line)
         raise self.failure("ended")
 
+    def threads(self):
+        """Return the number of the process's threads."""
+        if not (tasks := Path(f"/proc/{self._process.pid}/task")).exists():
+            raise NotRun("needs /proc")
+        return len(list(tasks.iterdir()))
+
     def failure(self, what):
         self._log.seek(0)
         return RuntimeError(f"The client of {self.command[-1]} {what}:\n{self._log.read()[-4000:]}")

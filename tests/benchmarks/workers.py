@@ -1,5 +1,6 @@
 """Throughput and enqueue-to-start of real worker processes, measured alike for every product."""
 
+import re
 import time
 from pathlib import Path
 from statistics import median
@@ -31,6 +32,34 @@ def measure(bench, client, runs=5000, processes=1):
             time.sleep(0.1)  # the workload's pace: each run finds an idle worker
         waits = [start - sent for start, sent in _read(log, runs + singles, workers[0])[runs:]]
     return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
+
+
+def measure_idle(bench, client):
+    """Return the connections, the threads and the statements a second of a worker after its only run.
+
+    A statement is what the server logs as one: a message, which may set a timeout before its query.
+    """
+    seconds, log = bench.size(30), Path(client.environment["BENCH_STARTS"])
+    log.write_text("")
+    with bench.scope(), psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection:
+        connection.execute(f"ALTER DATABASE {connection.info.dbname} SET log_statement = 'all'")
+        worker = bench.beside(client)
+        worker.send("work", SLOTS)
+        client.enqueue_one()
+        _read(log, 1, worker)
+        time.sleep(seconds)  # until the worker has settled
+        before = _logged_statements(bench)
+        time.sleep(seconds)
+        statements = _logged_statements(bench) - before
+        (connections,) = connection.execute(
+            "SELECT count(*) FROM pg_stat_activity"
+            " WHERE datname = current_database() AND application_name <> ''"
+        ).fetchone()
+        return connections, worker.threads(), statements / seconds
+
+
+def _logged_statements(bench):
+    return len(re.findall(rb"LOG:  (statement|execute)", bench.server.log_path.read_bytes()))
 
 
 def compare(bench, *sides, rounds=3):

@@ -132,12 +132,12 @@ def options(bench):
             for priority, queue in ((0, "default"), (5, "mail")):
                 client.seed("t", tenants, runs // tenants // 2, priority, 0, queue)
             client.prepare({"queues": ["default", "mail"], "reserve": 2})
-        none, idle, new, old = bench.alternate(*map(_claims, (plain, unused, *sides)), rounds=20)
+        none, unused_ms, new, old = bench.alternate(*map(_claims, (plain, unused, *sides)), rounds=20)
         what = f"every option in use, {tenants:,} tenants"
         yield _time_row(what, new, old)
         yield ratio(what, new, "no option", none)
         yield ratio(
-            f"options set but not used, {tenants:,} tenants", idle, "no option", none, at_most=1 + NOISE
+            f"options set but not used, {tenants:,} tenants", unused_ms, "no option", none, at_most=1 + NOISE
         )
 
 
@@ -203,7 +203,13 @@ def worker(bench):
     sides = (partial(workers.measure, bench, client) for client in bench.both())
     (new_rates, new_waits), (old_rates, old_waits) = workers.compare(bench, *sides, rounds=6)
     yield _rate_row(f"no-op runs, {workers.SLOTS} threads", new_rates, old_rates)
-    yield _time_row("enqueue to start", new_waits, old_waits)
+    yield ratio("enqueue to start", new_waits, LAST_RELEASE, old_waits, at_most=0.85)
+
+
+def idle(bench):
+    new, old = (workers.measure_idle(bench, client) for client in bench.both())
+    for what, ours, theirs in zip(("connections", "threads", "statements/s"), new, old, strict=True):
+        yield ratio("an idle worker", [ours], LAST_RELEASE, [max(theirs, 1)], what)
 
 
 def isolation(bench):
@@ -214,4 +220,4 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, dormant, steady, backlog, depth, options, priority, clients, snapshot)
-WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, worker, isolation)}
+WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, worker, idle, isolation)}

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import math
 import threading
+import time
 from abc import ABC, abstractmethod
-from contextlib import nullcontext
-from typing import ClassVar
+from contextlib import AbstractContextManager, nullcontext
+from typing import ClassVar, Final
 
+from tenantfair.worker.connections import SharedConnection
 from tenantfair.worker.context import Context
 from tenantfair.worker.waiting import Wakeup, is_logged
+
+# How long after the last lease a borrower keeps its own connection, so that it seldom has to connect.
+_LINGER_SECONDS: Final = 30.0
 
 
 class Service(ABC):
     """A thread that waits and takes a step, again and again until it is stopped.
 
     A subclass implements `_step()`. It says when the next step is due in `_pause()` or `_wait()`, and
-    recovers from a failed step in `_on_error()`. Each service has its own thread and connection, so that
-    one that stalls delays no other.
+    recovers from a failed step in `_on_error()`. Each service has its own thread, and its own connection
+    whenever it needs one, so that one that stalls delays no other.
     """
 
     name: ClassVar[str]
@@ -34,7 +40,18 @@ class Service(ABC):
         self._wakeup = wakeup or Wakeup()
         # Failed steps in a row, for back-off.
         self._failures = 0
+        self._shared: SharedConnection | None = None
+        self._is_borrower = False
+        self._saw_lease_at = -math.inf
         self._thread = threading.Thread(target=self._main, name=f"tenantfair-{self.name}", daemon=True)
+
+    def borrow_from(self, lender: Service) -> None:
+        """Use the connection of `lender` while the worker holds no lease. Call it before either starts.
+
+        The lender's connection stays open, so a server that becomes full costs no lease.
+        """
+        self._shared = lender._shared = self.context.connections.shared()
+        self._is_borrower = True
 
     def start(self) -> None:
         """Start the thread."""
@@ -66,10 +83,28 @@ class Service(ABC):
 
     def run(self) -> None:
         """Take steps in the calling thread until `stop()`."""
-        with self.context.connections.own() if self.keeps_connection else nullcontext():
+        with (
+            self.context.connections.own() if self.keeps_connection else nullcontext(),
+            self._shared.joined() if self._shared else nullcontext(),
+        ):
             while self._wait():
-                self._step_safely()
-            self._on_stop()
+                with self._turn():
+                    self._step_safely()
+            with self._turn():
+                self._on_stop()
+
+    def _turn(self) -> AbstractContextManager[None]:
+        """Return the block of one step: on the shared connection if the service may use one now."""
+        if self._shared is None or (self._is_borrower and self._needs_own_connection()):
+            return nullcontext()
+        return self._shared.turn()
+
+    def _needs_own_connection(self) -> bool:
+        if len(self.context.leases):
+            self._saw_lease_at = time.monotonic()
+            return True
+        is_open = self.context.database.connection.connection is not None
+        return is_open and time.monotonic() < self._saw_lease_at + _LINGER_SECONDS
 
     def _main(self) -> None:
         databases = self.context.databases

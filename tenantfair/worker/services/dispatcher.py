@@ -5,7 +5,7 @@ nothing is left, or locks block a whole lap. For 250 ms after a filled call it s
 up to 2 ms for threads whose outcomes are being stored, so that one call serves them all. While runs are
 short it asks for more, as `ClaimAhead` allows. The thread whose task ends then launches the next lease.
 
-Then it sleeps for a random part of the poll interval, or until the next scheduled run or token is due. A
+Then it sleeps for the poll interval, less its jitter, or until the next scheduled run or token is due. A
 freed thread or a notification ends the sleep, and any number of them during a poll cause one more poll. After
 a failure it backs off, for the poll interval at most.
 
@@ -16,7 +16,6 @@ the idle check if the previous notification brought this worker something (decis
 from __future__ import annotations
 
 import math
-import random
 import threading
 import time
 from collections import defaultdict
@@ -35,6 +34,7 @@ from tenantfair.exceptions import (
     SchemaMismatch,
     TenantFairError,
 )
+from tenantfair.jitter import jittered
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.runs.log_facts import report_poisoned, run_facts
@@ -269,10 +269,9 @@ class Dispatcher(Service):
         return woken
 
     def _schedule_next_poll(self) -> None:
-        """Poll again after a random part of the interval, or earlier on request."""
-        pause = self.config.interval * (1.0 - random.random())  # noqa: S311 - jitter, in (0, interval]
+        """Poll again within the interval, or earlier on request."""
         self._earliest = 0.0
-        self._latest = time.monotonic() + pause
+        self._latest = time.monotonic() + jittered(self.config.interval)
 
     # Starting
 

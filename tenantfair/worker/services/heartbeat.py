@@ -11,7 +11,6 @@ due, for the worker's health.
 from __future__ import annotations
 
 import math
-import random
 import time
 from collections.abc import Sequence
 from typing import Final
@@ -20,6 +19,7 @@ from uuid import UUID
 from django.db import Error
 
 from tenantfair import claim, metrics, policy
+from tenantfair.jitter import jittered
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.running import extend, held_tokens
 from tenantfair.worker.availability import HEARTBEAT
@@ -62,7 +62,8 @@ class Heartbeat(Service):
         super().run()
 
     def _pause(self) -> float:
-        return min(self._due_at - time.monotonic(), _SKIPPED_SECONDS if self._skipped else _CHECK_SECONDS)
+        pause = jittered(_SKIPPED_SECONDS if self._skipped else _CHECK_SECONDS)
+        return min(self._due_at - time.monotonic(), pause)
 
     def _step(self) -> None:
         is_shortened = self.context.state.lease_seconds < self._leases.lease_seconds and not self._failures
@@ -102,7 +103,7 @@ class Heartbeat(Service):
         if self._failures:
             pause = backoff(self._failures, longest=min(self._interval, self.config.interval))
         else:
-            pause = random.uniform(0.8, 1.0) * self._interval  # noqa: S311 - jitter
+            pause = jittered(self._interval)
         self._due_at = time.monotonic() + pause
 
     def renew(self) -> None:

@@ -12,7 +12,6 @@ Silence is normal on this connection, so LISTEN is repeated twice per heartbeat 
 
 from __future__ import annotations
 
-import random
 import secrets
 import selectors
 import socket
@@ -28,6 +27,7 @@ from psycopg import sql
 
 from tenantfair import metrics
 from tenantfair.db import dedicated
+from tenantfair.jitter import jittered
 from tenantfair.sql import statement
 from tenantfair.worker.context import Context
 from tenantfair.worker.services.base import Service
@@ -86,8 +86,7 @@ class Listener(Service):
         if self._deaf_trials == len(_DEAF_SECONDS):
             self.stop()
         else:
-            jitter = random.uniform(0.5, 1.0)  # noqa: S311 - jitter
-            self._reconnect_in = _DEAF_SECONDS[self._deaf_trials] * jitter
+            self._reconnect_in = jittered(_DEAF_SECONDS[self._deaf_trials], spread=0.5)
             self._deaf_trials += 1
 
     def _on_error(self, error: Exception) -> None:
@@ -119,7 +118,7 @@ class Listener(Service):
                 selector.register(session, selectors.EVENT_READ)
                 selector.register(self._stop_receiver, selectors.EVENT_READ)
                 while not self.is_stopping:
-                    if not selector.select(self._connections.deadline_seconds / 2):
+                    if not selector.select(jittered(self._connections.deadline_seconds / 2)):
                         self._execute(connection, "LISTEN", channel)
                     self._read_notifications(session)
         return True

@@ -14,17 +14,21 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
-from django.db import connections
+from django.db import Error, connections
 
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
+from tenantfair.jitter import jittered
 from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
+from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
+from tenantfair.periodic.ticker import with_aware_times
 from tenantfair.runs import follow_ups, pruning
+from tenantfair.sql import statement
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.context import Context
@@ -75,7 +79,7 @@ class Maintenance(Service):
         self._rows = RowTicker(using, worker_id=worker_id, start=self._helpers.start)
         self._retention = Retention(context.connections, self._helpers)
         self._forwarder = Forwarder(context.connections, self._helpers)
-        self._check_job = Job("Firing periodic tasks", self._check_connection)
+        self._look_job = Job("Firing periodic tasks", self._look)
         self._entries_job = Job("Firing periodic tasks", lambda: self._entries.fire(self._began_at))
         self._rows_job = Job("Firing periodic tasks", self._fire_rows)
         self._prune_job = Job("Pruning", self._retention.step)
@@ -90,8 +94,11 @@ class Maintenance(Service):
         self._follow_ups: Iterator[int] | None = None
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
-        self._survey_at = time.monotonic() + _SURVEY_DELAY
+        self._survey_at = time.monotonic() + jittered(_SURVEY_DELAY)
+        # What the last look has found. Without one, each job asks for itself.
         self._is_read_only = False
+        self._may_have_absorbed = True
+        self._rows_due_at = 0.0
         self._has_caught_up = False
         # In a worker that ends when idle, the database's time at the start. No later tick fires.
         self._began_at: datetime | None = None
@@ -113,13 +120,14 @@ class Maintenance(Service):
         if self.config.until_idle:
             self._step_until_idle()
             return
+        longest = jittered(min(self.config.interval, _LONGEST_PAUSE))
         if self.context.state.misfit is not None:
-            self._next_step_in = min(self.config.interval, _LONGEST_PAUSE)
+            self._next_step_in = longest
             return
-        self._attempt(self._check_job)
+        self._attempt(self._look_job)
         # Entries that failed on a read-only session would back off beyond the end of the outage.
         pauses = [] if self._is_read_only else [self._attempt(job) for job in self._jobs]
-        self._next_step_in = min(*pauses, self.config.interval, _LONGEST_PAUSE)
+        self._next_step_in = min([*pauses, longest])
 
     def _attempt(self, job: Job) -> float:
         """Take one step of `job`. Return the seconds until its next one, or infinity if it fails."""
@@ -189,15 +197,37 @@ class Maintenance(Service):
 
     # Jobs
 
-    def _check_connection(self) -> None:
-        """Fail on a read-only connection, and on a deaf one sooner than the long deadline of a job would."""
-        self._is_read_only = False
+    def _look(self) -> None:
+        """Find out in one statement which jobs have work.
+
+        It fails on a read-only connection, and on a deaf one sooner than the long deadline of a job would.
+        """
+        self._is_read_only, self._may_have_absorbed, self._rows_due_at = False, True, 0.0
         with self.context.connections.deadline("maintenance thread"):
-            self._is_read_only, _ = self.context.database.one("read_only")
+            if (found := self._read_look()) is None:
+                self._is_read_only, _ = self.context.database.one("read_only")
+            else:
+                self._is_read_only, self._may_have_absorbed = found["is_read_only"], found["has_absorbed"]
         if self._is_read_only:
             raise read_only_error()
+        if found is not None:
+            self._rows_due_at = time.monotonic() + self._rows.rest(found["clock"], found["check_at"])
+
+    def _read_look(self) -> dict[str, Any] | None:
+        """Return None if the table of periodic tasks is locked, or the role may not read it."""
+        if not self._may_fire_rows:
+            return None
+        sql = statement("maintenance_look").format(next_row=statement("periodic_next_row"))
+        try:
+            return with_aware_times(run_without_waiting(self.context.database, sql, {})[0])
+        except Error as error:
+            if not is_lock_timeout(error):
+                raise
+            return None
 
     def _fire_rows(self) -> float:
+        if (wait := self._rows_due_at - time.monotonic()) > 0:
+            return wait
         if self._may_fire_rows is None:
             grant = missing_grants(self.context.database).get("PeriodicTask")
             self._may_fire_rows = grant is None
@@ -207,6 +237,8 @@ class Maintenance(Service):
         return self._rows.fire(self._began_at) if self._may_fire_rows else math.inf
 
     def _follow_up(self) -> float:
+        if not (self._may_have_absorbed or self._follow_ups):
+            return math.inf
         # Cleared first, so that an error ends the pass.
         batches, self._follow_ups = self._follow_ups, None
         batches = batches or follow_ups.create_in_batches(self.context.database)
@@ -220,7 +252,7 @@ class Maintenance(Service):
     def _survey(self) -> float:
         if time.monotonic() >= self._survey_at:
             # Set first, so that an error delays the next step.
-            self._survey_at = time.monotonic() + _SURVEY_DELAY
+            self._survey_at = time.monotonic() + jittered(_SURVEY_DELAY)
             if self._may_survey is None:
                 grant = missing_grants(self.context.database).get("survey")
                 self._may_survey = grant is None
@@ -228,7 +260,8 @@ class Maintenance(Service):
                     message = "This worker does not survey the tenants. To let it, restart it after: %s"
                     self.log.info("survey_not_granted", message, grant)
             pause = survey.step(self.config.using) if self._may_survey else math.inf
-            self._survey_at = time.monotonic() + pause
+            # All workers are told the same time, and coming early is useless. So this jitter adds.
+            self._survey_at = time.monotonic() + pause + jittered(min(pause / 4, 1.0), spread=1)
         return self._survey_at - time.monotonic()
 
 
@@ -266,7 +299,7 @@ class Retention:
             return math.inf
         if time.monotonic() >= self._next_at:
             shortest, longest = _PRUNE_ROUND_SECONDS
-            self._next_at = time.monotonic() + min(max(min(ages.values()), shortest), longest)
+            self._next_at = time.monotonic() + jittered(min(max(min(ages.values()), shortest), longest))
             self._round = self._helpers.start("pruning", partial(self._prune, ages))
         return self._next_at - time.monotonic()
 
@@ -323,9 +356,10 @@ class Forwarder:
         self.collect()
         if (wait := self._next_at - time.monotonic()) > 0:
             return wait
-        self._next_at = time.monotonic() + _FORWARD_ROUND_SECONDS
+        wait = jittered(_FORWARD_ROUND_SECONDS)
+        self._next_at = time.monotonic() + wait
         self.begin()
-        return _FORWARD_ROUND_SECONDS
+        return wait
 
     def begin(self) -> None:
         """Begin a round for each target that has runs waiting and no round under way."""

@@ -22,6 +22,7 @@ from tenantfair.core.errors import bounded
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.exceptions import InactiveEngine, SchemaMismatch
+from tenantfair.jitter import jittered
 from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
 from tenantfair.policy.boot import settings_digest
@@ -77,12 +78,12 @@ class Reporter(Service):
         self.join(self._finish_by - time.monotonic())
 
     def _pause(self) -> float:
-        return min(_CHECK_SECONDS, self._beat_at - time.monotonic())
+        return min(jittered(_CHECK_SECONDS), self._beat_at - time.monotonic())
 
     def _step(self) -> None:
         now = time.monotonic()
         if now >= self._beat_at:
-            self._beat_at = now + _BEAT_SECONDS
+            self._beat_at = now + jittered(_BEAT_SECONDS)
             self._attempt(self._write_row)
             self._activity.seal()
             self._attempt(self._store_activity)
@@ -90,7 +91,7 @@ class Reporter(Service):
         elif not self._failing and self._status() != self._written:
             self._attempt(self._write_row)
         if now >= self._prune_at:
-            self._prune_at = now + _PRUNE_SECONDS
+            self._prune_at = now + jittered(_PRUNE_SECONDS)
             self._attempt(self._prune)
 
     def _on_stop(self) -> None:
@@ -181,7 +182,7 @@ class Reporter(Service):
             with suppress(Error), self._deadline():
                 message = "This worker may not report itself or its activity. Run as the tables' owner: %s"
                 self.log.warning("report_not_granted", message, self.context.database.value("report_grant"))
-        self._denied_until[job] = time.monotonic() + _DENIED_SECONDS
+        self._denied_until[job] = time.monotonic() + jittered(_DENIED_SECONDS)
 
     def _deadline(self) -> Deadline:
         # Not `WorkerConnections.deadline()`: a stall there makes the worker unhealthy.

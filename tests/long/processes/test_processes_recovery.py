@@ -84,8 +84,11 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         environment = stage.environment() | {"DATABASE_URL": proxy.url(stage.database)}
         monkeypatch.setattr(stage, "environment", lambda: environment)
         worker = stage.start_worker("--worker-id=deaf")
+        # Without a lease, two of the threads would borrow their connections.
+        gate = stage.gate()
         stage.enqueue("quick")
         stage.until_all("completed")
+        stage.until_started(stage.enqueue("hold", str(gate))[0])
         own = (
             "SELECT query FROM pg_stat_activity WHERE application_name = 'deaf' AND query NOT LIKE '%trial%'"
             " AND datname = current_database()"
@@ -95,7 +98,7 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         deaf |= pairs
         for name in ("listener", "heartbeat", "dispatcher", "maintenance thread"):
             worker.until_said(f"The connection of the {name} has not answered")
-        stage.enqueue("quick")
+        gate.open()
         worker.until_said("The connection of the completer has not answered")
 
         stage.until_all("completed")

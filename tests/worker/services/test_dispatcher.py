@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -358,20 +357,6 @@ def test_no_pause_is_longer_than_the_interval(
     for _ in range(8):
         dispatcher._step_safely()
         assert 0 < dispatcher._latest - clock.now <= 0.5
-
-
-def test_pauses_are_spread_over_the_whole_interval() -> None:
-    dispatcher = DispatcherRig(threads=1, interval=NEVER).dispatcher
-    pauses = set()
-    for _ in range(200):
-        before = time.monotonic()
-        dispatcher._schedule_next_poll()
-        pauses.add(dispatcher._latest - before)
-
-    assert len(pauses) > 100
-    assert min(pauses) < NEVER / 4
-    assert max(pauses) > NEVER * 3 / 4
-    assert max(pauses) <= NEVER + 1
 
 
 def test_a_policy_that_was_flushed_is_synchronised_again() -> None:

@@ -38,6 +38,7 @@ class ClaimAhead:
         # Oldest first, each with the time at which it began to wait.
         self._waiting: deque[tuple[float, HeldLease]] = deque()
         self._credit = 0
+        self._last_end = clock()
         # A moving average.
         self._claim_seconds = 0.0
         # Whether a tenant has lost its turn to a lease that was given back, and the cursor of one lap later.
@@ -52,9 +53,10 @@ class ClaimAhead:
     def demand(self) -> int:
         """How many runs to claim for the free threads and ahead of them; 0 if none may be claimed ahead."""
         pool, allowance = self._threads.pool, self._credit - _PROOF
-        # Near the limit of tasks, a lease might never be allowed to start.
-        if allowance <= 0 or (pool.tasks_left is not None and pool.tasks_left <= pool.size + self._most):
+        if allowance <= 0 or self._has_stalled():
             return 0
+        if pool.tasks_left is not None and pool.tasks_left <= pool.size + self._most:
+            return 0  # a lease might never be allowed to start
         with self._lock:
             return max(pool.size + allowance - self._threads.occupied - len(self._waiting), 0)
 
@@ -73,12 +75,13 @@ class ClaimAhead:
         with self._lock:
             # With few threads, even short runs can be too long for so many leases.
             is_behind = self._longest_wait() > _PATIENCE_SECONDS / 2
-            if self._owes_turns or seconds > _PATIENCE_SECONDS:
+            if self._owes_turns or seconds > _PATIENCE_SECONDS or self._has_stalled():
                 self._credit = 0
             elif is_behind or seconds >= self._claim_seconds:
                 self._credit = max(self._credit - _PENALTY, 0)
             else:
                 self._credit = min(self._credit + 1, _PROOF + self._most)
+            self._last_end = self._clock()
 
     def add(self, leases: Iterable[HeldLease]) -> None:
         """Let `leases` wait for threads."""
@@ -109,6 +112,10 @@ class ClaimAhead:
             self._waiting.clear()
             self._credit, self._owes_turns, self._lap_end = 0, True, None
         return leases
+
+    def _has_stalled(self) -> bool:
+        """Return whether no task has ended lately. Short runs before a pause say nothing about the next."""
+        return self._clock() - self._last_end > _PATIENCE_SECONDS
 
     def _longest_wait(self) -> float:
         return self._clock() - self._waiting[0][0] if self._waiting else 0.0

@@ -59,6 +59,13 @@ class TestRule:
             note(ahead, seconds)
             assert ahead.demand == 0
 
+    def test_short_runs_before_a_pause_do_not_count(self, clock):
+        ahead = rule(clock, short_runs=1000)
+        clock.now = LATE
+        assert ahead.demand == 0
+        note(ahead, *[SHORT] * PROOF)
+        assert ahead.demand == 0
+
     def test_leases_that_run_wait_or_are_being_stored_count_against_the_demand(self, clock):
         threads = ThreadShare(ThreadPool(4, None), Wakeup())
         ahead = rule(clock, threads=threads, short_runs=PROOF + 10)

@@ -16,7 +16,9 @@ class Migration(migrations.Migration):
 
     operations = [
         migrations.RunSQL(
-            load("lock_beside_workers")
+            # The roster is filled from the runs, and must see those that commit while the locks are awaited.
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;"
+            + load("lock_beside_workers")
             + "".join(map(install, FILES))
             + pinned(f"DROP FUNCTION {', '.join(REMOVED)};")
             + load("enlist_all"),

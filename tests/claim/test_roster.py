@@ -95,13 +95,49 @@ def test_the_rows_of_thousands_of_writes_of_one_member_go_away(domain):
     )
 
 
-def test_a_write_that_commits_after_its_tenant_joined_a_group_starts(domain):
+@pytest.mark.parametrize("wake", [-1, 60])
+def test_a_write_that_commits_after_its_tenant_joined_a_group_starts(domain, wake):
     (run,) = domain.queued("a", wake=3600)
-    writer = domain.holding("UPDATE tenantfair_run SET wake_at = %s WHERE id = %s", [at(-1), run])
+    writer = domain.holding("UPDATE tenantfair_run SET wake_at = %s WHERE id = %s", [at(wake), run])
     domain.group("parent", "a")
     assert drain(domain) == []
     writer.commit()
+    assert drain(domain) + drain(domain, now=at(60)) == ["a"]
+
+
+def test_a_write_into_a_paused_queue_that_overlapped_the_joining_starts_after_the_resume(domain):
+    (run,) = domain.queued("a", wake=3600)
+    writer = domain.holding(
+        "UPDATE tenantfair_run SET wake_at = %s, queue_name = 'mail' WHERE id = %s", [at(-1), run]
+    )
+    domain.db.execute("""UPDATE tenantfair_policy SET paused_queues = '["mail"]'""")
+    domain.group("parent", "a")
+    assert drain(domain) == []
+    writer.commit()
+    assert drain(domain) == []
+    domain.db.execute("UPDATE tenantfair_policy SET paused_queues = '[]'")
     assert drain(domain) == ["a"]
+
+
+def test_a_run_that_is_enqueued_during_the_switch_from_the_legacy_engine_starts(domain):
+    domain.group("parent", "a")
+    assert drain(domain) == []
+    domain.db.execute("UPDATE tenantfair_policy SET admission_mode = 'legacy'")
+    switch = domain.holding("UPDATE tenantfair_policy SET admission_mode = 'tenant_fair'")
+    domain.queued("a")
+    switch.commit()
+    assert drain(domain) == ["a"]
+
+
+@pytest.mark.django_db(transaction=True)
+def test_legacy_claims_empty_the_roster_and_the_switch_of_the_mode_fills_it(domain):
+    domain.pristine()
+    domain.group("parent", "a")
+    domain.queued("a", 2)
+    assert len(claim.claim_due(1, engine=claim.Legacy()).leases) == 1
+    assert domain.db.execute("SELECT * FROM tenantfair_roster").fetchall() == []
+    domain.policy()
+    assert domain.claim().scopes == ["a"]
 
 
 def test_a_member_that_leaves_is_off_the_roster(domain):

@@ -108,6 +108,19 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(14))})
 
 
+def test_a_members_run_that_commits_while_the_migration_waits_starts_under_repeatable_read(alias, session):
+    migrate(alias, "0012")
+    db = session()
+    for scope in ("parent", "in flight"):
+        db.execute("INSERT INTO tenantfair_partition (scope_key, group_key) VALUES (%s, 'parent')", [scope])
+    connections[alias].connection.execute("SET default_transaction_isolation = 'repeatable read'")
+
+    paused(lambda: migrate(alias), session, lambda other: None)
+
+    connections[alias].connection.execute("RESET default_transaction_isolation")
+    assert_upgraded(alias, db, {"in flight"})
+
+
 class Interrupted(Exception):
     pass
 

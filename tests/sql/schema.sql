@@ -526,7 +526,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 2fa1d0ed1b3d944db79055411627403f
+--     body md5 2c57ba5ed73eaf97ad287e74dc91e370
 
 -- FUNCTION tenantfair_expired_before()
 --     RETURNS timestamp with time zone
@@ -576,7 +576,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 8d0ad560f72ce1f2d526e0569e5404de
+--     body md5 9459b1f795e8a5ef3d182c86b5148212
 
 -- FUNCTION tenantfair_fold()
 --     RETURNS void
@@ -660,12 +660,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     body md5 e083883721aec1f7db70353bb4769780
 
 -- FUNCTION tenantfair_is_unlisted(p_scope text,
+--         p_until timestamp with time zone,
 --         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
 --         p_expired_before timestamp with time zone)
 --     RETURNS boolean
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 846ba1fec038425276606df7e708486c
+--     body md5 7e318798cb05f7b87a54ab80968bb1ef
 
 -- FUNCTION tenantfair_lanes(p_scope text)
 --     RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
@@ -809,7 +810,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_expired_before timestamp with time zone)
 --     RETURNS jsonb
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 6633207b44f246ac896ac4b1fa034232
+--     body md5 009ad96d15ccf801c5340c0ee5f3d142
 
 -- FUNCTION tenantfair_partition_changed()
 --     RETURNS trigger

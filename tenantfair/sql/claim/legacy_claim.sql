@@ -22,7 +22,7 @@ clock AS MATERIALIZED (
     WHERE gate.admission_mode = 'legacy'
         AND current_setting('transaction_isolation') = 'read committed'
 ),
--- This engine does not read nudges and alarms, and a switch of the mode nudges every tenant.
+-- This engine does not read nudges, alarms and the roster, and a switch of the mode nudges every tenant.
 old_nudge AS (
     DELETE FROM tenantfair_nudge WHERE ctid = ANY (ARRAY (
         SELECT ctid FROM tenantfair_nudge WHERE ring_position > 0 AND EXISTS (SELECT FROM clock)
@@ -33,6 +33,11 @@ old_alarm AS (
     DELETE FROM tenantfair_alarm WHERE ctid = ANY (ARRAY (
         SELECT ctid FROM tenantfair_alarm WHERE EXISTS (SELECT FROM clock)
         ORDER BY ring_position LIMIT 1024 FOR UPDATE SKIP LOCKED
+    ))
+),
+old_place AS (
+    DELETE FROM tenantfair_roster WHERE ctid = ANY (ARRAY (
+        SELECT ctid FROM tenantfair_roster WHERE EXISTS (SELECT FROM clock) LIMIT 1024 FOR UPDATE SKIP LOCKED
     ))
 ),
 candidate AS (

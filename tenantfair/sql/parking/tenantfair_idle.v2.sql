@@ -129,7 +129,7 @@ BEGIN
             ) IS NULL
             UNION
             SELECT member.scope_key FROM turn CROSS JOIN unnest(turn.members) AS member (scope_key)
-            WHERE (turn.tenant).group_key IS NOT NULL AND tenantfair_is_unlisted(member.scope_key, c_policy, p_now, c_cutoff)
+            WHERE (turn.tenant).group_key IS NOT NULL AND tenantfair_is_unlisted(member.scope_key, p_now, c_policy, p_now, c_cutoff)
         )
     INTO last, lost;
     IF lost <> '{}' THEN

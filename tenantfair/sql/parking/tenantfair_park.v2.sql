@@ -95,7 +95,8 @@ BEGIN
         FROM unnest(v_moved) AS moved (scope_key)
         CROSS JOIN tenantfair_turn_of(moved.scope_key) AS turn
         WHERE CASE
-            WHEN tenantfair_is_unlisted(moved.scope_key, p_policy, p_now, p_expired_before) THEN tenantfair_enlist(moved.scope_key)
+            WHEN tenantfair_is_unlisted(moved.scope_key, 'infinity', p_policy, p_now, p_expired_before)
+                THEN tenantfair_enlist(moved.scope_key)
         END;
     END IF;
     RETURN v_reasons;

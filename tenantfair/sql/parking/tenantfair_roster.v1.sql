@@ -20,7 +20,7 @@ END
 $tenantfair_holds_slots$;
 
 -- Puts a member in line for every queue, or sets a timer if all its new work is due later. It does nothing for other
--- tenants, nor for the legacy engine, which never refreshes.
+-- tenants.
 CREATE OR REPLACE FUNCTION tenantfair_enlist(p_scope text, p_due_at timestamptz DEFAULT NULL)
     RETURNS boolean
     LANGUAGE plpgsql
@@ -35,8 +35,6 @@ DECLARE
     v_holds  boolean;
 BEGIN
     IF c_member.group_key IS NULL THEN
-        RETURN false;
-    ELSIF EXISTS (SELECT FROM tenantfair_policy WHERE id = 1 AND admission_mode::text = 'legacy') THEN
         RETURN false;
     END IF;
     -- Without admitted runs all its work is queued, so a group without room need not look at it.
@@ -226,9 +224,9 @@ AS $tenantfair_roster_work$
     )
 $tenantfair_roster_work$;
 
--- Whether a member breaks the rule of the roster.
+-- Whether a member breaks the rule of the roster, or would with work that can start by p_until.
 CREATE OR REPLACE FUNCTION tenantfair_is_unlisted(
-    p_scope text, p_policy tenantfair_policy, p_now timestamptz, p_expired_before timestamptz
+    p_scope text, p_until timestamptz, p_policy tenantfair_policy, p_now timestamptz, p_expired_before timestamptz
 )
     RETURNS boolean
     LANGUAGE plpgsql
@@ -244,11 +242,14 @@ BEGIN
         SELECT FROM tenantfair_roster WHERE group_key = c_member.group_key AND scope_key = p_scope AND holds_slots
     ) OR p_scope <> c_member.group_key AND EXISTS (
         SELECT FROM tenantfair_tenant_work(c_member, p_policy, p_now, p_expired_before) AS work
-        WHERE work.ready_at <= p_now AND NOT EXISTS (
+        WHERE work.ready_at <= p_until AND NOT EXISTS (
             SELECT FROM tenantfair_roster AS entry
             WHERE entry.group_key = c_member.group_key AND entry.scope_key = p_scope AND num_nulls(entry.scope_key) = 0
                 AND CASE
-                    WHEN entry.line IS NULL THEN entry.ready_at <= p_now OR entry.claimed_at < p_expired_before
+                    -- An edit that lifts a limit enlists only the members whose rows have a reason.
+                    WHEN entry.line IS NULL THEN entry.claimed_at < p_expired_before OR entry.ready_at <= greatest(
+                        p_now, CASE WHEN entry.reason IS NULL THEN work.due_at ELSE work.ready_at END
+                    )
                     ELSE entry.is_queued <= work.is_queued AND (entry.queue_name IN ('', work.queue_name)) IS NOT FALSE
                 END
         )

@@ -207,7 +207,7 @@ def worker(bench):
 
 
 def idle(bench):
-    new, old = (workers.measure_idle(bench, client) for client in bench.both())
+    new, old = (workers.measure_idle(bench, client) for client in bench.both(LEASE_SECONDS=60))
     for what, ours, theirs in zip(("connections", "threads", "statements/s"), new, old, strict=True):
         yield ratio("an idle worker", [ours], LAST_RELEASE, [max(theirs, 1)], what)
 

@@ -8,9 +8,12 @@ import psycopg
 import pytest
 from django.db import connection, connections
 
+from tenantfair.db import wakeups
 from tests.execution.steps import one_slot
 from tests.execution.test_isolation import ALIAS, KEEPING, LEAVE_STATE, POOL, SESSION, configure, sql  # noqa: F401
+from tests.support.db.notifications import Ear
 from tests.support.db.pgbouncer import PROGRAM, PgBouncer
+from tests.support.db.rows import connect
 
 pytestmark = pytest.mark.skipif(PROGRAM is None, reason="pgbouncer is not installed")
 
@@ -74,3 +77,12 @@ def test_the_poolers_reset_keeps_one_tenants_session_state_from_the_next(start_b
         slot.run(lambda: sql(LEAVE_STATE))
 
         assert slot.run(lambda: sql(SESSION), "globex") == new
+
+
+def test_a_wake_up_passes_in_transaction_mode_and_leaves_no_setting(start_bouncer):
+    start_bouncer(pool_mode="transaction", server_reset_query="")
+
+    with connect() as session, one_slot() as slot:
+        ear = Ear(session)
+        assert slot.run(lambda: wakeups.request(ALIAS) or sql("SHOW lock_timeout")) == ["0"]
+        assert ear.heard() == [""]

@@ -69,7 +69,7 @@ _OTHER_COLUMNS: Final = {
     "tenantfair_pending": ("xid", "opens", "scope_key", "delta", "gathers", "due_at"),
     "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run"),
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
-    "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
+    "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited", "recheck_since"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),
     "tenantfair_roster": (
         *("group_key", "scope_key", "is_queued", "queue_name", "due_at", "ready_at", "reason", "claimed_at"),
@@ -83,6 +83,7 @@ OTHERS: Final = (
     ("index", "tenantfair_absorbed_key"),
     ("index", "tenantfair_alarm_claimed"),
     ("index", "tenantfair_alarm_due"),
+    ("index", "tenantfair_alarm_recheck"),
     ("index", "tenantfair_alarm_ring"),
     ("index", "tenantfair_nudge_queue"),
     ("index", "tenantfair_nudge_ring"),

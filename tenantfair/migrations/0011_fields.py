@@ -14,6 +14,9 @@ class Migration(migrations.Migration):
         migrations.RunSQL(LOCKS, migrations.RunSQL.noop),
         migrations.RunSQL(install("tenantfair_absorbed.v1"), "DROP TABLE tenantfair_absorbed;"),
         migrations.RunSQL(install("tenantfair_roster_table.v1"), "DROP TABLE tenantfair_roster;"),
+        migrations.RunSQL(
+            install("tenantfair_recheck.v1"), "ALTER TABLE tenantfair_alarm DROP COLUMN recheck_since;"
+        ),
         migrations.AddField("run", "tick", models.DateTimeField(null=True, verbose_name="tick")),
         migrations.AddField("policy", "settings_digest", models.TextField(editable=False, null=True)),
         migrations.AddField("policy", "settings_history", models.JSONField(editable=False, null=True)),

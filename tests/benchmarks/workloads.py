@@ -71,10 +71,28 @@ def capped(bench):
 
     def after_writes(client):
         client.seed("c", tenants, 1)
+        milliseconds = client.first_grant(1)[0]
+        client.claim_all()
+        return milliseconds
+
+    without, new, old = bench.alternate(
+        lambda: sides[0].first_grant(1)[0], *(partial(after_writes, client) for client in sides), rounds=5
+    )
+    what = f"first grant just after {tenants:,} capped tenants enqueued"
+    yield _time_row(what, new, old)
+    yield ratio(what, new, "without the enqueues", without, at_most=3)
+
+
+def cancelled(bench):
+    tenants = bench.size(100_000)
+
+    def after_cancel(client):
+        client.seed("c", tenants, 1)
+        client.cancel_all()
         return client.first_grant(1)[0]
 
-    new, old = bench.alternate(*(partial(after_writes, client) for client in sides), rounds=5)
-    yield _time_row(f"first grant just after {tenants:,} capped tenants enqueued", new, old)
+    new, old = bench.alternate(*(partial(after_cancel, client) for client in bench.both()), rounds=2)
+    yield _time_row(f"first grant just after the runs of {tenants:,} tenants were cancelled", new, old)
 
 
 def dormant(bench):
@@ -219,5 +237,5 @@ def isolation(bench):
         yield _time_row(f"worker CPU for a run: {what}", new, old)
 
 
-_CLAIMS = (capped, dormant, steady, backlog, depth, options, priority, clients, snapshot)
+_CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
 WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, worker, idle, isolation)}

@@ -103,7 +103,7 @@ def test_an_alarm_that_a_heartbeat_outdated_costs_no_inspection(domain):
 
 def test_an_enqueue_and_a_finish_commit_beside_an_open_claim_and_are_not_lost(domain):
     run = at_cap(domain)
-    domain.queued("a")
+    domain.override("a", 1)
     caller = domain.holding("SELECT")
     assert domain.claim(by=caller).dispositions == ["cap_debt_denial"]
     domain.db.execute("SET lock_timeout = '1ms'")
@@ -113,9 +113,23 @@ def test_an_enqueue_and_a_finish_commit_beside_an_open_claim_and_are_not_lost(do
     assert domain.claim().scopes == ["a"]
 
 
+def test_an_enqueue_that_takes_its_tenant_for_capped_while_a_claim_parks_it_as_free_is_not_lost(domain):
+    domain.policy(cap=1)
+    domain.claimed("a")
+    park(domain)
+    domain.override("a", 2)
+    caller = domain.holding("SELECT")
+    assert domain.claim(by=caller).dispositions == ["empty_page"]
+    domain.db.execute("SET lock_timeout = '1ms'")
+    domain.queued("a")
+    caller.commit()
+    assert domain.awake() == set()
+    assert domain.claim().scopes == ["a"]
+
+
 def test_a_write_between_the_visit_and_its_parking_is_allowed_for(domain):
     run = at_cap(domain)
-    domain.queued("a")
+    domain.override("a", 1)
     found = domain.while_stopped(lambda: domain.finish(run), "park")
     assert found.scopes + domain.claim().scopes == ["a"]
 

@@ -93,6 +93,10 @@ class Nudge(NamedTuple):
     queue: str = ""
 
 
+class Recheck(Nudge):
+    """A due alarm for runs that a limit probably holds back."""
+
+
 class Outcome(NamedTuple):
     visit: int
     ordinal: int
@@ -261,9 +265,13 @@ class Call(Moment):
             return
         self.cursor = self.cursor._replace(lap_end=self.cursor.lap_end or self.new_lap_end())
         self.park({alarm.position for alarm in self.alarms}, self.alarms)
-        is_done = self.take_turns() and len(self.alarms) < self.domain.budget
+        rechecks = sum(isinstance(alarm, Recheck) for alarm in self.alarms)
+        is_done = self.take_turns() and len(self.alarms) - rechecks < self.domain.budget
         if is_done and self.domain.share == "slots":
             is_done = self.lend()
+        is_done = is_done and rechecks < self.domain.budget
+        if not self.outcomes and len(self.inspections) >= self.domain.budget:
+            self.drop_needless()
         self.disposition = "exhausted" if is_done else "budget" if self.left else "filled"
         if is_done:
             self.cursor = self.cursor._replace(lap_end=None)
@@ -552,6 +560,17 @@ class Call(Moment):
         self.nudges = [nudge for nudge in self.nudges if nudge.position not in positions]
         self.nudges += self.nudges_for({member for turn in turns for member in self.domain.members(turn)})
         return any(self.place(turn) not in positions for turn in turns)
+
+    def drop_needless(self) -> None:
+        """Drop the next nudges, as long as their tenants have no unfinished runs and no group."""
+        busy = {row.scope for row in self.domain.rows if row.inactive in (None, "poisoned", "waiting")}
+        # The sort is stable, as the index is.
+        for nudge in sorted(self.nudges, key=lambda nudge: nudge.position):
+            if nudge.position > self.cursor.position:
+                is_own = self.scope_at.get(nudge.position) == nudge.scope
+                if not is_own or nudge.scope in busy or self.domain.tenants[nudge.scope].group is not None:
+                    return
+                self.nudges.remove(nudge)
 
     def nudges_for(self, scopes: Collection[str] | None) -> list[Nudge]:
         work = {(self.domain.turn_of(row.scope), row.queue) for row in self.startable(scopes)}

@@ -29,10 +29,12 @@ CREATE TABLE tenantfair_alarm (
     scope_key text COLLATE "C" NOT NULL,
     due_at timestamp with time zone,
     claimed_at timestamp with time zone,
-    is_limited boolean DEFAULT false NOT NULL
+    is_limited boolean DEFAULT false NOT NULL,
+    recheck_since timestamp with time zone
 ) WITH (autovacuum_vacuum_scale_factor=0.01, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_alarm_claimed ON tenantfair_alarm USING btree (claimed_at) WHERE (claimed_at IS NOT NULL);
 CREATE INDEX tenantfair_alarm_due ON tenantfair_alarm USING btree (due_at) WHERE (due_at IS NOT NULL);
+CREATE INDEX tenantfair_alarm_recheck ON tenantfair_alarm USING btree (recheck_since) WHERE (recheck_since IS NOT NULL);
 CREATE INDEX tenantfair_alarm_ring ON tenantfair_alarm USING btree (ring_position) WITH (deduplicate_items=off) WITH (deduplicate_items=off);
 
 CREATE TABLE tenantfair_auditentry (
@@ -499,12 +501,17 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 bd508cc15d5cd924a3d09622d678cb2c
 
+-- FUNCTION tenantfair_drop_needless(p_after bigint, p_now timestamp with time zone)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 5bda335b20b16cc3dc618767afaca514
+
 -- FUNCTION tenantfair_due_alarms(p_now timestamp with time zone,
 --         p_expired_before timestamp with time zone,
 --         p_limit integer)
 --     RETURNS SETOF tenantfair_alarm
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 72d72eb7487c774d5fab6d8ab60a09cd
+--     body md5 4961a54e3664cccada98ed2179c0a669
 
 -- FUNCTION tenantfair_end_visits(p_plan tenantfair_plan,
 --         p_picked tenantfair_picked,
@@ -585,7 +592,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 0345e25c07a203e94d066f91966ecc13
+--     body md5 44e6c3f1b6ab0262b1a11724700bcb43
 
 -- FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
 --     RETURNS record
@@ -659,6 +666,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 e083883721aec1f7db70353bb4769780
 
+-- FUNCTION tenantfair_is_full(p_scope text, p_policy tenantfair_policy, p_now timestamp with time zone)
+--     RETURNS boolean
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 5e021a65df3384f5574604e7765c3481
+
 -- FUNCTION tenantfair_is_unlisted(p_scope text,
 --         p_until timestamp with time zone,
 --         p_policy tenantfair_policy,
@@ -693,6 +705,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 aa9f7b2bbff4351c0c479285c8777067
+
+-- FUNCTION tenantfair_limited_alarms(p_position bigint)
+--     RETURNS TABLE(is_limited boolean)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 f46475abb9370e3ae80b32a89de2e63e
 
 -- FUNCTION tenantfair_line_serves(p_place tenantfair_roster, p_queues text[])
 --     RETURNS boolean
@@ -749,6 +766,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS bigint
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 f56ffad43adf4e8d8213e4ee68677939
+
+-- FUNCTION tenantfair_needless(p_position bigint, p_scope text)
+--     RETURNS TABLE(is_needless boolean)
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 04593cf8d79d8bfcd613e262654e8382
 
 -- FUNCTION tenantfair_new_run_id()
 --     RETURNS uuid
@@ -810,7 +832,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_expired_before timestamp with time zone)
 --     RETURNS jsonb
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 009ad96d15ccf801c5340c0ee5f3d142
+--     body md5 7c32bdfdf85e8e89f675bfb2e60dd02b
 
 -- FUNCTION tenantfair_partition_changed()
 --     RETURNS trigger
@@ -991,13 +1013,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
---     body md5 cb182731a248adfab76246b1bcfc9e99
+--     body md5 84ed9b5734acd76b94f2cab687fc4aa5
 
 -- FUNCTION tenantfair_run_deleted()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 b4be4e96d92e38479deff79811150095
+--     body md5 6a9902f823cdd597735690b97541293c
 
 -- FUNCTION tenantfair_run_inserted()
 --     RETURNS trigger
@@ -1028,7 +1050,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 07827669ef9cc7071594667cc6490316
+--     body md5 3a93df44b65c5487c47039c2f65ca5e2
 
 -- FUNCTION tenantfair_running(p_scope text, p_request tenantfair_request)
 --     RETURNS integer
@@ -1168,7 +1190,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 9c9324538d0fff8fc2f9ef561360ac8b
+--     body md5 c5dc876ce63ac1c1b8c76cb9baae60b5
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

@@ -146,6 +146,7 @@ DECLARE
     v_members text[];
     -- Whether there may be work that this call has not looked at.
     v_is_cut  boolean;
+    v_timers  bigint;
     v_count   integer;
     v_done    boolean;
 BEGIN
@@ -155,12 +156,12 @@ BEGIN
     v_call.cursor_before := v_cursor.ring_position;
     v_call.cursor_after := v_cursor.ring_position;
     -- step: take_alarms
-    v_alarms := ARRAY (
-        SELECT ring_position FROM tenantfair_due_alarms(p_request.now, p_request.expired_before, p_policy.scan_budget)
-        WHERE NOT p_policy.paused
-    );
-    v_parked := v_alarms <> '{}';
-    v_is_cut := cardinality(v_alarms) >= p_policy.scan_budget;
+    SELECT array_agg(ring_position), count(*) - count(recheck_since) INTO v_alarms, v_timers
+    FROM tenantfair_due_alarms(p_request.now, p_request.expired_before, p_policy.scan_budget)
+    WHERE NOT p_policy.paused;
+    v_parked := v_alarms IS NOT NULL;
+    -- Rechecks that are left over do not keep the call from lending.
+    v_is_cut := v_timers >= p_policy.scan_budget;
     IF v_parked THEN
         PERFORM tenantfair_park(
             ARRAY (SELECT DISTINCT unnest(v_alarms)), p_policy, p_request.now, p_request.expired_before
@@ -240,6 +241,8 @@ BEGIN
         ELSIF v_done AND NOT v_lends AND p_policy.share = 'slots' THEN
             -- No tenant below its share is waiting.
             v_lends := true;
+        ELSIF v_done AND cardinality(v_alarms) - v_timers >= p_policy.scan_budget THEN
+            v_call.disposition := 'budget';
         ELSIF v_done THEN
             v_call.disposition := 'exhausted';
             -- No tenant waits for this lap to end, so the next call may give it a new end.
@@ -248,6 +251,11 @@ BEGIN
         END IF;
     END LOOP;
 
+    IF v_call.outcome_count = 0 AND greatest(v_call.inspections, v_timers) >= p_policy.scan_budget THEN
+        PERFORM tenantfair_drop_needless(
+            CASE WHEN v_call.inspections >= p_policy.scan_budget THEN v_cursor.ring_position END, p_request.now
+        );
+    END IF;
     IF v_call.inspections > 0 OR v_parked THEN
         -- step: save_cursor
         v_done := tenantfair_save_cursor(v_cursor, p_policy_row, p_request.now);

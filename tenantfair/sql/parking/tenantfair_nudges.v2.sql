@@ -17,9 +17,13 @@ BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
+    IF OLD.finished_at IS NOT NULL THEN
+        -- The fold sees a revived run.
+        RETURN NULL;
+    END IF;
     INSERT INTO tenantfair_nudge (ring_position, scope_key)
     SELECT turn.ring_position, NEW.scope_key FROM tenantfair_turn_of(NEW.scope_key) AS turn;
-    IF NOT FOUND AND OLD.finished_at IS NULL THEN
+    IF NOT FOUND THEN
         -- This transaction enqueued the tenant's first run, and its fold will create the position.
         INSERT INTO tenantfair_pending (scope_key, delta) VALUES (NEW.scope_key, 0);
     END IF;

@@ -2,18 +2,47 @@
 --
 -- The rule: in every snapshot, work that can start has a nudge for its queue or an alarm that is due. Every write
 -- that can make work start sooner inserts a nudge or an alarm in its own transaction (tenantfair_nudges). Only
--- claims delete them, one at a time under the policy lock, and only here.
+-- claims delete them, one at a time under the policy lock, and only in this file.
 
--- The oldest p_limit alarms that are due, and of as many with an expired claim.
+-- The oldest p_limit due alarms of each kind: timers, expired claims and rechecks.
 CREATE OR REPLACE FUNCTION tenantfair_due_alarms(p_now timestamptz, p_expired_before timestamptz, p_limit integer)
     RETURNS SETOF tenantfair_alarm
     LANGUAGE sql
     STABLE
 AS $tenantfair_due_alarms$
-    (SELECT * FROM tenantfair_alarm WHERE due_at <= p_now ORDER BY due_at LIMIT p_limit)
+    (SELECT * FROM tenantfair_alarm WHERE due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT p_limit)
     UNION ALL
     (SELECT * FROM tenantfair_alarm WHERE claimed_at < p_expired_before ORDER BY claimed_at LIMIT p_limit)
+    UNION ALL
+    (SELECT * FROM tenantfair_alarm WHERE recheck_since IS NOT NULL ORDER BY recheck_since LIMIT p_limit)
 $tenantfair_due_alarms$;
+
+-- A position's alarms that say a limit holds it back. Each enqueue of a future run adds an alarm, so only 32 are read.
+CREATE OR REPLACE FUNCTION tenantfair_limited_alarms(p_position bigint)
+    RETURNS TABLE (is_limited boolean)
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_limited_alarms$
+    SELECT * FROM (SELECT alarm.is_limited FROM tenantfair_alarm AS alarm WHERE alarm.ring_position = p_position LIMIT 32) AS alarm
+    WHERE alarm.is_limited
+$tenantfair_limited_alarms$;
+
+-- Whether a tenant's own limits, or a parent's limits on its group, admit nothing until a transaction writes.
+CREATE OR REPLACE FUNCTION tenantfair_is_full(p_scope text, p_policy tenantfair_policy, p_now timestamptz)
+    RETURNS boolean
+    LANGUAGE plpgsql
+    STABLE
+AS $tenantfair_is_full$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM tenantfair_partition AS part
+        WHERE part.scope_key = p_scope AND 'infinity' = CASE
+            WHEN part.group_key IS NULL THEN (SELECT opens_at FROM tenantfair_admission(part, p_policy, p_now))
+            ELSE (tenantfair_group_admission(part, p_policy, p_now)).opens_at
+        END
+    );
+END
+$tenantfair_is_full$;
 
 -- Replaces the nudges and alarms of some positions by those that their work needs now: a nudge for each queue in
 -- which a run can start, and one alarm for the rest. Returns the limit that holds back each position's due work.
@@ -82,7 +111,11 @@ BEGIN
     ),
     new_alarm AS (
         INSERT INTO tenantfair_alarm (ring_position, scope_key, due_at, claimed_at, is_limited)
-        SELECT ring_position, scope_key, due_at, claimed_at, is_limited FROM outlook
+        SELECT
+            ring_position, scope_key, due_at, claimed_at,
+            -- Also at a cap with nothing queued, so that the next enqueue leaves the tenant off the walk.
+            is_limited OR queues IS NULL AND claimed_at IS NOT NULL AND tenantfair_is_full(scope_key, p_policy, p_now)
+        FROM outlook
         WHERE is_limited OR due_at IS NOT NULL OR claimed_at IS NOT NULL
     )
     SELECT jsonb_object_agg(ring_position, reason), ARRAY (SELECT named FROM turn WHERE has_moved)
@@ -102,6 +135,53 @@ BEGIN
     RETURN v_reasons;
 END
 $tenantfair_park$;
+
+-- Whether a nudge or an alarm is that of a tenant with no unfinished runs and no group, which parking would just delete.
+CREATE OR REPLACE FUNCTION tenantfair_needless(p_position bigint, p_scope text)
+    RETURNS TABLE (is_needless boolean)
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_needless$
+    SELECT (
+        (SELECT ring.scope_key = p_scope AND NOT ring.in_ring FROM tenantfair_schedule AS ring WHERE ring.ring_position = p_position)
+        AND (SELECT part.group_key IS NULL FROM tenantfair_partition AS part WHERE part.scope_key = p_scope)
+    ) IS TRUE
+$tenantfair_needless$;
+
+-- Deletes the needless nudges after p_after and the needless timers that are due at p_now, up to the first that is
+-- needed. A null p_after leaves the nudges alone. A bulk cancel leaves such rows, and this is far cheaper than parking.
+--
+-- Each loop reads one snapshot. A run that it cannot see comes with a row that it cannot see.
+CREATE OR REPLACE FUNCTION tenantfair_drop_needless(p_after bigint, p_now timestamptz)
+    RETURNS void
+    LANGUAGE plpgsql
+AS $tenantfair_drop_needless$
+DECLARE
+    -- Bounds the cost of one call.
+    c_most CONSTANT integer := 8192;
+    v_row    record;
+    v_nudges tid[];
+    v_timers tid[];
+BEGIN
+    FOR v_row IN
+        SELECT nudge.ctid, is_needless FROM tenantfair_nudge AS nudge, tenantfair_needless(ring_position, scope_key)
+        WHERE ring_position > 0 AND ring_position > p_after ORDER BY ring_position LIMIT c_most
+    LOOP
+        EXIT WHEN NOT v_row.is_needless;
+        v_nudges := v_nudges || v_row.ctid;
+    END LOOP;
+    DELETE FROM tenantfair_nudge WHERE ctid = ANY (v_nudges);
+
+    FOR v_row IN
+        SELECT alarm.ctid, is_needless FROM tenantfair_alarm AS alarm, tenantfair_needless(ring_position, scope_key)
+        WHERE due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT c_most
+    LOOP
+        EXIT WHEN NOT v_row.is_needless;
+        v_timers := v_timers || v_row.ctid;
+    END LOOP;
+    DELETE FROM tenantfair_alarm WHERE ctid = ANY (v_timers);
+END
+$tenantfair_drop_needless$;
 
 -- Whether parking p_positions, which returned p_reasons, followed a tenant to another position.
 CREATE OR REPLACE FUNCTION tenantfair_has_moved(p_positions bigint[], p_reasons jsonb)

@@ -4,9 +4,12 @@
 -- Runs as the owner. Polymorphic functions are called by their schema, and operands have one type: a role that may
 -- create in this schema could otherwise add a better match and have it run as the owner.
 --
--- Lock order: new partitions by scope, then schedule rows by scope, one at a time. A count below zero is 23514 and
+-- Lock order: new partitions by scope, then schedule rows by scope. A count below zero is 23514 and
 -- fails the transaction. A claim inside the transaction calls tenantfair_fold() first, so that it sees the
 -- transaction's own work; later writes are folded again.
+--
+-- A note's `due_at` says what the write can have brought about. It is -infinity if a slot may be free, the time of the
+-- first run if runs were only queued, and infinity if runs without a slot were only taken away.
 --
 -- The constraint trigger fires for the note that opened the fold. Its first firing only queues a second one, behind
 -- the host's own deferred triggers, so that their writes are folded with the rest.
@@ -28,20 +31,24 @@ DECLARE
     v_scopes text[];
     v_deltas bigint[];
     v_due    timestamptz[];
-    v_left   bigint;
-    v_group  text;
+    v_sums   jsonb;
+    v_open   text[];
+    v_done   text[];
+    v_note   record;
+    v_count  integer := 0;
+    v_now    timestamptz;
     v_marker text;
 BEGIN
     -- What updates have added up and not noted yet (tenantfair_run_updated). They start afresh after this fold, so
     -- that the next one notes its row and opens another. Any role can write a setting, so it counts only beside the
     -- note that the adding up began with: to make that takes the right to update runs.
     IF current_setting(c_delta_since, true) <> '' THEN
-        INSERT INTO tenantfair_pending (xid, opens, scope_key, delta)
-        SELECT note.xid, false, note.scope_key, current_setting(c_delta_since)::bigint
+        INSERT INTO tenantfair_pending (xid, opens, scope_key, delta, due_at)
+        SELECT note.xid, false, note.scope_key, current_setting(c_delta_since)::bigint, 'infinity'
         FROM tenantfair_pending AS note
         WHERE note.xid = pg_current_xact_id()
             AND note.gathers
-            AND ':' || note.scope_key = current_setting(c_noted_scope, true)
+            AND ':' || note.scope_key = substr(current_setting(c_noted_scope, true), 2)
         LIMIT 1;
         IF NOT FOUND THEN
             RAISE EXCEPTION 'the setting % may only be set by the triggers', c_delta_since
@@ -52,28 +59,26 @@ BEGIN
     v_marker := set_config(c_noted_scope, '', true);
     v_marker := set_config(c_fold_opened, '', true);
 
-    WITH taken AS (
-        DELETE FROM tenantfair_pending
-        WHERE xid = pg_current_xact_id()
-        RETURNING scope_key, delta, due_at
-    ),
-    totals AS (
-        SELECT scope_key, sum(delta)::bigint AS delta, min(due_at) AS due_at
-        FROM taken
-        GROUP BY scope_key
-    )
-    SELECT pg_catalog.array_agg(scope_key), pg_catalog.array_agg(delta), pg_catalog.array_agg(due_at)
-    INTO v_scopes, v_deltas, v_due
-    FROM (SELECT * FROM totals ORDER BY scope_key) AS ordered;
-
-    IF v_scopes IS NULL THEN
+    -- Added up in a loop: for a single enqueue, starting aggregates would take longer than this.
+    FOR v_note IN
+        WITH taken AS (DELETE FROM tenantfair_pending WHERE xid = pg_current_xact_id() RETURNING scope_key, delta, due_at)
+        SELECT * FROM taken ORDER BY scope_key
+    LOOP
+        IF v_note.scope_key IS DISTINCT FROM v_scopes[v_count] THEN
+            v_count := v_count + 1;
+            v_scopes[v_count] := v_note.scope_key;
+        END IF;
+        v_deltas[v_count] := coalesce(v_deltas[v_count], 0) + v_note.delta;
+        v_due[v_count] := least(v_due[v_count], v_note.due_at);
+    END LOOP;
+    IF v_count = 0 THEN
         RETURN;
     END IF;
 
     -- Before any count is locked, so that nobody waits for a new partition while holding one; with a single
     -- scope there is none to hold. The subquery, unlike a join, is looked up by key whatever the plan assumes
     -- about the size of the ring. It comes first, because ON CONFLICT alone would wait for an open update of the row.
-    IF pg_catalog.cardinality(v_scopes) > 1 THEN
+    IF v_count > 1 AND 0::bigint < ANY (v_deltas) THEN
         -- step: new_partitions
         INSERT INTO tenantfair_partition (scope_key)
         SELECT wanted.scope_key
@@ -85,59 +90,98 @@ BEGIN
         ON CONFLICT DO NOTHING;
     END IF;
 
+    v_sums := jsonb_object(v_scopes, v_deltas::text[]);
+    v_open := v_scopes;
+    IF 0::bigint = ANY (v_deltas) THEN
+        -- A count that stays is locked only for a member, which may have just joined its group. A tenant's last finish
+        -- nudges only a group that it can see, so that commit and this one must not overlap.
+        v_open := ARRAY (
+            SELECT note.scope_key FROM unnest(v_scopes, v_deltas) AS note (scope_key, delta)
+            WHERE note.delta <> 0::bigint
+                OR (SELECT group_key FROM tenantfair_partition WHERE scope_key = note.scope_key) IS NOT NULL
+        );
+    END IF;
+
     v_marker := set_config(c_folding, pg_current_xact_id()::text, true);
-    FOR i IN 1..pg_catalog.cardinality(v_scopes) LOOP
-        v_left := NULL;
-        IF v_deltas[i] <> 0 THEN
-            -- step: count
-            UPDATE tenantfair_schedule SET unfinished_count = unfinished_count + v_deltas[i]
-            WHERE scope_key = v_scopes[i]
-            RETURNING unfinished_count INTO v_left;
-            IF NOT FOUND THEN
-                -- New, or deleted while this commit waited for it.
-                -- step: new_partition
-                INSERT INTO tenantfair_partition (scope_key) VALUES (v_scopes[i]) ON CONFLICT DO NOTHING;
-                UPDATE tenantfair_schedule SET unfinished_count = unfinished_count + v_deltas[i]
-                WHERE scope_key = v_scopes[i];
-                IF NOT FOUND THEN
-                    RAISE EXCEPTION 'partition % has no ring position', quote_literal(v_scopes[i])
-                        USING ERRCODE = 'foreign_key_violation';
-                END IF;
+    FOR v_try IN 1..2 LOOP
+        -- The index returns the rows, and so locks them, in the order of their scopes.
+        -- step: count
+        WITH counted AS (
+            UPDATE tenantfair_schedule SET unfinished_count = unfinished_count + (v_sums ->> scope_key)::bigint
+            WHERE scope_key = ANY (v_open)
+            RETURNING scope_key
+        )
+        SELECT ARRAY (TABLE counted) INTO v_done;
+        EXIT WHEN pg_catalog.cardinality(v_done) = pg_catalog.cardinality(v_open);
+        -- The others are new, or were deleted while this commit waited for them.
+        v_open := ARRAY (SELECT pg_catalog.unnest(v_open) EXCEPT SELECT pg_catalog.unnest(v_done) ORDER BY 1);
+        IF v_try = 2 THEN
+            RAISE EXCEPTION 'partition % has no ring position', quote_literal(v_open[1])
+                USING ERRCODE = 'foreign_key_violation';
+        END IF;
+        -- step: new_partition
+        INSERT INTO tenantfair_partition (scope_key) SELECT pg_catalog.unnest(v_open) ON CONFLICT DO NOTHING;
+    END LOOP;
+    v_marker := set_config(c_folding, '', true);
+    v_now := clock_timestamp();
+
+    -- A statement of its own, so that it sees the commits that the counts have waited for. It nudges the usual
+    -- tenants and leaves the others to the loop.
+    -- step: nudge
+    FOR v_note IN
+        WITH note AS (
+            SELECT
+                note.*, part.group_key, ring.*,
+                -- A guess that a limit holds the new runs back. The last finish of a tenant leaves its alarm behind.
+                isfinite(note.due_at) AND (
+                    part.paused
+                    OR ring.unfinished_count > note.delta AND EXISTS (SELECT FROM tenantfair_limited_alarms(ring.ring_position))
+                ) AS is_held
+            FROM unnest(v_scopes, v_deltas, v_due) AS note (scope_key, delta, due_at)
+            CROSS JOIN LATERAL (SELECT group_key, paused FROM tenantfair_partition WHERE scope_key = note.scope_key LIMIT 1) AS part
+            CROSS JOIN LATERAL (
+                SELECT ring_position, unfinished_count FROM tenantfair_schedule WHERE scope_key = note.scope_key LIMIT 1
+            ) AS ring
+            WHERE note.due_at < 'infinity' AND (ring.unfinished_count > 0 OR part.group_key IS NOT NULL)
+        ),
+        nudged AS (
+            INSERT INTO tenantfair_nudge (ring_position, scope_key)
+            SELECT ring_position, scope_key FROM note WHERE group_key IS NULL AND due_at <= v_now AND NOT is_held
+        )
+        SELECT * FROM note WHERE NOT (group_key IS NULL AND due_at <= v_now AND NOT is_held)
+    LOOP
+        IF v_note.group_key IS NOT NULL THEN
+            SELECT
+                turn.ring_position,
+                -- For a member that had no runs the limit must be the group's, so the roster must name no other.
+                v_note.is_held OR isfinite(v_note.due_at) AND EXISTS (SELECT FROM tenantfair_limited_alarms(turn.ring_position)) AND (
+                    v_note.unfinished_count > v_note.delta
+                    OR NOT EXISTS (SELECT FROM tenantfair_roster WHERE group_key = v_note.group_key AND reason IS NOT NULL)
+                )
+            INTO v_note.ring_position, v_note.is_held
+            FROM tenantfair_turn_of(v_note.scope_key) AS turn;
+            CONTINUE WHEN NOT FOUND;
+            IF v_note.unfinished_count = 0 THEN
+                -- The member has nothing left, but a slot of its group may be free now.
+                v_note.scope_key := v_note.group_key;
+            ELSE
+                PERFORM tenantfair_enlist(v_note.scope_key, CASE WHEN v_note.due_at > v_now THEN v_note.due_at END);
             END IF;
-        ELSE
-            -- The tenant may have joined a group. Its last finish nudges only a group that it can see, so that
-            -- commit and this one must not overlap.
-            UPDATE tenantfair_schedule SET unfinished_count = unfinished_count
-            WHERE scope_key = v_scopes[i]
-                AND (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) IS NOT NULL
-            RETURNING unfinished_count INTO v_left;
         END IF;
 
-        -- step: nudge
-        IF v_due[i] > clock_timestamp() THEN
+        IF v_note.due_at > v_now THEN
             -- Only future runs were added: the tenant stays off the walk until the first is due.
             INSERT INTO tenantfair_alarm (ring_position, scope_key, due_at)
-            SELECT turn.ring_position, v_scopes[i], v_due[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn
-            RETURNING (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) INTO v_group;
-            IF v_group IS NOT NULL THEN
-                PERFORM tenantfair_enlist(v_scopes[i], v_due[i]);
-            END IF;
-        ELSIF v_left = 0 THEN
-            -- The tenant has nothing left, but a slot of its group may be free now.
-            INSERT INTO tenantfair_nudge (ring_position, scope_key)
-            SELECT turn.* FROM tenantfair_turn_of(v_scopes[i]) AS turn
-            WHERE (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) IS NOT NULL;
+            VALUES (v_note.ring_position, v_note.scope_key, v_note.due_at);
+        ELSIF v_note.is_held THEN
+            -- A recheck, for which no other tenant waits. It is always due, so a wrong guess loses nothing.
+            INSERT INTO tenantfair_alarm (ring_position, scope_key, due_at, is_limited, recheck_since)
+            VALUES (v_note.ring_position, v_note.scope_key, 'epoch', true, v_now);
         ELSE
-            INSERT INTO tenantfair_nudge (ring_position, scope_key)
-            SELECT turn.ring_position, v_scopes[i] FROM tenantfair_turn_of(v_scopes[i]) AS turn
-            RETURNING (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_scopes[i]) INTO v_group;
-            IF v_group IS NOT NULL THEN
-                PERFORM tenantfair_enlist(v_scopes[i]);
-            END IF;
+            INSERT INTO tenantfair_nudge (ring_position, scope_key) VALUES (v_note.ring_position, v_note.scope_key);
         END IF;
     END LOOP;
     -- step: folded
-    v_marker := set_config(c_folding, '', true);
 END
 $tenantfair_fold$;
 

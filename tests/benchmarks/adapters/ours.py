@@ -77,6 +77,14 @@ def seed(prefix, tenants, each, priority=0, hours_ahead=0, queue="default"):
         )
 
 
+def cancel_all():
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "UPDATE tenantfair_run SET status = 'cancelled', finished_at = now(), wake_at = NULL"
+            " WHERE wake_at IS NOT NULL"
+        )
+
+
 def occupy(prefix, tenants, at_cap):
     """Give each tenant one run in progress."""
     policy.synchronize()

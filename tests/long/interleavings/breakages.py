@@ -183,7 +183,7 @@ BREAKAGES = (
         "a finish is counted",
         "finish, completed",
         "I5",
-        added("count", "CONTINUE WHEN v_deltas[i] < 0;"),
+        added("count", "EXIT WHEN 0 > ANY (v_deltas);"),
     ),
     Breakage(
         "counts are locked in one order",

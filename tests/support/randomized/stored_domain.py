@@ -31,11 +31,16 @@ _CURSORS = "SELECT queues, ring_position, laps, lap_end, turn_used FROM tenantfa
 _NUDGES = "SELECT ring_position, scope_key, queue_name FROM tenantfair_nudge"
 # Among alarms of one time, an index returns the rows in their physical order.
 _DUE_ALARMS = """
-    (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s ORDER BY due_at, ctid LIMIT %s)
+    (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s AND recheck_since IS NULL
+        ORDER BY due_at, ctid LIMIT %s)
     UNION ALL
     (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE claimed_at < %s
         AND (SELECT lease_recovery = 'automatic' FROM tenantfair_policy)
         ORDER BY claimed_at, ctid LIMIT %s)
+"""
+_RECHECKS = """
+    SELECT ring_position, scope_key FROM tenantfair_alarm WHERE recheck_since IS NOT NULL
+    ORDER BY recheck_since, ctid LIMIT %s
 """
 
 
@@ -73,7 +78,10 @@ def read_due_alarms(
     session: Session, now: datetime, expired_before: datetime, limit: int | None = None
 ) -> list[model.Nudge]:
     """Return the oldest `limit` due alarms of each kind."""
-    return [model.Nudge(*row) for row in _tuples(session, _DUE_ALARMS, now, limit, expired_before, limit)]
+    return [
+        *(model.Nudge(*row) for row in _tuples(session, _DUE_ALARMS, now, limit, expired_before, limit)),
+        *(model.Recheck(*row) for row in _tuples(session, _RECHECKS, limit)),
+    ]
 
 
 def _by_set(turns: dict[str, int]) -> dict[frozenset[str], int]:

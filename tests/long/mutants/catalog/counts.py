@@ -24,14 +24,17 @@ MUTANTS = (
     Mutant(
         "fold-sum",
         "The fold adds up all notes of its transaction.",
-        SqlFunction("tenantfair_fold", "sum(delta)", "max(delta)"),
+        SqlFunction("tenantfair_fold", "coalesce(v_deltas[v_count], 0) + v_note.delta", "v_note.delta"),
         "sql/test_counter_updates.py::test_statements_of_one_transaction_add_up",
     ),
     Mutant(
         "fold-order",
         "The fold locks the counts in the order of their tenants.",
         SqlFunction(
-            "tenantfair_fold", "FROM totals ORDER BY scope_key", "FROM totals ORDER BY scope_key DESC"
+            "tenantfair_fold",
+            "-- step: count",
+            "PERFORM FROM tenantfair_schedule WHERE scope_key = ANY (v_open)"
+            " ORDER BY scope_key DESC FOR NO KEY UPDATE;",
         ),
         "sql/test_counter_locks.py::test_counters_are_taken_in_scope_order",
     ),

@@ -50,19 +50,19 @@ MUTANTS = (
     Mutant(
         "nudge-finish",
         "A finish nudges its tenant.",
-        SqlFunction("tenantfair_fold", "ELSIF v_left = 0", "ELSIF v_deltas[i] < 0"),
+        SqlFunction("tenantfair_fold", "note.due_at < 'infinity'", "note.delta >= 0"),
         "claim/test_parking.py::test_a_write_that_makes_room_wakes_the_tenant[finish]",
     ),
     Mutant(
         "nudge-net-zero",
         "A finish and an enqueue that add up to zero nudge their tenant.",
-        SqlFunction("tenantfair_fold", "-- step: nudge", "CONTINUE WHEN v_deltas[i] = 0;"),
+        SqlFunction("tenantfair_fold", "note.due_at < 'infinity'", "note.delta <> 0"),
         "claim/test_parking.py::test_a_finish_and_an_enqueue_that_add_up_to_zero_wake_the_tenant",
     ),
     Mutant(
         "nudge-group",
         "A member's last finish nudges its group.",
-        SqlFunction("tenantfair_fold", "ELSIF v_left = 0 THEN", "ELSIF v_left = 0 THEN CONTINUE;"),
+        SqlFunction("tenantfair_fold", "v_note.scope_key := v_note.group_key;", "CONTINUE;"),
         "claim/test_groups.py::test_a_slot_under_the_parents_cap_goes_to_the_next_member",
     ),
     Mutant(
@@ -78,7 +78,7 @@ MUTANTS = (
     Mutant(
         "nudge-new-tenant",
         "A change to a run nudges a tenant that has no ring position yet.",
-        SqlFunction("tenantfair_run_changed", "NOT FOUND AND OLD.finished_at IS NULL", "false"),
+        SqlFunction("tenantfair_run_changed", "NOT FOUND", "false"),
         "claim/test_parking.py::test_a_new_tenants_future_run_that_is_made_due_in_the_same_transaction_starts",
     ),
     Mutant(
@@ -110,8 +110,8 @@ MUTANTS = (
         "An enqueue of future runs sets an alarm.",
         SqlFunction(
             "tenantfair_fold",
-            "IF v_due[i] > clock_timestamp() THEN",
-            "IF v_due[i] > clock_timestamp() THEN CONTINUE;",
+            "IF v_note.due_at > v_now THEN",
+            "IF v_note.due_at > v_now THEN CONTINUE;",
         ),
         "claim/test_parking.py::test_tenants_with_only_future_runs_never_join_the_walk",
     ),
@@ -142,6 +142,18 @@ MUTANTS = (
         "An alarm wakes its tenant at the time that it is due.",
         SqlFunction("tenantfair_due_alarms", "due_at <= p_now", "due_at < p_now"),
         "claim/test_parking.py::test_time_wakes_a_tenant_for_a_scheduled_run_and_the_call_says_when",
+    ),
+    Mutant(
+        "recheck",
+        "An enqueue that a limit seems to hold back gets a recheck.",
+        SqlFunction("tenantfair_fold", "ELSIF v_note.is_held THEN", "ELSIF v_note.is_held THEN CONTINUE;"),
+        "claim/test_crowds.py::test_a_run_that_was_wrongly_taken_for_held_back_starts_before_later_rechecks",
+    ),
+    Mutant(
+        "needless-parent",
+        "A parent's nudge is needed although the parent has no runs.",
+        SqlFunction("tenantfair_needless", "part.group_key IS NULL", "true"),
+        "claim/test_crowds.py::test_the_nudge_of_a_parent_without_runs_of_its_own_is_not_dropped",
     ),
     Mutant(
         "sweep-finds",

@@ -1,0 +1,83 @@
+-- Notes the unfinished runs that were deleted, finished or revived, and whether that can have freed a slot. Supersedes
+-- the functions of these names in tenantfair_run_unfinished.v1, which explains the notes. tenantfair_fold reads them.
+
+CREATE OR REPLACE FUNCTION tenantfair_run_deleted()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+AS $tenantfair_run_deleted$
+BEGIN
+    IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
+            USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    INSERT INTO tenantfair_pending (scope_key, delta, due_at)
+    SELECT
+        scope_key, - count(*),
+        CASE WHEN count(tenant_admitted_at) + count(claimed_at) > 0 THEN '-infinity' ELSE 'infinity' END::timestamptz
+    FROM old_runs
+    WHERE finished_at IS NULL
+    GROUP BY scope_key;
+    RETURN NULL;
+END
+$tenantfair_run_deleted$;
+
+-- Called for each row that counts, then for the statement. What is added up is in two transaction-local settings of the
+-- domain, which a rollback to a savepoint takes back together with the rows: the kind and the scope of the last note, as
+-- in `-:acme`, and what came of that kind since. That is noted when another comes or the statement ends; where a host's
+-- trigger finishes runs in a statement that does not name finished_at, the fold finds it.
+CREATE OR REPLACE FUNCTION tenantfair_run_updated()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+AS $tenantfair_run_updated$
+DECLARE
+    c_noted_scope CONSTANT text := 'tenantfair.noted_scope_' || 'tenantfair_run'::regclass::oid::text;
+    c_delta_since CONSTANT text := 'tenantfair.delta_since_' || 'tenantfair_run'::regclass::oid::text;
+    v_noted CONSTANT text := current_setting(c_noted_scope, true);
+    v_since CONSTANT bigint := nullif(current_setting(c_delta_since, true), '')::bigint;
+    v_delta bigint;
+    v_kind  text;
+    v_set   text;
+BEGIN
+    IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
+            USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    IF TG_LEVEL = 'ROW' THEN
+        IF NEW.tenant_id IS DISTINCT FROM OLD.tenant_id THEN
+            RAISE EXCEPTION 'a run never changes its tenant'
+                USING ERRCODE = 'integrity_constraint_violation';
+        END IF;
+        v_delta := CASE WHEN NEW.finished_at IS NULL THEN 1 ELSE -1 END;
+        v_kind := CASE
+            WHEN coalesce(OLD.tenant_admitted_at, OLD.claimed_at, NEW.tenant_admitted_at, NEW.claimed_at) IS NOT NULL THEN '!:'
+            WHEN v_delta > 0 THEN '+:'
+            ELSE '-:'
+        END;
+        IF v_kind || NEW.scope_key = v_noted THEN
+            v_set := set_config(c_delta_since, (coalesce(v_since, 0) + v_delta)::text, true);
+            RETURN NULL;
+        END IF;
+        v_set := set_config(c_noted_scope, v_kind || NEW.scope_key, true);
+    END IF;
+
+    -- Settings first: an immediate constraint folds a note on the spot.
+    IF v_since IS NOT NULL THEN
+        v_set := set_config(c_delta_since, '', true);
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at)
+        SELECT substr(v_noted, 3), v_since, 'infinity'
+        WHERE v_since <> 0;
+    END IF;
+    IF TG_LEVEL = 'ROW' THEN
+        INSERT INTO tenantfair_pending (scope_key, delta, gathers, due_at)
+        VALUES (
+            NEW.scope_key, v_delta, true,
+            CASE v_kind WHEN '!:' THEN '-infinity' WHEN '+:' THEN transaction_timestamp() ELSE 'infinity' END
+        );
+    END IF;
+    RETURN NULL;
+END
+$tenantfair_run_updated$;

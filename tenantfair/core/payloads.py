@@ -50,7 +50,7 @@ def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
 
 def normalize(value: object, *, what: str) -> Any:
     """Return `value` as it will come back out of the database; the checks are those of `encode`."""
-    return json.loads(encode(value, what=what))
+    return None if value is None else json.loads(encode(value, what=what))
 
 
 def require_bounded(value: object, *, what: str) -> None:

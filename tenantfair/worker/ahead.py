@@ -92,7 +92,9 @@ class ClaimAhead:
     def take_next(self) -> HeldLease | None:
         """Occupy a free thread for the lease that has waited longest, unless that is overdue."""
         with self._lock:
-            if self._waiting and self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1):
+            if not (self._waiting and self._threads.pool.idle):
+                return None
+            if self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1):
                 return self._waiting.popleft()[1]
             return None
 

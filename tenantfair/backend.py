@@ -234,6 +234,15 @@ class TenantFairBackend(BaseTaskBackend):
         return task.call(*args, **kwargs)
 
     @cached_property
+    def _needs_thread(self) -> bool:
+        """Whether the two methods above do anything, so that even a coroutine's attempt needs one thread."""
+        return (
+            type(self).attempt_context is not TenantFairBackend.attempt_context
+            or type(self).call_task is not TenantFairBackend.call_task
+            or (self.options.get("tenant") is not None and tenant_connection() is not None)
+        )
+
+    @cached_property
     def run_defaults(self) -> RunDefaults:
         """The OPTIONS that apply to every run of this backend, also when `runs.enqueue()` creates it."""
         from tenantfair.runs.new import RunDefaults

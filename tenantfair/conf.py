@@ -43,6 +43,7 @@ class Settings:
     databases: tuple[str, ...] | None = None
     database_for_tenant: str | None = None
     concurrency: int = 10
+    event_loop: bool = False
     poll_interval: float = 1.0
     lease_seconds: int = 60
     lease_recovery: LeaseRecovery = "automatic"
@@ -313,6 +314,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DATABASE": _alias,
     "DATABASES": _aliases,
     "DATABASE_FOR_TENANT": _path,
+    "EVENT_LOOP": _boolean,
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,
     "LOG_TENANTS": _boolean,

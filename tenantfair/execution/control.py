@@ -30,12 +30,15 @@ class CallControl:
 
     __slots__ = (
         "_cancel",
+        "_is_awaited",
         "_is_coroutine",
         "_is_interrupted",
         "_lock",
         "deadline",
+        "delay",
         "is_abandoned",
         "is_asked",
+        "is_stranded",
         "loop_thread",
         "on_deadline",
         "reported_failure",
@@ -46,11 +49,15 @@ class CallControl:
     def __init__(self) -> None:
         self.on_deadline: Callable[[float], None] | None = None
         self.timeout: float | None = None
-        # By `time.monotonic()`.
+        # By `now()`.
         self.deadline = math.inf
-        # The identifier of the task's thread, while the call lasts.
+        # On a shared event loop: returns for how long others have held that loop up.
+        self.delay: Callable[[], float] | None = None
+        # Its shared event loop is given up, because another task blocks it.
+        self.is_stranded = False
+        # The identifier of the task's thread, while the call lasts. On a shared event loop it may have none.
         self.thread: int | None = None
-        # That of a coroutine's event loop.
+        # That of a coroutine's event loop, unless that is shared.
         self.loop_thread: int | None = None
         self.is_asked = False
         # The worker has recorded an outcome without waiting for the call to end.
@@ -58,18 +65,54 @@ class CallControl:
         # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
         self._lock = threading.Lock()
-        self._is_coroutine = self._is_interrupted = False
+        self._is_awaited = self._is_coroutine = self._is_interrupted = False
         self._cancel: Callable[[], object] | None = None
 
     def call(self, function: Callable[[], Any], timeout: float | None) -> Any:
         """Return `function()`. Raise `TaskTimeout` if it ends after `timeout`, however it ends."""
+        self._limit(timeout)
+        return self._judge(function)
+
+    def begin_awaiting(self, timeout: float | None) -> None:
+        """Note that the call begins on a shared event loop."""
+        self._limit(timeout)
+        self._is_awaited = True
+        self.publish_deadline()
+
+    def end_awaiting(self, result: Callable[[], Any]) -> Any:
+        """End a call on a shared event loop as `call()` does. `result()` ends as the task did."""
+        with self._lock:
+            self._is_awaited = False
+        return self._judge(result)
+
+    def publish_deadline(self) -> None:
+        """Tell `on_deadline` of the deadline of a call on a shared event loop. Others may move it."""
+        with self._lock:
+            if self._is_awaited:
+                self._publish()
+
+    def now(self) -> float:
+        """Return the time by the call's own clock, which stands still while others hold its event loop up."""
+        return time.monotonic() - self._delay()
+
+    def _delay(self) -> float:
+        return 0.0 if self.delay is None else self.delay()
+
+    @property
+    def is_calling(self) -> bool:
+        """Whether the call lasts."""
+        return self.thread is not None or self._is_awaited
+
+    def _limit(self, timeout: float | None) -> None:
         if timeout is not None:
-            self.timeout, self.deadline = timeout, time.monotonic() + timeout
+            self.timeout, self.deadline = timeout, self.now() + timeout
+
+    def _judge(self, function: Callable[[], Any]) -> Any:
         try:
             value = self._interruptible(function)
         except BaseException as error:
             if self.is_overdue:
-                raise timeout_error(timeout) from error
+                raise timeout_error(self.timeout) from error
             raise
         finally:
             if self._is_interrupted:
@@ -77,12 +120,11 @@ class CallControl:
             if self.on_deadline is not None:
                 self.on_deadline(0.0)
         if self.is_overdue:
-            raise timeout_error(timeout)
+            raise timeout_error(self.timeout)
         return value
 
     def _interruptible(self, function: Callable[[], Any]) -> Any:
-        if self.on_deadline is not None:
-            self.on_deadline(self.deadline)
+        self._publish()
         try:
             try:
                 self.thread = threading.get_ident()
@@ -103,7 +145,8 @@ class CallControl:
 
         @wraps(function)
         async def run(*args: Any, **kwargs: Any) -> Any:
-            self.loop_thread = threading.get_ident()
+            if self.delay is None:
+                self.loop_thread = threading.get_ident()
             if (task := asyncio.current_task()) is not None:
                 self._cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
             if self.is_asked:
@@ -118,22 +161,25 @@ class CallControl:
         if self.timeout is None or self.thread is None or self.is_overdue:
             yield
             return
-        left = self.deadline - time.monotonic()
+        left = self.deadline - self.now()
         try:
             self._set_deadline(math.inf)
             yield
         finally:
-            self._set_deadline(time.monotonic() + left)
+            self._set_deadline(self.now() + left)
 
     def _set_deadline(self, deadline: float) -> None:
         self.deadline = deadline
+        self._publish()
+
+    def _publish(self) -> None:
         if self.on_deadline is not None:
-            self.on_deadline(deadline)
+            self.on_deadline(self.deadline + self._delay())
 
     @property
     def is_overdue(self) -> bool:
         """Whether the time limit has passed."""
-        return self.timeout is not None and time.monotonic() >= self.deadline
+        return self.timeout is not None and self.now() >= self.deadline
 
     def ask(self) -> None:
         """Ask the task to end: a coroutine is cancelled, and a function can see it in its context."""

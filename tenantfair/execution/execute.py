@@ -9,13 +9,13 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Generator
 from contextlib import ExitStack
 from contextvars import Context
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple, TypeAlias
 
 from asgiref.sync import iscoroutinefunction
 from django.dispatch import Signal
@@ -38,6 +38,7 @@ from tenantfair.execution.context import (
     from_lease,
     task_errors,
 )
+from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.tracing import traced
@@ -84,35 +85,118 @@ def execute(
     `task_finished` once the run has ended: not for an attempt that will be followed by another. The task uses
     the backends of `caches`, or builds its own.
     """
-    return _execute(Attempt(lease, using=using, monitor=monitor or LeaseMonitor()), worker_id, caches, None)
+    attempt = Attempt(lease, using=using, monitor=monitor or LeaseMonitor())
+    return Steps(attempt, worker_id, caches).take_all()
 
 
 def fail_attempt(lease: Lease, error: Exception, *, using: str, worker_id: str) -> Outcome:
     """Return and report the outcome that `execute()` gives when the task raises `error`, without a call."""
-    return _execute(Attempt(lease, using=using, monitor=LeaseMonitor()), worker_id, None, error)
+    return Steps(Attempt(lease, using=using, monitor=LeaseMonitor()), worker_id, None, error).take_all()
 
 
-def _execute(
-    attempt: Attempt, worker_id: str | None, caches: SharedCaches | None, failure: Exception | None
-) -> Outcome:
-    lease = attempt.lease
-    try:
-        task = resolve(lease.task_path, lease.backend, lease.queue_name)
-        outcome = partial(_Execution(task, attempt, worker_id).outcome, caches, failure)
-        return Context().run(traced(outcome, lease, worker_id))
-    except UnknownTask as error:
-        return _abandon(Abandoned(lease, error.reason), worker_id)
-    except BaseException as error:  # the last resort: no run may crash its worker
+class Call(NamedTuple):
+    """The call of a task, for whoever makes it."""
+
+    task: AnyTask
+    backend: Any
+    positional: list[Any]
+    named: dict[str, Any]
+    control: CallControl
+
+    @property
+    def timeout(self) -> float | None:
+        """The time limit in seconds."""
+        return options_of(self.task).timeout or get_settings().default_timeout
+
+    def make(self) -> Any:
+        """Call the task in this thread, within its time limit."""
+        return self.control.call(self.as_function(), self.timeout)
+
+    def as_function(self) -> Callable[[], Any]:
+        """Return a function that calls the task through its backend."""
+        task = self._cancellable()
+        if hasattr(self.backend, "call_task"):
+            return partial(self.backend.call_task, task, self.positional, self.named)
+        return partial(task.call, *self.positional, **self.named)
+
+    def as_coroutine(self) -> Awaitable[Any]:
+        """Return a coroutine that calls the task directly."""
+        return self._cancellable().acall(*self.positional, **self.named)
+
+    def _cancellable(self) -> AnyTask:
+        task = self.task
+        return (
+            copy_task(task, func=self.control.cancellable(task.func))
+            if iscoroutinefunction(task.func)
+            else task
+        )
+
+
+# Yields the call, is sent a function that returns or raises what the task does, and returns the outcome.
+_Course: TypeAlias = Generator[Call, Callable[[], Any], Outcome]
+
+
+class Steps:
+    """The steps of `execute()` before and after the call of the task. They run in `context`, and never raise.
+
+    With a `failure` they count that instead of asking for a call.
+    """
+
+    def __init__(
+        self,
+        attempt: Attempt,
+        worker_id: str | None,
+        caches: SharedCaches | None,
+        failure: Exception | None = None,
+    ) -> None:
+        self.context = Context()
+        self._attempt = attempt
+        self._worker_id = worker_id
+        self._caches = caches
+        self._failure = failure
+        self._course: _Course
+
+    def take_all(self) -> Outcome:
+        """Take the steps and make the call, all in this thread."""
+        call = self.before()
+        return self.after(call.make) if isinstance(call, Call) else call
+
+    def before(self) -> Call | Outcome:
+        """Return the call to make, or the outcome if none is to be made."""
+        lease = self._attempt.lease
+        try:
+            task = resolve(lease.task_path, lease.backend, lease.queue_name)
+            course = _Execution(task, self._attempt, self._worker_id).outcome(self._caches, self._failure)
+            self._course = traced(course, lease, self._worker_id)
+            return self.context.run(next, self._course)
+        except UnknownTask as error:
+            return _abandon(Abandoned(lease, error.reason), self._worker_id)
+        except BaseException as end:
+            return self._outcome(end)
+
+    def after(self, result: Callable[[], Any]) -> Outcome:
+        """Return the outcome of a call that ends as `result()` does."""
+        try:
+            self.context.run(self._course.send, result)
+        except BaseException as end:
+            return self._outcome(end)
+        raise AssertionError("an attempt has only one call")
+
+    def _outcome(self, end: BaseException) -> Outcome:
+        if isinstance(end, StopIteration) and isinstance(end.value, Outcome):
+            return end.value
+        # The last resort: no run may crash its worker.
+        lease = self._attempt.lease
         report_failure(
             logger,
             "Run %s: the attempt could not be accounted for",
             lease.run_id,
-            error=errors.bounded(error),
-            extra=about("run_unaccounted", lease, worker_id),
+            error=errors.bounded(end),
+            extra=about("run_unaccounted", lease, self._worker_id),
             tenant_id=lease.tenant_id,
             level=logging.CRITICAL,
         )
-        return Retry(attempt.lease, dict(_UNDESCRIBED), None)
+        return Retry(lease, dict(_UNDESCRIBED), None)
 
 
 def _abandon(outcome: Abandoned, worker_id: str | None) -> Abandoned:
@@ -124,7 +208,7 @@ def _abandon(outcome: Abandoned, worker_id: str | None) -> Abandoned:
 
 
 class _Execution:
-    """The steps of one attempt."""
+    """The rules that give one attempt its outcome."""
 
     def __init__(self, task: AnyTask, attempt: Attempt, worker_id: str | None) -> None:
         self.task = task
@@ -133,7 +217,7 @@ class _Execution:
         self.backend = task_backends[attempt.lease.backend]
         self.result = from_lease(task, attempt.lease)
 
-    def outcome(self, caches: SharedCaches | None, failure: Exception | None) -> Outcome:
+    def outcome(self, caches: SharedCaches | None, failure: Exception | None) -> _Course:
         """Set up the run's tenant in the empty context. Then call the task, or else count `failure`."""
         tenant_id = self.attempt.lease.tenant_id
         set_run_tenant(tenant_id)
@@ -148,13 +232,13 @@ class _Execution:
                 except BaseException as error:
                     return self._retry(error)
             if failure is None:
-                return self._attempt()
+                return (yield from self._attempt())
             try:
                 raise failure
             except Exception as error:
                 return self._retry(error)
 
-    def _attempt(self) -> Outcome:
+    def _attempt(self) -> _Course:
         try:
             positional, named = self._arguments()
         except TypeError as error:
@@ -165,8 +249,10 @@ class _Execution:
         if (put_off := pools.admit(self.attempt.lease)) is not None:
             return put_off
         self._send(signals.task_started)
+        transactions = OpenTransactions()
+        result = yield Call(self.task, self.backend, positional, named, self.attempt.monitor.control)
         try:
-            value = self._call(positional, named)
+            value = self._call(result, transactions)
         except BaseException as error:  # whatever a task raises is one failed attempt
             if self.attempt.monitor.control.is_abandoned or self._was_stopped_as_lost():
                 return Released(self.attempt.lease, started=True)  # the outcome is dropped
@@ -186,14 +272,14 @@ class _Execution:
         self._send(signals.task_finished)
         return Completed(self.attempt.lease, value)
 
-    def _call(self, positional: list[Any], named: dict[str, Any]) -> Any:
-        """Call the task. Raise `TransactionLeftOpen` if it ends without an error but with uncommitted writes.
+    def _call(self, result: Callable[[], Any], transactions: OpenTransactions) -> Any:
+        """Return `result()`. Raise `TransactionLeftOpen` if it has no error but leaves uncommitted writes.
 
         A forked child that returns from the task exits here, or it would share this process's sessions.
         """
-        process, transactions, callers_error = os.getpid(), OpenTransactions(), sys.exception()
+        process, callers_error = os.getpid(), sys.exception()
         try:
-            return self.attempt.monitor.control.call(self._bind(positional, named), self._timeout())
+            return result()
         finally:
             error = sys.exception()
             if os.getpid() != process:
@@ -203,17 +289,6 @@ class _Execution:
                     f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
                     " were rolled back. Commit, or leave the atomic block, before the task ends."
                 ) from None
-
-    def _bind(self, positional: list[Any], named: dict[str, Any]) -> Callable[[], Any]:
-        task = self.task
-        if iscoroutinefunction(task.func):
-            task = copy_task(task, func=self.attempt.monitor.control.cancellable(task.func))
-        if hasattr(self.backend, "call_task"):
-            return partial(self.backend.call_task, task, positional, named)
-        return partial(task.call, *positional, **named)
-
-    def _timeout(self) -> float | None:
-        return options_of(self.task).timeout or get_settings().default_timeout
 
     def _was_stopped_as_lost(self) -> bool:
         return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()

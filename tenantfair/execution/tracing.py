@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Generator
 from contextlib import AbstractContextManager
-from functools import partial
+from typing import Any
 
 from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
@@ -12,13 +12,13 @@ from tenantfair.runs import Failed, Outcome, Retry
 from tenantfair.runs.outcomes import outcome_name
 from tenantfair.telemetry import otel, sentry
 
-MakeAttempt = Callable[[], Outcome]
+Course = Generator[Any, Any, Outcome]
 
 
-def traced(attempt: MakeAttempt, lease: Lease, worker_id: str | None) -> MakeAttempt:
-    """Wrap `attempt` for the libraries that the project uses. Call the result in a context of its own."""
+def traced(attempt: Course, lease: Lease, worker_id: str | None) -> Course:
+    """Wrap `attempt` for the libraries that the project uses. Run the result in a context of its own."""
     if otel.is_enabled():
-        attempt = partial(_in_span, attempt, lease, worker_id)
+        attempt = _in_span(attempt, lease, worker_id)
     if sentry.is_enabled():
         tags = {
             "tenant": lease.tenant_id,
@@ -28,21 +28,21 @@ def traced(attempt: MakeAttempt, lease: Lease, worker_id: str | None) -> MakeAtt
             "attempt": lease.attempt,
             "worker_id": worker_id,
         }
-        attempt = partial(_in_scope, attempt, sentry.attempt_scope(tags))
+        attempt = _in_scope(attempt, sentry.attempt_scope(tags))
     return attempt
 
 
-def _in_scope(attempt: MakeAttempt, scope: AbstractContextManager[object]) -> Outcome:
+def _in_scope(attempt: Course, scope: AbstractContextManager[object]) -> Course:
     with scope:
-        return attempt()
+        return (yield from attempt)
 
 
-def _in_span(attempt: MakeAttempt, lease: Lease, worker_id: str | None) -> Outcome:
+def _in_span(attempt: Course, lease: Lease, worker_id: str | None) -> Course:
     name = f"process {lease.queue_name}"
     otel.start_span(lease.claim_token, name, lease.trace_context, _at_start(lease, worker_id))
     at_end: otel.Attributes = {"error.type": "_OTHER"}
     try:
-        outcome = attempt()
+        outcome = yield from attempt
         at_end = _at_end(outcome)
         return outcome
     finally:

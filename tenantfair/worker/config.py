@@ -44,6 +44,7 @@ class WorkerConfig:
     queues: tuple[str, ...] | None = None
     reserve: int = 0
     max_rss: int | None = None
+    event_loop: bool = False
     # The process exists for this worker, and may be ended to stop a task.
     owns_process: bool = False
     # The process that replaces this one when it ends. Without one, the process replaces itself.

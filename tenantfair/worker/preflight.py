@@ -35,8 +35,11 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
     """Warn of pools whose stated size is too small, and return `config` with the threads that they can serve.
 
     Only the pools of the default alias and of the runs' aliases lower the concurrency. Few tasks may use
-    another alias, so those take turns instead.
+    another alias, so those take turns instead. With a shared event loop all do: a small pool is what bounds
+    the connections of many coroutines.
     """
+    if config.event_loop:
+        return config
     threads = config.concurrency
     for alias, size in pools.stated_sizes().items():
         if size >= config.concurrency:
@@ -118,7 +121,11 @@ def check_rights(config: WorkerConfig) -> None:
 def check_server(config: WorkerConfig) -> None:
     """Warn when the server allows fewer connections than this worker can use, or hides runs from it."""
     limit, has_row_security = Database(config.using).one("server_limits")
-    if limit < (needed := config.concurrency + _OWN_CONNECTIONS):
+    tasks = config.concurrency
+    if config.event_loop:
+        # Only coroutines that query have a connection. Nothing but the size of a pool tells how many may.
+        tasks = min(tasks, pools.stated_sizes().get(config.using, 1))
+    if limit < (needed := tasks + _OWN_CONNECTIONS):
         _warn(
             config,
             f"this worker and its tasks can use {needed} connections, but max_connections or a CONNECTION"

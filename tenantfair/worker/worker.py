@@ -64,7 +64,8 @@ class Worker:
 
     `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
     `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
-    above its share. Raises `ValueError` for bad `queues` or `reserve`.
+    above its share. Raises `ValueError` for bad `queues` or `reserve`. With `event_loop`, coroutine tasks
+    share one loop, and `concurrency` counts them together with the threads.
 
     It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
     left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
@@ -91,6 +92,7 @@ class Worker:
         queues: Iterable[str] | None = None,
         reserve: int = 0,
         max_rss: int | None = None,
+        event_loop: bool | None = None,
         owns_process: bool = False,
         supervisor_pid: int | None = None,
         began_at: float | None = None,
@@ -117,6 +119,7 @@ class Worker:
             queues=None if names is None else tuple(sorted(set(names))),
             reserve=validate_reserve(reserve),
             max_rss=max_rss,
+            event_loop=settings.event_loop if event_loop is None else event_loop,
             owns_process=owns_process,
             supervisor_pid=supervisor_pid,
             began_at=began_at,

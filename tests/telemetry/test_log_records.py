@@ -24,6 +24,9 @@ from tenantfair.models import Run
 from tenantfair.runs import isolating
 from tenantfair.worker.isolated.attempt import IsolatedAttempt
 from tenantfair.worker.isolated.launcher import Fork
+from tenantfair.worker.loop.companion import Spares
+from tenantfair.worker.loop.host import Host
+from tenantfair.worker.loop.stalls import Guest
 from tenantfair.worker.services import executor
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
@@ -131,7 +134,7 @@ def fence_lost(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_timed_out(monkeypatch: pytest.MonkeyPatch) -> None:
     context = worker_context(worker_id=WORKER)
-    Timeouts(context, Completer(context))._ask(hold(context, claimed_lease(tenant_id=TENANT)), 0.0)
+    Timeouts(context, Completer(context))._ask(hold(context, claimed_lease(tenant_id=TENANT)))
 
 
 def task_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -170,6 +173,13 @@ def run_put_off(monkeypatch: pytest.MonkeyPatch) -> None:
         turns.take(1, CallControl(), "default")
 
 
+def loop_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = worker_context(worker_id=WORKER)
+    host = Host(context.config, Spares())
+    host._strike(Guest(hold(context, claimed_lease(tenant_id=TENANT)), context, strikes=1), 5)
+    host.close()
+
+
 OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     occasion.__name__: occasion
     for occasion in (
@@ -194,6 +204,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         run_crashed,
         isolation_unavailable,
         run_put_off,
+        loop_blocked,
     )
 }
 

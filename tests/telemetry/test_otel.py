@@ -22,7 +22,7 @@ from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force
-from tests.support.worker_parts import running, until
+from tests.support.worker_parts import run_until_idle, running, until
 from tests.telemetry import tasks
 
 pytestmark = pytest.mark.django_db
@@ -153,6 +153,17 @@ def test_the_spans_of_a_coroutine_are_children_too(spans):
     execute(lease_on(tasks.traced_async))
 
     assert [span.parent for span in spans("own")] == [spans()[0].context] * 2
+
+
+@pytest.mark.django_db(transaction=True)
+def test_coroutines_on_a_shared_loop_keep_their_spans_apart(spans):
+    for _ in range(3):
+        runs.enqueue(tasks.traced_async, tenant_id="acme")
+
+    run_until_idle(event_loop=True)
+
+    parents = [span.parent for span in spans("own")]
+    assert [parents.count(span.context) for span in spans()] == [2] * 3
 
 
 def test_what_a_task_enqueues_continues_its_trace(spans):

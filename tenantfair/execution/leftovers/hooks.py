@@ -162,6 +162,7 @@ def _forget() -> None:
     """Make a forked child work for no attempt: a shared pool's process serves many."""
     owners.running.clear()
     owners.helpers.clear()
+    owners.awaited.set(None)
     processes.forget()
     threads.forget()
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import threading
+from collections.abc import Hashable
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,7 +17,8 @@ class Owner:
     """An attempt, as the owner of what it starts. It remains the owner of threads that outlive it."""
 
     control: CallControl
-    thread: int
+    # In `running`: its thread's identifier, or `control` on a shared event loop.
+    key: Hashable
     # By `time.monotonic()`.
     ended_at: float = math.inf
     # Its processes were killed because the worker's process is ending.
@@ -38,9 +41,11 @@ class Helper:
     thread: threading.Thread | None = None
 
 
-# Both by the thread's identifier. A thread-local would make each task's thread count as used.
-running: Final[dict[int, Owner]] = {}
+# By the thread's identifier. A thread-local would make each task's thread count as used.
+running: Final[dict[Hashable, Owner]] = {}
 helpers: Final[dict[int, Helper]] = {}
+# Set during a call on a shared event loop, whose thread works for many attempts.
+awaited: Final[ContextVar[Owner | None]] = ContextVar("tenantfair_owner", default=None)
 
 
 def current() -> Owner | None:
@@ -52,4 +57,4 @@ def current() -> Owner | None:
     if (owner := running.get(thread)) is not None:
         return None if owner.control.thread is None else owner
     helper = helpers.get(thread)
-    return None if helper is None else helper.owner
+    return awaited.get() if helper is None else helper.owner

@@ -34,6 +34,7 @@ _CHILD_OPTIONS: Final = (
     "concurrency",
     "database",
     "drain_timeout",
+    "event_loop",
     "interval",
     "max_rss",
     "max_tasks",
@@ -162,6 +163,7 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             queues=queues,
             reserve=options["reserve"],
             max_rss=options["max_rss"],
+            event_loop=options["event_loop"],
             owns_process=process.is_replaceable,
             supervisor_pid=process.link.supervisor_pid if process.link else None,
             began_at=process.began_at,
@@ -272,6 +274,12 @@ def _add_flags(parser: CommandParser) -> None:
         type=integer(1, 1000),
         metavar="N",
         help='tasks at once; TENANTFAIR["CONCURRENCY"] unless given',
+    )
+    parser.add_argument(
+        "--event-loop",
+        action=BooleanOptionalAction,
+        default=None,
+        help='run coroutine tasks on one lasting event loop; TENANTFAIR["EVENT_LOOP"] unless given',
     )
     parser.add_argument(
         "--processes",

@@ -45,13 +45,19 @@ class Isolator:
 
     def wants(self, lease: Lease) -> bool:
         """Return whether `lease` is to run in a child. It imports no task that may have harmed a process."""
-        if self.launcher is not None and (
-            isolating.is_restart(lease) or isolating.mark_of(lease) is not None or self._is_shielding()
-        ):
-            return True
+        return self.distrusts(lease) or self.is_requested(lease)
+
+    def is_requested(self, lease: Lease) -> bool:
+        """Return whether the task asks for a child and can have one. It imports the task."""
         if (is_requested := self._requests.get(lease.task_path)) is None:
             return self._read_request(lease)
         return is_requested
+
+    def distrusts(self, lease: Lease) -> bool:
+        """Return whether `lease` is to run in a child whatever its task asks for."""
+        return self.launcher is not None and (
+            isolating.is_restart(lease) or isolating.mark_of(lease) is not None or self._is_shielding()
+        )
 
     def run(self, held: HeldLease, context: Context) -> Outcome:
         """Make the attempt in a child, and return its outcome."""

@@ -32,6 +32,7 @@ from tenantfair.worker.config import WorkerConfig, logger, worker_log
 from tenantfair.worker.isolated.isolator import Isolator
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.coroutines import Coroutines
 
 # The error of an attempt that leaves no outcome at all.
 _LOST: Final = {
@@ -73,6 +74,7 @@ class Executor:
         self.log = worker_log(config.worker_id)
         self.isolator = Isolator(config)
         self._config = config
+        self._coroutines = Coroutines(config, self.isolator, self._to_thread)
         self._lock = threading.Lock()
         self._unstarted: deque[_Job] = deque()
         # What a waiting thread receives: True to look for a job, False to end.
@@ -90,10 +92,13 @@ class Executor:
         self.isolator.shield(leases)
 
     def launch(self, held: HeldLease, completer: Completer) -> None:
-        """Run `held` in a thread, and give its outcome to `completer`.
+        """Run `held` in a thread or on the shared event loop, and give its outcome to `completer`.
 
         Raises `RuntimeError` if the system has no thread for it; then nothing has begun.
         """
+        (self._coroutines.launch if self._config.event_loop else self._to_thread)(held, completer)
+
+    def _to_thread(self, held: HeldLease, completer: Completer) -> None:
         with self._lock:
             if self._jobs == len(self._threads):
                 self._threads.append(self._start(len(self._threads)))
@@ -105,6 +110,7 @@ class Executor:
         """Make each thread close its database sessions before its next task: they predate an outage."""
         with self._lock:
             self._generation += 1
+        self._coroutines.spares.discard_sessions()
 
     def give_back_unstarted(self) -> None:
         """Give back the leases that no thread has taken yet."""
@@ -114,6 +120,7 @@ class Executor:
                 jobs.append(self._unstarted.popleft())
         for held, completer in jobs:
             completer.give_back(held)
+        self._coroutines.give_back_unstarted()
 
     def stop(self, seconds: float) -> bool:
         """End the threads, each after its task; return False if that takes longer than `seconds`."""
@@ -128,7 +135,7 @@ class Executor:
                 if (left := deadline - time.monotonic()) <= 0:
                     return False
                 thread.join(left)
-        return True
+        return self._coroutines.stop(deadline - time.monotonic())
 
     def _start(self, number: int, slot: _Slot | None = None, first: _Job | None = None) -> threading.Thread:
         thread = threading.Thread(

@@ -6,7 +6,8 @@
 
 From the second step on, a worker that owns its process no longer trusts it. It isolates the task's tenant,
 claims no more, and is replaced once its other tasks have ended. In any other process it abandons a stuck
-thread. An isolated task is not stopped here, but by the thread that follows it.
+thread. An isolated task is not stopped here, but by the thread that follows it. Coroutines that are stranded
+behind one that blocks their shared event loop are given back.
 """
 
 from __future__ import annotations
@@ -46,6 +47,7 @@ _MAIN_STUCK_SECONDS: Final = 10.0
 class _Stopping:
     """How far the stopping of one task has come."""
 
+    # By the clock of its call.
     asked_at: float
     is_interrupted: bool = False
     is_stuck: bool = False
@@ -78,14 +80,17 @@ class Timeouts(Service):
         # Here, because the dispatcher may be waiting for the database.
         self._completer.requeue(context.ahead.take_overdue())
         in_threads = [held for held in self._leases.unconcluded() if held.kill_child is None]
+        if stranded := [held for held in in_threads if held.monitor.control.is_stranded]:
+            in_thread(self._abandon, stranded)
+            in_threads = [held for held in in_threads if not held.monitor.control.is_stranded]
         self._stopping = {
-            held: self._stopping.get(held) or self._ask(held, now)
+            held: self._stopping.get(held) or self._ask(held)
             for held in in_threads
-            if held in self._stopping or _must_stop(held, now)
+            if held in self._stopping or _must_stop(held)
         }
         grace = self.config.settings.stop_grace
         for held, stopping in self._stopping.items():
-            waited = now - stopping.asked_at
+            waited = held.monitor.control.now() - stopping.asked_at
             if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
                 stopping.is_interrupted = True
                 if self.config.owns_process and held.monitor.control.is_interruptible:
@@ -110,14 +115,14 @@ class Timeouts(Service):
         """Give an outcome to every task that still runs, because the process is about to end."""
         in_thread(self._abandon, self._leases.unconcluded())
 
-    def _ask(self, held: HeldLease, now: float) -> _Stopping:
+    def _ask(self, held: HeldLease) -> _Stopping:
         held.was_locked_out = held.monitor.control.waits_for_lock
         held.monitor.control.ask()
         if not held.monitor.lost.is_set():
             metrics.increment("tenantfair_worker_events_total", event="timeout")
             message = "Run %s has reached its time limit"
             self.log.warning("run_timed_out", message, held.lease.run_id, **run_facts(held.lease))
-        return _Stopping(now)
+        return _Stopping(held.monitor.control.now())
 
     def _on_damage(self, held: HeldLease) -> None:
         """Isolate the tenant of a task that has to be stopped by force, and have the process replaced."""
@@ -180,9 +185,9 @@ class Timeouts(Service):
         return outcome
 
 
-def _must_stop(held: HeldLease, now: float) -> bool:
+def _must_stop(held: HeldLease) -> bool:
     control = held.monitor.control
-    return held.monitor.lost.is_set() or (control.thread is not None and now >= control.deadline)
+    return held.monitor.lost.is_set() or (control.is_calling and control.is_overdue)
 
 
 def _timeout_of(held: HeldLease) -> Exception | None:

@@ -75,9 +75,9 @@ MUTANTS = (
         "isolate-context",
         "A task does not see its caller's context variables.",
         PythonFunction(
-            "tenantfair.execution.execute:_execute",
-            "Context().run(traced(outcome, lease, worker_id))",
-            "traced(outcome, lease, worker_id)()",
+            "tenantfair.execution.execute:Steps.before",
+            "return self.context.run(next, self._course)",
+            "self.context = __import__('contextvars').copy_context(); return self.context.run(next, self._course)",
         ),
         "execution/test_execute.py::TestCalling::test_the_tenant_of_the_caller_does_not_reach_the_task",
     ),

@@ -1,0 +1,1 @@
+"""Runs coroutine tasks on one event loop that they share."""

@@ -1,0 +1,196 @@
+"""One attempt on the shared loop: the steps of `execute()`, with the call as an asyncio task between them.
+
+The steps run on the loop where they involve no code of the project. Signal receivers, a backend's own
+methods and the report of a failure may block or query, so they run in the attempt's companion thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from asgiref.sync import SyncToAsync, ThreadSensitiveContext, _restore_context, sync_to_async
+from django.dispatch import Signal
+
+from tenantfair.compat import signals, task_backends
+from tenantfair.execution.context import Attempt
+from tenantfair.execution.execute import Call, Steps
+from tenantfair.execution.leftovers import attempts, owners, processes
+from tenantfair.runs import Outcome, Released
+from tenantfair.worker.context import Context
+from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.loop.companion import Companion, Spares
+from tenantfair.worker.loop.shared import SharedLoop, current_guest
+from tenantfair.worker.loop.stalls import Guest
+
+# How far the causes of an error are searched for a timeout.
+_MOST_CAUSES: Final = 16
+
+Conclude = Callable[[HeldLease, Outcome, float], None]
+
+
+class LoopAttempt:
+    """Call `begin()` on the loop. The attempt gives its outcome to `conclude`, and then calls `on_end`."""
+
+    def __init__(
+        self,
+        guest: Guest,
+        conclude: Conclude,
+        *,
+        loop: SharedLoop,
+        spares: Spares,
+        on_end: Callable[[LoopAttempt], None],
+    ) -> None:
+        self.guest = guest
+        self.control = guest.held.monitor.control
+        self.control.delay = partial(loop.stalls.delay_of, guest)
+        # Whether the task has ended, or is not going to be called.
+        self.is_ending = False
+        self._held: HeldLease = guest.held
+        self._context: Context = guest.context
+        self._conclude = conclude
+        self._loop = loop
+        self._spares = spares
+        self._on_end = on_end
+
+    def give_back(self) -> None:
+        """Release the lease instead of beginning."""
+        self._conclude(self._held, Released(self._held.lease, started=False), 0.0)
+        self._on_end(self)
+
+    def begin(self) -> None:
+        """Take the steps before the call."""
+        held, config = self._held, self._context.config
+        self._began_at = time.monotonic()
+        self._owner = attempts.begin(self.control, self.control)
+        self._caches = self._spares.take_caches()
+        self._companion = Companion(held, config, self._spares)
+        monitor = replace(held.monitor, excuses=self._excuses)
+        attempt = Attempt(held.lease, using=config.using, monitor=monitor)
+        self._steps = Steps(attempt, config.worker_id, self._caches)
+        self._backend: Any = None
+        with suppress(Exception):  # the steps abandon a run whose backend is missing
+            self._backend = task_backends[held.lease.backend]
+        # A backend of another package may have the same methods.
+        self._needs_thread = getattr(self._backend, "_needs_thread", True)
+        if self._needs_thread or self._has_receivers(signals.task_started):
+            try:
+                self._companion.run(self._begin_in_thread)
+            except RuntimeError:  # the system has no thread
+                self._finish(Released(held.lease, started=False), is_in_thread=False)
+            return
+        with config.naming_database():
+            call = self._steps.before()
+        if isinstance(call, Call):
+            self._steps.context.run(self._start, call)
+        else:
+            self._finish(call, is_in_thread=False)
+
+    def _begin_in_thread(self) -> None:
+        if not isinstance(call := self._steps.before(), Call):
+            self._finish(call, is_in_thread=True)
+            return
+        start = partial(self._loop.call_soon_threadsafe, self._start, call, context=self._steps.context)
+        if self._needs_thread or self._companion.has_state:
+            start()
+        else:
+            self._companion.leave(start)
+
+    def _start(self, call: Call) -> None:
+        """Create the task, in the attempt's context."""
+        context = self._steps.context
+        _restore_context(context)  # asgiref hides the `Local`s of a context that comes from another thread
+        # As `async with` would, but with our own executor, which older versions of asgiref do not take.
+        self._sensitive = ThreadSensitiveContext()
+        SyncToAsync.thread_sensitive_context.set(self._sensitive)
+        SyncToAsync.context_to_thread_executor[self._sensitive] = self._companion  # type: ignore[assignment]
+        owners.awaited.set(self._owner)
+        current_guest.set(self.guest)
+        self._loop.admit(self.guest)
+        task = self._loop.create_task(self._call(call), context=context)
+        task.add_done_callback(self._on_done, context=self._loop.own_context)
+
+    async def _call(self, call: Call) -> Any:
+        self.control.begin_awaiting(call.timeout)
+        try:
+            if self._needs_thread:
+                # The backend's `async_to_sync()` brings the coroutine back to this loop.
+                return await sync_to_async(call.as_function())()
+            return await call.as_coroutine()
+        finally:
+            await self._loop.end_leftovers(self.guest)
+
+    def _on_done(self, task: asyncio.Task[Any]) -> None:
+        self.is_ending = True
+        self._loop.dismiss(self.guest)
+        # From here on, asgiref gives the tasks that outlive the attempt a thread of its own.
+        del SyncToAsync.context_to_thread_executor[self._sensitive]
+        is_plain = not (
+            task.cancelled()
+            or task.exception() is not None
+            or self.control.is_asked
+            or self.control.is_overdue
+            or self._companion.has_thread
+            or processes.started_by(self._owner)
+            or self._has_receivers(signals.task_finished)
+        )
+        if not is_plain:
+            with suppress(RuntimeError):  # the system has no thread
+                self._companion.run(partial(self._end, task, is_in_thread=True))
+                return
+        with self._context.config.naming_database():
+            self._end(task, is_in_thread=False)
+
+    def _end(self, task: asyncio.Task[Any], *, is_in_thread: bool) -> None:
+        context = self._steps.context
+        if is_in_thread:
+            context.run(_restore_context, context)
+        context.run(owners.awaited.set, None)
+        outcome = self._steps.after(partial(self.control.end_awaiting, task.result))
+        self._finish(outcome, is_in_thread=is_in_thread)
+
+    def _finish(self, outcome: Outcome, *, is_in_thread: bool) -> None:
+        self.is_ending = True
+        attempts.end(self._owner, outcome, may_block=is_in_thread)
+        self._spares.return_caches(self._caches)
+        if is_in_thread:
+            self._companion.leave(partial(self._hand_in, outcome))
+        else:
+            self._hand_in(outcome)
+
+    def _hand_in(self, outcome: Outcome) -> None:
+        held = self._held
+        try:
+            if held.harm is not None:
+                self._context.marks.add(held.lease, held.harm)
+            # `Timeouts` gives a stranded run back, without the start that this outcome would spend.
+            if not self.control.is_stranded:
+                self._conclude(held, outcome, time.monotonic() - self._began_at)
+        finally:
+            self._on_end(self)
+
+    def _has_receivers(self, signal: Signal) -> bool:
+        """Return whether `signal` has other receivers than the framework's own, which only log."""
+        groups: Any = signal._live_receivers(type(self._backend))
+        return any(getattr(each, "__module__", "") != signals.__name__ for group in groups for each in group)
+
+    def _excuses(self, error: BaseException) -> bool:
+        """Also excuse a timeout of the task's own, as of an HTTP client, if another has blocked the loop."""
+        was_held_up = not self.guest.strikes and self._loop.stalls.blocked_at > self._began_at
+        if was_held_up and not self.control.is_overdue and _is_timeout(error):
+            return True
+        return self._held.monitor.excuses(error)
+
+
+def _is_timeout(error: BaseException | None) -> bool:
+    for _ in range(_MOST_CAUSES):
+        if error is None or isinstance(error, TimeoutError):
+            break
+        is_group = isinstance(error, BaseExceptionGroup)
+        error = error.exceptions[0] if is_group else error.__cause__ or error.__context__  # type: ignore[attr-defined]
+    return isinstance(error, TimeoutError)

@@ -1,0 +1,164 @@
+"""An event loop that knows for which attempt each of its tasks, callbacks and jobs works."""
+
+from __future__ import annotations
+
+import asyncio
+import selectors
+import threading
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import Context, ContextVar
+from functools import partial
+from typing import Any, Final
+
+from tenantfair.execution.leftovers.sharing import kept_in_globals
+from tenantfair.worker.loop.stalls import Guest, Stalls
+
+# Set in the context of a call, and so inherited by whatever that schedules.
+current_guest: Final[ContextVar[Guest | None]] = ContextVar("tenantfair_guest", default=None)
+
+_Tasks = set[asyncio.Task[Any]]
+
+
+class _Selector(selectors.DefaultSelector):
+    """Reports the rounds of its loop."""
+
+    def __init__(self, stalls: Stalls) -> None:
+        super().__init__()
+        self._stalls = stalls
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        self._stalls.end_round()
+        try:
+            return super().select(timeout)
+        finally:
+            self._stalls.begin_round()
+
+
+class SharedLoop(asyncio.SelectorEventLoop):
+    """Gives each guest what it would have of a loop of its own: its tasks and its default executor."""
+
+    def __init__(self) -> None:
+        self.stalls = Stalls()
+        # For the worker's own callbacks. It lasts, because Django keeps the task backends in it.
+        self.own_context = Context()
+        # Here and not in the guests, to which a global may lead: these tasks would all count as shared.
+        self._tasks: dict[Guest, _Tasks] = {}
+        self._executors: dict[Guest, tuple[ThreadPoolExecutor, set[Future[Any]]]] = {}
+        self._executors_lock = threading.Lock()
+        self._searcher = ThreadPoolExecutor(1, "tenantfair-search")
+        self._searches: deque[tuple[_Tasks, Future[_Tasks]]] = deque()
+        super().__init__(_Selector(self.stalls))
+
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
+        """Schedule `callback` as a turn of its guest."""
+        return super().call_soon(self._take_turn, callback, *args, context=context)
+
+    def call_soon_threadsafe(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
+        """Schedule `callback` as a turn of its guest, from any thread."""
+        return super().call_soon_threadsafe(self._take_turn, callback, *args, context=context)
+
+    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> asyncio.TimerHandle:  # type: ignore[override]
+        """Schedule `callback` as a later turn of its guest."""
+        return super().call_at(when, self._take_turn, callback, *args, context=context)
+
+    def _take_turn(self, callback: Callable[..., object], *args: Any) -> None:
+        if (guest := current_guest.get()) is None:
+            self.stalls.pass_turn(None)
+            callback(*args)
+            return
+        if guest.held.monitor.control.is_stranded and not guest.is_evicted:
+            # Before its next step: its run may have started elsewhere.
+            guest.is_evicted = True
+            for task in self._tasks.get(guest, ()):
+                task.cancel()
+        self.stalls.pass_turn(guest)
+        try:
+            callback(*args)
+        finally:
+            self.stalls.pass_turn(None)
+
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:  # type: ignore[override]
+        """Create a task that belongs to the current guest."""
+        task: asyncio.Task[Any] = super().create_task(coro, **options)
+        if (guest := current_guest.get()) in self._tasks:
+            self._tasks[guest].add(task)
+            task.add_done_callback(self._tasks[guest].discard)
+        return task
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
+        """Run `func` in a thread, by default in one of the current guest's own.
+
+        In a shared executor one tenant's jobs would delay all others, and their lookups of host names.
+        """
+        if executor is not None or (guest := current_guest.get()) is None:
+            return super().run_in_executor(executor, func, *args)
+        with self._executors_lock:
+            own, jobs = self._executors.get(guest) or (ThreadPoolExecutor(), set())
+            jobs.add(job := own.submit(func, *args))
+            self._executors[guest] = own, jobs
+        job.add_done_callback(partial(self._end_job, guest))
+        return asyncio.wrap_future(job, loop=self)
+
+    def _end_job(self, guest: Guest, job: Future[Any]) -> None:
+        with self._executors_lock:
+            own, jobs = self._executors[guest]
+            jobs.remove(job)
+            if not jobs:
+                del self._executors[guest]
+                own.shutdown(wait=False)
+
+    def admit(self, guest: Guest) -> None:
+        """Note the tasks that `guest` creates from now on."""
+        self._tasks[guest] = set()
+
+    def dismiss(self, guest: Guest) -> None:
+        """Note no more tasks of `guest`."""
+        del self._tasks[guest]
+
+    async def end_leftovers(self, guest: Guest) -> None:
+        """Cancel the guest's other tasks, and wait for them and for its jobs, as `asyncio.run()` does.
+
+        A task that a module's global leads to goes on, such as the reader of a shared client.
+        """
+        spared = {asyncio.current_task()}
+        while left := {task for task in self._tasks[guest] if not (task.done() or task in spared)}:
+            with suppress(asyncio.CancelledError):
+                spared |= await self._shared_among({task for task in left if not task.cancelling()})
+                if doomed := left - spared:
+                    for task in doomed:
+                        if not task.cancelling():
+                            task.cancel()
+                    await asyncio.wait(doomed)
+        with self._executors_lock:
+            jobs = list(self._executors[guest][1]) if guest in self._executors else []
+        for job in jobs:
+            while not job.done():
+                with suppress(BaseException):  # the job's own, or a cancellation
+                    await asyncio.wrap_future(job)
+
+    async def _shared_among(self, tasks: _Tasks) -> _Tasks:
+        if not tasks:
+            return tasks
+        answer: Future[_Tasks] = Future()
+        answer.set_running_or_notify_cancel()
+        self._searches.append((tasks, answer))
+        self._searcher.submit(self._search)
+        return await asyncio.wrap_future(answer)
+
+    def _search(self) -> None:
+        """Answer all who wait with one search, because a search reads most objects of the process."""
+        searches = [self._searches.popleft() for _ in range(len(self._searches))]
+        shared: set[int] = set()
+        try:
+            shared = kept_in_globals(task for tasks, _ in searches for task in tasks)
+        finally:
+            for tasks, answer in searches:
+                answer.set_result({task for task in tasks if id(task) in shared})
+
+    def close(self) -> None:
+        """Close the loop, and end its own thread for searches."""
+        self._searcher.shutdown(wait=False)
+        super().close()

@@ -20,6 +20,9 @@ These have no fallback. A test looks for each, so that a release which removes o
     TaskResult      _return_value
     autoreload      DJANGO_AUTORELOAD_ENV ensure_echo_on get_reloader
     ArgumentParser  _option_string_actions
+    Signal          _live_receivers
+    asgiref         _restore_context
+    SyncToAsync     context_to_thread_executor thread_sensitive_context
 
 These have one: what this module uses, Django's `_from_testcase`, and the interpreter's `_shutdown`,
 `_register_atexit` and `_run_exitfuncs`.

@@ -158,7 +158,7 @@ class CallControl:
     @contextmanager
     def untimed(self) -> Iterator[None]:
         """Keep the time of the block from counting towards the limit, while the task waits for others."""
-        if self.timeout is None or self.thread is None or self.is_overdue:
+        if self.deadline == math.inf or not self.is_calling or self.is_overdue:
             yield
             return
         left = self.deadline - self.now()

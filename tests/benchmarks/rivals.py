@@ -98,6 +98,20 @@ def sharing(bench):
     yield ratio("no-op runs, one tenant at a cap of 4", at_cap, "pgqueuer", theirs, "runs/s")
 
 
+def coroutines(bench):
+    sides = [(bench.ours(EVENT_LOOP=True), 12_000), (bench.rival("procrastinate"), 3000)]
+    sides.append((bench.rival("pgqueuer"), 12_000))
+    ours, *rivals = workers.compare(bench, *(partial(workers.measure_naps, bench, *side) for side in sides))
+
+    what = f"{workers.NAP_SLOTS:,} slots of 100 ms async sleeps"
+    for name, target, theirs in zip(("procrastinate", "pgqueuer"), (4, 0.5), rivals, strict=True):
+        yield ratio(what, ours[0], name, theirs[0], "runs/s", at_least=target)
+    for column, (name, target) in enumerate((("threads", 20), ("connections", 10)), start=1):
+        most, *theirs = (max(side[column]) for side in (ours, *rivals))
+        beside = f"procrastinate: {theirs[0]}; pgqueuer: {theirs[1]}"
+        yield Row(f"the same: {name}", most, str(most), beside, at_most=target)
+
+
 def _start_redis(bench):
     """Start a Redis without persistence on a free loopback port, and return its URL."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
@@ -112,4 +126,4 @@ def _start_redis(bench):
     return f"redis://127.0.0.1:{port}/0"
 
 
-WORKLOADS = {"shapes": shapes, "throughput": throughput, "sharing": sharing}
+WORKLOADS = {"shapes": shapes, "throughput": throughput, "sharing": sharing, "coroutines": coroutines}

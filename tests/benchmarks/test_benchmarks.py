@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import harness, workloads
+from tests.benchmarks import harness, workers, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
@@ -53,6 +53,13 @@ def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
     assert rows[0][-1] == "≤ 2: met"
     judged_by_the_release = {row[0] for row in rows if row[3].startswith(f"{LAST_RELEASE}: ") and row[-1]}
     assert judged_by_the_release == set(names[:-1])
+
+
+def test_coroutines_are_measured_with_their_threads_and_connections():
+    with harness.start(0.01) as bench, bench.scope():
+        rate, threads, connections = workers.measure_naps(bench, bench.ours(EVENT_LOOP=True), 12_000)
+
+    assert (rate > 0, 0 < threads <= 20, 0 < connections <= 10) == (True, True, True)
 
 
 def test_each_side_runs_its_own_code():

@@ -8,6 +8,7 @@ from statistics import median
 import psycopg
 
 SLOTS = 16
+NAP_SLOTS = 1000
 _PATIENCE_SECONDS = 60
 
 
@@ -62,6 +63,33 @@ def _logged_statements(bench):
     return len(re.findall(rb"LOG:  (statement|execute)", bench.server.log_path.read_bytes()))
 
 
+def measure_naps(bench, client, runs):
+    """Drain waiting coroutines in one process. Return runs a second, and its threads and connections."""
+    runs = bench.size(runs, least=50)
+    log = Path(client.environment["BENCH_STARTS"])
+    log.write_text("")
+    with bench.scope(), psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection:
+        worker = bench.beside(client)
+        client.enqueue_naps(runs)
+        client.vacuum()
+        (since,) = connection.execute("SELECT clock_timestamp()").fetchone()
+        # The client's own connections are idle from here on.
+        count = (
+            "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()"
+            " AND backend_type = 'client backend' AND pid <> pg_backend_pid() AND state_change > %s"
+        )
+        worker.send("work", NAP_SLOTS)
+        threads = connections = 0
+        for tenth in range(1, 11):
+            _wait_for(log, runs * tenth // 10, worker)
+            threads = max(threads, worker.threads())
+            connections = max(connections, connection.execute(count, [since]).fetchone()[0])
+        _wait_for_last_writes(client, worker)
+    # The first fifth is warm-up.
+    ends = sorted(end for end, _ in _read(log, runs, worker))[runs // 5 :]
+    return (len(ends) - 1) / (ends[-1] - ends[0]), threads, connections
+
+
 def compare(bench, *sides, rounds=3):
     """Return the rates and the waits of each side. Every round starts new workers, so none is a warm-up."""
     return [list(zip(*side, strict=True)) for side in bench.alternate(*sides, rounds=rounds, warm_up=False)]
@@ -84,9 +112,13 @@ def _wait_for_last_writes(client, worker):
 
 def _read(log, lines, worker):
     """Wait until `lines` tasks have started, and return when each started and when it was enqueued."""
+    return [tuple(map(float, line.split())) for line in _wait_for(log, lines, worker).splitlines()]
+
+
+def _wait_for(log, lines, worker):
     deadline = time.monotonic() + _PATIENCE_SECONDS
     while (text := log.read_text()).count("\n") < lines:
         if time.monotonic() > deadline:
             raise worker.failure(f"did not start {lines} runs")
         time.sleep(0.1)
-    return [tuple(map(float, line.split())) for line in text.splitlines()]
+    return text

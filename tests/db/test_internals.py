@@ -9,10 +9,12 @@ from types import SimpleNamespace
 
 import psycopg
 import pytest
+from asgiref import sync
 from django.core.management.base import OutputWrapper
 from django.db import connection, router
 from django.db.models import Model, QuerySet, deletion
 from django.db.models.sql import Query, where
+from django.dispatch import Signal
 from django.forms import ModelForm
 from django.utils import autoreload
 
@@ -47,6 +49,9 @@ def test_the_parts_without_a_fallback_exist():
         "TaskResult": TaskResult,
         "autoreload": autoreload,
         "ArgumentParser": ArgumentParser(),
+        "Signal": Signal,
+        "asgiref": sync,
+        "SyncToAsync": sync.SyncToAsync,
     }
     rows = [line.split() for line in re.findall(r"^    (.+)$", internals.__doc__, re.MULTILINE)]
 

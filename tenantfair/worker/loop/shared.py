@@ -126,7 +126,8 @@ class SharedLoop(asyncio.SelectorEventLoop):
         spared = {asyncio.current_task()}
         while left := {task for task in self._tasks[guest] if not (task.done() or task in spared)}:
             with suppress(asyncio.CancelledError):
-                spared |= await self._shared_among({task for task in left if not task.cancelling()})
+                with guest.held.monitor.control.untimed():
+                    spared |= await self._shared_among({task for task in left if not task.cancelling()})
                 if doomed := left - spared:
                     for task in doomed:
                         if not task.cancelling():

@@ -1,9 +1,11 @@
 """One module for each product. It runs in a client process, on the database that BENCH_URL names.
 
 Every adapter has `install()`. Those whose workers are measured have `enqueue_backlog(runs)`, `enqueue_one()`
-and `work(slots)`, and a task that calls `record()`. Functions named `time_*` return milliseconds.
+and `work(slots)`, and a task that calls `record()`. Those with coroutines also have `enqueue_naps(runs)`, for
+a task that awaits `nap()`. Functions named `time_*` return milliseconds.
 """
 
+import asyncio
 import os
 import time
 from functools import cache
@@ -29,6 +31,12 @@ def vacuum():
 def record(enqueued_at):
     """Log the start of a task. This is all that a no-op task does."""
     os.write(_starts(), f"{time.time()} {enqueued_at}\n".encode())
+
+
+async def nap():
+    """Wait 100 ms, and log the end. This is all that a waiting task does."""
+    await asyncio.sleep(0.1)
+    record(0)
 
 
 @cache

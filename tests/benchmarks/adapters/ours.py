@@ -15,7 +15,7 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from django.db.models.functions import Now
 
-from tests.benchmarks.adapters import record, setup_django, timed, vacuum
+from tests.benchmarks.adapters import nap, record, setup_django, timed, vacuum
 
 setup_django(
     "tenantfair",
@@ -43,6 +43,11 @@ _held = []
 @task
 def noop(enqueued_at=0):
     record(enqueued_at)
+
+
+@task
+async def napping():
+    await nap()
 
 
 @task
@@ -230,6 +235,10 @@ def enqueue_backlog(number, task=noop):
     tenants = int(os.environ.get("BENCH_TENANTS", "100"))
     new_runs = (runs.NewRun(task=task, tenant_id=f"t{n % tenants}") for n in range(number))
     return timed(runs.enqueue_many, new_runs)[0]
+
+
+def enqueue_naps(number):
+    enqueue_backlog(number, napping)
 
 
 def cpu_per_run(task_name, number):

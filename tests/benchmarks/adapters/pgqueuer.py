@@ -9,7 +9,7 @@ from pgqueuer import PgQueuer
 from pgqueuer.db import AsyncpgDriver
 from pgqueuer.queries import Queries
 
-from tests.benchmarks.adapters import URL, record
+from tests.benchmarks.adapters import URL, nap, record
 
 
 async def _connect():
@@ -29,6 +29,10 @@ def enqueue_backlog(runs):
     _run(_queries.enqueue(["noop"] * runs, [b"0"] * runs, [0] * runs))
 
 
+def enqueue_naps(runs):
+    _run(_queries.enqueue(["napping"] * runs, [b"0"] * runs, [0] * runs))
+
+
 def enqueue_one():
     _run(_queries.enqueue("noop", str(time.time()).encode()))
 
@@ -41,7 +45,11 @@ def work(slots):
         async def noop(job):
             record(job.payload.decode())
 
+        @queuer.entrypoint("napping")
+        async def napping(job):
+            await nap()
+
         # Half of the slots is the largest batch that pgqueuer allows.
-        await queuer.run(batch_size=slots // 2, max_concurrent_tasks=slots)
+        await queuer.run(batch_size=min(slots // 2, 100), max_concurrent_tasks=slots)
 
     _run(serve())

@@ -11,7 +11,7 @@ from tests.long.soak import record
 
 # Bounds the waits, so that a soak that hangs ends with a verdict.
 PATIENCE_SECONDS = 120
-COMMANDS = {"lone": ["--concurrency=6"], "supervised": ["--processes=2", "--concurrency=3"]}
+COMMANDS = {"lone": ["--concurrency=6"], "supervised": ["--processes=2", "--concurrency=3", "--event-loop"]}
 
 
 def children(pid):

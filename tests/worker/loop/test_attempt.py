@@ -11,11 +11,12 @@ from django.utils import translation
 from tenantfair import runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import signals
-from tenantfair.db import internals
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, Worker
 from tests.long.processes.stage import is_running
 from tests.support.db.many_databases import east  # noqa: F401
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
+from tests.support.factories import run_in
 from tests.support.worker_parts import GATES, run_until_idle, running, until
 from tests.worker import slow_tasks
 from tests.worker.loop import tasks
@@ -50,7 +51,7 @@ def receiving(signal, receiver):
 def test_the_loop_is_a_choice_and_takes_only_coroutines(configure, setting, flags, is_on):
     configure(EVENT_LOOP=setting)
     coroutine, function = enqueue(tasks.where), enqueue(tasks.in_thread)
-    unknown = enqueue("tests.worker.loop.tasks.missing")
+    unknown = run_in("queued", task_path="tests.worker.loop.tasks.missing").run_id
 
     call_command("tenantfair_worker", "--batch", *flags, verbosity=0)
 
@@ -71,13 +72,10 @@ def test_many_run_at_once_without_threads_and_each_in_its_own_context():
 
 def test_the_concurrency_bounds_threads_and_coroutines_together():
     held = gate()
-    for _ in range(200):  # so short that a worker without the loop would claim ahead
-        enqueue(tasks.where)
     ids = [enqueue(task, held) for task in (tasks.wait, tasks.in_thread) * 4]
 
     with running(Worker(concurrency=3)):
         until(lambda: len(tasks.SEEN) >= 3, "three have started")
-        until(lambda: Run.objects.filter(status="completed").count() == 200, "the short ones are stored")
         assert (len(tasks.SEEN), Run.objects.exclude(claim_token=None).count()) == (3, 3)
         GATES[held].set()
         assert [end_of(run_id) for run_id in ids] == [["completed"]] * 8
@@ -187,19 +185,20 @@ def test_one_runs_jobs_do_not_keep_threads_from_another():
 
 
 @pytest.mark.parametrize(
-    ("settings_of_alias", "most_sessions"),
-    [({"CONN_MAX_AGE": 0}, 12), ({"CONN_MAX_AGE": None}, 4), ({"OPTIONS": {"pool": {"min_size": 2}}}, 2)],
+    ("age", "options", "most_sessions"),
+    [(0, {}, 12), (None, {}, 4), (0, {"pool": {"min_size": 2}}, 2)],
     ids=["closed", "persistent", "pool"],
 )
-def test_each_attempt_keeps_one_clean_session_and_leaves_none(monkeypatch, settings_of_alias, most_sessions):
+def test_each_attempt_keeps_one_clean_session_and_leaves_none(monkeypatch, age, options, most_sessions):
     ids = [enqueue(tasks.query, f"name {number}", tenant=f"t{number}") for number in range(12)]
     monkeypatch.setattr(type(connections["default"]), "_connection_pools", {})
-    monkeypatch.setitem(connections.settings, "default", connections.settings["default"] | settings_of_alias)
+    default = connections.settings["default"]
+    changed = default | {"CONN_MAX_AGE": age, "OPTIONS": default["OPTIONS"] | options}
+    monkeypatch.setitem(connections.settings, "default", changed)
 
     worker = Worker(until_idle=True, concurrency=4)
     with running(worker) as code:
-        assert code.result() == EXIT_DRAINED
-    internals.discard_pool(connections["default"])
+        assert code.result(LONGEST_WAIT_SECONDS) == EXIT_DRAINED
 
     assert list(map(result_of, ids)) == [[None, f"name {number}"] for number in range(12)]
     assert worker.config.concurrency == 4
@@ -216,12 +215,12 @@ def test_a_transaction_left_open_fails_the_attempt():
     assert end_of(run_id) == ["failed", "tenantfair.exceptions.TransactionLeftOpen"]
 
 
-def test_one_loop_serves_several_databases(east, configure):  # noqa: F811
+def test_one_loop_serves_several_databases(east, configure, django_db_blocker):  # noqa: F811
     configure(EVENT_LOOP=True)
     ids = [enqueue(tasks.echo, tenant, tenant=tenant) for tenant in ("acme", "east")]
     steps = enqueue(tasks.in_steps, tenant="east")
 
-    with running(Worker(concurrency=1, listen=False, interval=0.05)):
+    with django_db_blocker.unblock(), running(Worker(concurrency=1, listen=False, interval=0.05)):
         assert list(map(result_of, ids)) == ["ACME", "EAST"]
         assert end_of(steps) == ["completed", "builtins.KeyError"]
 

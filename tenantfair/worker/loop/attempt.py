@@ -108,7 +108,7 @@ class LoopAttempt:
         # As `async with` would, but with our own executor, which older versions of asgiref do not take.
         self._sensitive = ThreadSensitiveContext()
         SyncToAsync.thread_sensitive_context.set(self._sensitive)
-        SyncToAsync.context_to_thread_executor[self._sensitive] = self._companion  # type: ignore[assignment]
+        SyncToAsync.context_to_thread_executor[self._sensitive] = self._companion
         owners.awaited.set(self._owner)
         current_guest.set(self.guest)
         self._loop.admit(self.guest)

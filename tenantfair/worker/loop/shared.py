@@ -80,7 +80,7 @@ class SharedLoop(asyncio.SelectorEventLoop):
         finally:
             self.stalls.pass_turn(None)
 
-    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:  # type: ignore[override]
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         """Create a task that belongs to the current guest."""
         task: asyncio.Task[Any] = super().create_task(coro, **options)
         if (guest := current_guest.get()) in self._tasks:

@@ -70,3 +70,13 @@ def test_each_side_runs_its_own_code():
             pytest.skip(str(reason))
 
     assert paths == [harness.ROOT / "tenantfair", bench.folder / "release/tenantfair"]
+
+
+def test_an_idle_worker_is_counted():
+    with harness.start(0.05) as bench, bench.scope():
+        try:
+            connections, threads, _ = workers.measure_idle(bench, bench.ours())
+        except harness.NotRun as reason:
+            pytest.skip(str(reason))
+
+        assert min(connections, threads, workers._logged_statements(bench)) > 0

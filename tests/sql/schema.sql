@@ -1190,7 +1190,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 c5dc876ce63ac1c1b8c76cb9baae60b5
+--     body md5 4fef0b00b771c06a1525166a9a237799
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

@@ -147,6 +147,7 @@ DECLARE
     -- Whether there may be work that this call has not looked at.
     v_is_cut  boolean;
     v_timers  bigint;
+    v_is_empty boolean;
     v_count   integer;
     v_done    boolean;
 BEGIN
@@ -171,7 +172,15 @@ BEGIN
     v_call.disposition := CASE WHEN p_policy.paused THEN 'exhausted' END;
     WHILE v_call.disposition IS NULL LOOP
         -- step: plan
-        IF v_lends THEN
+        IF v_plan.is_whole THEN
+            -- Often the last plan's tenants are all parked now. One lookup shows that for less than the plans would cost.
+            v_is_empty := (SELECT true FROM tenantfair_nudge WHERE ring_position > 0 ORDER BY ring_position LIMIT 1) IS NULL;
+        END IF;
+        IF v_is_empty THEN
+            -- Neither turns nor loans are left.
+            v_plan := NULL;
+            v_lends := true;
+        ELSIF v_lends THEN
             v_plan := tenantfair_plan_loans(v_demand - p_reserve, v_grants, v_refused, p_request);
         ELSE
             -- Plan as many positions as the demand. After a visit without a grant, plan as many as the budget allows.

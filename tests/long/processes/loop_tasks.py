@@ -25,7 +25,6 @@ async def apart():
     return _place()
 
 
-@task_options(retry_limit=0)
 @task
 async def wait_for_second_start(path):
     if not Path(path).exists():
@@ -34,7 +33,7 @@ async def wait_for_second_start(path):
     return _place()
 
 
-@task_options(timeout=1, retry_limit=0)
+@task_options(timeout=1)
 @task
 async def block():
     time.sleep(120)

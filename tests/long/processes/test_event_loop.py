@@ -3,7 +3,7 @@
 import pytest
 
 from tests.long.processes.stage import until
-from tests.long.processes.test_isolated_runs import marks
+from tests.long.processes.test_isolated_runs import first_error, marks
 
 LOOP = "tenantfair-loop"
 
@@ -26,7 +26,7 @@ def test_a_coroutine_that_blocks_past_its_limit_ends_with_its_process(make_stage
 
     assert place_of(stage, neighbour)["thread"] == LOOP
     assert (stage.run(neighbour)["errors"], marks(stage)) == ([], {})
-    (error,) = until(lambda: stage.run(guilty)["errors"], "the run fails")
+    error = first_error(stage, guilty)
     assert error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
     assert marks(stage, "bad") == {"block": "blocked"}
     assert f"Run {guilty} of tests.long.processes.loop_tasks.block blocks the event loop" in worker.said()

@@ -226,6 +226,19 @@ class TestWorker:
             assert not GATES[f"{gate} left"].is_set()
             GATES[gate].set()
 
+    def test_a_waiting_lease_gets_the_slot_of_a_coroutine_on_the_shared_loop(self, gate):
+        for number in range(3):
+            runs.enqueue(worker_tasks.meet_async, args=[f"{gate} {number}"], tenant_id="a")
+
+        with running(worker := Worker(concurrency=1, listen=False, interval=NEVER, event_loop=True)):
+            self.until_waiting(worker, 2)
+            GATES.wait(f"{gate} 0 started")
+            assert self.started(gate) == [0]
+            self.open_all(gate)
+            until(lambda: not Run.objects.exclude(status="completed"), "all runs complete")
+
+        assert [len(run.worker_ids) for run in Run.objects.all()] == [1] * 3
+
     def test_a_batch_ends_only_after_the_runs_that_it_has_claimed_ahead(self):
         runs.enqueue_many(
             runs.NewRun(task=worker_tasks.thread_name, tenant_id=f"t{n % 7}") for n in range(70)

@@ -161,6 +161,18 @@ def test_one_call_drops_what_a_bulk_cancel_has_left(domain, wake):
     assert domain.claim(now=now).visited == ["next"]
 
 
+def test_a_timer_does_not_wait_for_cancelled_ones_beside_a_backlog_and_a_few_that_are_left(domain):
+    domain.queued("busy", 10)
+    enqueue_for_all(domain, wake=TOMORROW)
+    domain.db.execute(f"{CANCEL} WHERE tenant_id <> 'busy' AND tenant_id NOT LIKE '%0'")
+    domain.db.execute(
+        f"INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('next', 't', {TOMORROW})"
+    )
+    (now,) = domain.db.execute(f"SELECT {TOMORROW}").fetchone()
+    assert len(domain.claim(now=now).scopes) == 1
+    assert "next" in domain.claim(32, now=now).scopes
+
+
 def test_the_nudge_of_a_parent_without_runs_of_its_own_is_not_dropped(domain):
     enqueue_for_all(domain)
     domain.db.execute(CANCEL)

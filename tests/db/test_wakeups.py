@@ -17,6 +17,7 @@ from tests.support import tasks
 from tests.support.db.domains import scratch_domain
 from tests.support.db.notifications import Ear
 from tests.support.db.rows import connect
+from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -67,7 +68,7 @@ def notifying(trouble):
         other.execute("SELECT pg_advisory_lock(22)")
         connection.connection.execute("SET search_path = public, pg_catalog")
         try:
-            yield
+            yield other
         finally:
             other.execute("DROP FUNCTION public.pg_notify")
 
@@ -175,9 +176,10 @@ def test_a_caller_leaves_a_silent_server_and_keeps_its_session(next_use, ear, im
     with connection.cursor() as cursor:
         cursor.execute("DECLARE kept CURSOR WITH HOLD FOR SELECT 8")
     lock = connection.connection.lock
-    with notifying(SILENT):
+    with notifying(SILENT) as holder:
         enqueue()
         assert not unawaited.is_free(connection.connection)
+        until_someone_waits_for(holder, holder)
 
     assert (next_use(), value("FETCH kept")) == (7, 8)
     assert connection.connection.lock is lock

@@ -501,10 +501,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 bd508cc15d5cd924a3d09622d678cb2c
 
--- FUNCTION tenantfair_drop_needless(p_after bigint, p_now timestamp with time zone)
+-- FUNCTION tenantfair_drop_nudges(p_after bigint)
 --     RETURNS void
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 5bda335b20b16cc3dc618767afaca514
+--     body md5 ff9eb14e9ecedfab4532f529708b126a
+
+-- FUNCTION tenantfair_drop_timers(p_now timestamp with time zone)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 db9d743e05b1fb71f3b1b337dad86409
 
 -- FUNCTION tenantfair_due_alarms(p_now timestamp with time zone,
 --         p_expired_before timestamp with time zone,
@@ -592,7 +597,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 44e6c3f1b6ab0262b1a11724700bcb43
+--     body md5 e70e2da48da2a44d51896e637b4cd4c4
 
 -- FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
 --     RETURNS record
@@ -1019,7 +1024,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 6a9902f823cdd597735690b97541293c
+--     body md5 3ff3323f6c4df2d4976ba2e0368a0765
 
 -- FUNCTION tenantfair_run_inserted()
 --     RETURNS trigger
@@ -1120,7 +1125,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET jit=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 bbabccf431352b84cea15f6324a86603
+--     body md5 65e80065f61289f2f955a75484e4dc1b
 
 -- FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
 --         p_partition tid,
@@ -1190,7 +1195,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 4fef0b00b771c06a1525166a9a237799
+--     body md5 d43b4a4770b4fad225ec45aef79de05b
 
 -- FUNCTION tenantfair_work(p_scope text,
 --         p_policy tenantfair_policy,

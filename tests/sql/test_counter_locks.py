@@ -10,6 +10,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
+from tests.support.db import markers
 from tests.support.db.rows import (
     FINISH_ALL,
     Session,
@@ -25,6 +26,7 @@ from tests.support.db.rows import (
     sessions,
     until_blocked,
 )
+from tests.support.db.threads import until_someone_waits_for
 
 Another = Callable[..., Session]
 
@@ -214,6 +216,33 @@ def test_idle_partition_deleted_while_a_commit_needs_it_is_made_anew(
     assert counts(other) == dict.fromkeys(["a", *others], 1)
     assert positions(other)["a"] > before
     assert_exact(other)
+
+
+def test_a_deleted_partition_is_made_anew_before_a_later_count_is_locked(
+    session: Another, conn: Session, other: Session
+) -> None:
+    """Another commit that makes it too, and then wants that count, would deadlock with this one."""
+    conn.execute("INSERT INTO tenantfair_partition (scope_key) VALUES ('a'), ('b')")
+    admin, holder = session(), session()
+    script(admin, "BEGIN", "DELETE FROM tenantfair_partition WHERE scope_key = 'a'")
+    holder.execute("SELECT pg_advisory_lock(1)")
+    with markers.replaced(
+        other, markers.with_statement("new_partition", "PERFORM pg_advisory_xact_lock(1);")
+    ):
+        conn.execute("BEGIN")
+        for scope in "ab":
+            enqueue(conn, scope)
+        commit = in_background(conn.execute, "COMMIT")
+        until_someone_waits_for(admin, other)
+        admin.execute("COMMIT")
+        until_someone_waits_for(holder, other)
+        free = other.execute(
+            "SELECT scope_key FROM tenantfair_schedule FOR NO KEY UPDATE SKIP LOCKED"
+        ).fetchall()
+        holder.execute("SELECT pg_advisory_unlock(1)")
+        result(commit)
+    assert free == [("b",)]
+    assert counts(other) == {"a": 1, "b": 1}
 
 
 def test_partition_is_not_deleted_under_a_commit_that_counts_into_it(

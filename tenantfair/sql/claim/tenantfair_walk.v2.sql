@@ -260,10 +260,11 @@ BEGIN
         END IF;
     END LOOP;
 
-    IF v_call.outcome_count = 0 AND greatest(v_call.inspections, v_timers) >= p_policy.scan_budget THEN
-        PERFORM tenantfair_drop_needless(
-            CASE WHEN v_call.inspections >= p_policy.scan_budget THEN v_cursor.ring_position END, p_request.now
-        );
+    IF v_call.outcome_count = 0 AND v_call.inspections >= p_policy.scan_budget THEN
+        PERFORM tenantfair_drop_nudges(v_cursor.ring_position);
+    END IF;
+    IF v_timers >= p_policy.scan_budget THEN
+        PERFORM tenantfair_drop_timers(p_request.now);
     END IF;
     IF v_call.inspections > 0 OR v_parked THEN
         -- step: save_cursor

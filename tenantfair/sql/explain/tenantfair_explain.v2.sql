@@ -292,7 +292,12 @@ BEGIN
         OR c_policy.share = 'slots'
             AND tenantfair_running(v_owner.scope_key, ROW(p_now, c_cutoff, 1, 1, NULL, p_queues)) >= v_owner.weight
         -- The next claim may not reach the tenant's alarm.
-        OR (SELECT count(*) FROM tenantfair_due_alarms(p_now, c_cutoff, c_policy.scan_budget)) >= c_policy.scan_budget
+        OR c_policy.scan_budget <= (
+            SELECT count(*) FROM tenantfair_due_alarms(p_now, c_cutoff, c_policy.scan_budget)
+            WHERE recheck_since IS NULL OR EXISTS (
+                SELECT FROM tenantfair_alarm WHERE ring_position = v_turn.ring_position AND recheck_since IS NOT NULL
+            )
+        )
     THEN
         RETURN NULL;
     END IF;

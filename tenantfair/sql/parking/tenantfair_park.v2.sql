@@ -148,40 +148,51 @@ AS $tenantfair_needless$
     ) IS TRUE
 $tenantfair_needless$;
 
--- Deletes the needless nudges after p_after and the needless timers that are due at p_now, up to the first that is
--- needed. A null p_after leaves the nudges alone. A bulk cancel leaves such rows, and this is far cheaper than parking.
---
--- Each loop reads one snapshot. A run that it cannot see comes with a row that it cannot see.
-CREATE OR REPLACE FUNCTION tenantfair_drop_needless(p_after bigint, p_now timestamptz)
+-- Deletes the needless nudges after p_after, up to the first that is needed. A bulk cancel leaves such rows, and this
+-- is far cheaper than parking. The loop reads one snapshot: a run that it cannot see comes with a row that it cannot see.
+CREATE OR REPLACE FUNCTION tenantfair_drop_nudges(p_after bigint)
     RETURNS void
     LANGUAGE plpgsql
-AS $tenantfair_drop_needless$
+AS $tenantfair_drop_nudges$
 DECLARE
-    -- Bounds the cost of one call.
-    c_most CONSTANT integer := 8192;
-    v_row    record;
-    v_nudges tid[];
-    v_timers tid[];
+    v_row      record;
+    v_needless tid[] := '{}';
 BEGIN
     FOR v_row IN
         SELECT nudge.ctid, is_needless FROM tenantfair_nudge AS nudge, tenantfair_needless(ring_position, scope_key)
-        WHERE ring_position > 0 AND ring_position > p_after ORDER BY ring_position LIMIT c_most
+        WHERE ring_position > 0 AND ring_position > p_after ORDER BY ring_position LIMIT 8192
     LOOP
         EXIT WHEN NOT v_row.is_needless;
-        v_nudges := v_nudges || v_row.ctid;
+        v_needless := v_needless || v_row.ctid;
     END LOOP;
-    DELETE FROM tenantfair_nudge WHERE ctid = ANY (v_nudges);
+    DELETE FROM tenantfair_nudge WHERE ctid = ANY (v_needless);
+END
+$tenantfair_drop_nudges$;
 
+-- Does the same for the timers that are due. It passes over needed ones for as long as most are needless.
+CREATE OR REPLACE FUNCTION tenantfair_drop_timers(p_now timestamptz)
+    RETURNS void
+    LANGUAGE plpgsql
+AS $tenantfair_drop_timers$
+DECLARE
+    v_row      record;
+    v_needless tid[] := '{}';
+    v_needed   integer := 0;
+BEGIN
     FOR v_row IN
         SELECT alarm.ctid, is_needless FROM tenantfair_alarm AS alarm, tenantfair_needless(ring_position, scope_key)
-        WHERE due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT c_most
+        WHERE due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT 8192
     LOOP
-        EXIT WHEN NOT v_row.is_needless;
-        v_timers := v_timers || v_row.ctid;
+        IF v_row.is_needless THEN
+            v_needless := v_needless || v_row.ctid;
+        ELSE
+            v_needed := v_needed + 1;
+            EXIT WHEN v_needed > 8 + cardinality(v_needless);
+        END IF;
     END LOOP;
-    DELETE FROM tenantfair_alarm WHERE ctid = ANY (v_timers);
+    DELETE FROM tenantfair_alarm WHERE ctid = ANY (v_needless);
 END
-$tenantfair_drop_needless$;
+$tenantfair_drop_timers$;
 
 -- Whether parking p_positions, which returned p_reasons, followed a tenant to another position.
 CREATE OR REPLACE FUNCTION tenantfair_has_moved(p_positions bigint[], p_reasons jsonb)

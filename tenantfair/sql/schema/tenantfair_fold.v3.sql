@@ -32,6 +32,8 @@ DECLARE
     v_deltas bigint[];
     v_due    timestamptz[];
     v_sums   jsonb;
+    v_locked text[];
+    v_width  integer;
     v_open   text[];
     v_done   text[];
     v_note   record;
@@ -91,11 +93,11 @@ BEGIN
     END IF;
 
     v_sums := jsonb_object(v_scopes, v_deltas::text[]);
-    v_open := v_scopes;
+    v_locked := v_scopes;
     IF 0::bigint = ANY (v_deltas) THEN
         -- A count that stays is locked only for a member, which may have just joined its group. A tenant's last finish
         -- nudges only a group that it can see, so that commit and this one must not overlap.
-        v_open := ARRAY (
+        v_locked := ARRAY (
             SELECT note.scope_key FROM unnest(v_scopes, v_deltas) AS note (scope_key, delta)
             WHERE note.delta <> 0::bigint
                 OR (SELECT group_key FROM tenantfair_partition WHERE scope_key = note.scope_key) IS NOT NULL
@@ -103,24 +105,30 @@ BEGIN
     END IF;
 
     v_marker := set_config(c_folding, pg_current_xact_id()::text, true);
-    FOR v_try IN 1..2 LOOP
-        -- The index returns the rows, and so locks them, in the order of their scopes.
-        -- step: count
-        WITH counted AS (
-            UPDATE tenantfair_schedule SET unfinished_count = unfinished_count + (v_sums ->> scope_key)::bigint
-            WHERE scope_key = ANY (v_open)
-            RETURNING scope_key
-        )
-        SELECT ARRAY (TABLE counted) INTO v_done;
-        EXIT WHEN pg_catalog.cardinality(v_done) = pg_catalog.cardinality(v_open);
-        -- The others are new, or were deleted while this commit waited for them.
-        v_open := ARRAY (SELECT pg_catalog.unnest(v_open) EXCEPT SELECT pg_catalog.unnest(v_done) ORDER BY 1);
-        IF v_try = 2 THEN
-            RAISE EXCEPTION 'partition % has no ring position', quote_literal(v_open[1])
-                USING ERRCODE = 'foreign_key_violation';
-        END IF;
-        -- step: new_partition
-        INSERT INTO tenantfair_partition (scope_key) SELECT pg_catalog.unnest(v_open) ON CONFLICT DO NOTHING;
+    -- A tenant that gains runs may have been deleted meanwhile, and must be made anew before a later count is locked.
+    -- So such a fold takes one count at a time. Finishes take all at once.
+    v_width := CASE WHEN 0::bigint < ANY (v_deltas) THEN 1 ELSE v_count END;
+    FOR v_first IN 1..pg_catalog.cardinality(v_locked) BY v_width LOOP
+        v_open := v_locked[v_first:v_first + v_width - 1];
+        FOR v_try IN 1..2 LOOP
+            -- The index returns the rows, and so locks them, in the order of their scopes.
+            -- step: count
+            WITH counted AS (
+                UPDATE tenantfair_schedule SET unfinished_count = unfinished_count + (v_sums ->> scope_key)::bigint
+                WHERE scope_key = ANY (v_open)
+                RETURNING scope_key
+            )
+            SELECT ARRAY (TABLE counted) INTO v_done;
+            EXIT WHEN pg_catalog.cardinality(v_done) = pg_catalog.cardinality(v_open);
+            -- The others are new, or were deleted while this commit waited for them.
+            v_open := ARRAY (SELECT pg_catalog.unnest(v_open) EXCEPT SELECT pg_catalog.unnest(v_done) ORDER BY 1);
+            IF v_try = 2 THEN
+                RAISE EXCEPTION 'partition % has no ring position', quote_literal(v_open[1])
+                    USING ERRCODE = 'foreign_key_violation';
+            END IF;
+            -- step: new_partition
+            INSERT INTO tenantfair_partition (scope_key) SELECT pg_catalog.unnest(v_open) ON CONFLICT DO NOTHING;
+        END LOOP;
     END LOOP;
     v_marker := set_config(c_folding, '', true);
     v_now := clock_timestamp();
@@ -135,7 +143,8 @@ BEGIN
                 -- A guess that a limit holds the new runs back. The last finish of a tenant leaves its alarm behind.
                 isfinite(note.due_at) AND (
                     part.paused
-                    OR ring.unfinished_count > note.delta AND EXISTS (SELECT FROM tenantfair_limited_alarms(ring.ring_position))
+                    OR part.group_key IS NULL AND ring.unfinished_count > note.delta
+                        AND EXISTS (SELECT FROM tenantfair_limited_alarms(ring.ring_position))
                 ) AS is_held
             FROM unnest(v_scopes, v_deltas, v_due) AS note (scope_key, delta, due_at)
             CROSS JOIN LATERAL (SELECT group_key, paused FROM tenantfair_partition WHERE scope_key = note.scope_key LIMIT 1) AS part

@@ -15,7 +15,7 @@ BEGIN
     INSERT INTO tenantfair_pending (scope_key, delta, due_at)
     SELECT
         scope_key, - count(*),
-        CASE WHEN count(tenant_admitted_at) + count(claimed_at) > 0 THEN '-infinity' ELSE 'infinity' END::timestamptz
+        CASE WHEN bool_or(tenant_admitted_at IS NOT NULL OR claimed_at IS NOT NULL) THEN '-infinity' ELSE 'infinity' END::timestamptz
     FROM old_runs
     WHERE finished_at IS NULL
     GROUP BY scope_key;

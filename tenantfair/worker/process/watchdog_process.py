@@ -138,7 +138,8 @@ class _Watch:
         elif self._ending and (self._running() or shared_file is not None):
             # The worker has died. Its leases expire as if this process had died too.
             self._mark(self._running(), "suspected")
-            self._query(self._spare_sql, [row for row in self._rows() if not self._is_alone(row)])
+            begun = [row for row in self._rows() if row.deadline != UNSTARTED]
+            self._query(self._spare_sql, [row for row in begun if not self._is_alone(row)])
 
     def _watch(self) -> None:
         used = cpu_time(self._worker)

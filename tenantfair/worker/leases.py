@@ -41,6 +41,8 @@ class HeldLease:
     ended: bool = False
     # Kills the process of an isolated attempt. None for a task that runs in a thread.
     kill_child: Callable[[], None] | None = None
+    # For a stranded coroutine: returns whether threads still work for it.
+    has_jobs: Callable[[], bool] = lambda: False
     # Whether the task was waiting for a lock when it was asked to stop.
     was_locked_out: bool = False
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.

@@ -63,6 +63,17 @@ class LoopAttempt:
         self._conclude(self._held, Released(self._held.lease, started=False), 0.0)
         self._on_end(self)
 
+    def strand(self) -> None:
+        """Cancel the task, whose loop is given up, and leave its outcome to `Timeouts`."""
+        self._held.has_jobs = self._has_jobs
+        self.control.is_abandoned = self.control.is_stranded = True
+        self.control.ask()
+
+    def _has_jobs(self) -> bool:
+        # The job in which a backend's own methods surround the call only waits for the loop.
+        executors = self.guest.jobs.copy().values()
+        return any(not (self._needs_thread and each is self._companion) for each in executors)
+
     def begin(self) -> None:
         """Take the steps before the call."""
         held, config = self._held, self._context.config
@@ -135,6 +146,7 @@ class LoopAttempt:
             or task.exception() is not None
             or self.control.is_asked
             or self.control.is_overdue
+            or self._held.harm
             or self._companion.has_thread
             or processes.started_by(self._owner)
             or self._has_receivers(signals.task_finished)

@@ -5,7 +5,7 @@
     after FREEZE_TIMEOUT       the loop is given up: the other runs are given back and the process replaced
 
 The last also happens `STOP_GRACE` after its time limit or the loss of its run. `Timeouts` treats the blocking
-task itself as any other.
+task itself as any other. If the code that blocks belongs to no attempt, all runs on the loop are suspected.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
@@ -28,6 +29,8 @@ from tenantfair.worker.loop.shared import SharedLoop
 from tenantfair.worker.loop.stalls import Guest, Turn
 
 _CHECK_SECONDS: Final = 0.2
+# A check that comes this long after the last was held up by the GIL or the system, as the loop may be.
+_LATE_SECONDS: Final = 2 * _CHECK_SECONDS
 # After how many checks a task is named, and after how many at the earliest anything follows from it.
 _NAMING_CHECKS: Final = 2
 _FEWEST_CHECKS: Final = 5
@@ -132,7 +135,9 @@ class Host:
         settings, stalls = self._config.settings, self._loop.stalls
         grace, patience = _checks(settings.stop_grace), _checks(settings.freeze_timeout)
         last, blocked, overdue = None, 0, 0
+        checked_at = time.monotonic()
         while not self._closed.wait(_CHECK_SECONDS):
+            previous, checked_at = checked_at, time.monotonic()
             for attempt in self._attempts.copy():
                 if attempt.control.timeout is not None:
                     attempt.control.publish_deadline()
@@ -140,9 +145,12 @@ class Host:
                 last, blocked, overdue = turn, 0, 0
                 continue
             blocked += 1
-            stalls.note_block()
+            # A late check blames nobody. It counts towards giving up, because the turn may hold the GIL.
+            if checked_at - previous < _LATE_SECONDS:
+                stalls.note_block()
+                if turn.guest is not None:
+                    self._strike(turn.guest, grace)
             if turn.guest is not None:
-                self._strike(turn.guest, grace)
                 overdue += turn.guest.held.monitor.control.is_asked
             elif blocked == _NAMING_CHECKS:
                 self.log.warning("loop_blocked", "A callback blocks the event loop, at %s", self._place())
@@ -183,10 +191,19 @@ class Host:
                 guest.context.databases.note_damage()
         self.log.error("loop_abandoned", "The event loop stays blocked; its other runs are given back")
         self.give_back_unstarted()
+        if turn.guest is None and self._config.owns_process:
+            self._suspect_all()
         for attempt in attempts:
             if attempt.guest is not turn.guest and not attempt.is_ending:
-                attempt.control.is_abandoned = attempt.control.is_stranded = True
-                attempt.control.ask()
+                attempt.strand()
+
+    def _suspect_all(self) -> None:
+        """Have the runs start again isolated, or the guilty one would block the next worker's loop too."""
+        guests = (attempt.guest for attempt in self._attempts.copy() if not attempt.is_ending)
+        runs = ((guest.context.marks, guest.held.lease) for guest in guests)
+        distinct = {(marks, lease.tenant_id, lease.task_path): (marks, lease) for marks, lease in runs}
+        for marks, lease in distinct.values():
+            marks.add(lease, "suspected")
 
 
 def _checks(seconds: float) -> int:

@@ -45,7 +45,8 @@ class SharedLoop(asyncio.SelectorEventLoop):
         # For the worker's own callbacks. It lasts, because Django keeps the task backends in it.
         self.own_context = Context()
         # Here and not in the guests, to which a global may lead: these tasks would all count as shared.
-        self._tasks: dict[Guest, _Tasks] = {}
+        # Each has its ancestors: the task that has created it, and those of that task which had not ended.
+        self._tasks: dict[Guest, dict[asyncio.Task[Any], _Tasks]] = {}
         self._executors: dict[Guest, tuple[ThreadPoolExecutor, set[Future[Any]]]] = {}
         self._executors_lock = threading.Lock()
         self._searcher = ThreadPoolExecutor(1, "tenantfair-search")
@@ -65,14 +66,15 @@ class SharedLoop(asyncio.SelectorEventLoop):
         return super().call_at(when, self._take_turn, callback, *args, context=context)
 
     def _take_turn(self, callback: Callable[..., object], *args: Any) -> None:
-        if (guest := current_guest.get()) is None:
+        # What outlives its attempt, such as a shared client, works for any tenant.
+        if (guest := current_guest.get()) not in self._tasks:
             self.stalls.pass_turn(None)
             callback(*args)
             return
         if guest.held.monitor.control.is_stranded and not guest.is_evicted:
             # Before its next step: its run may have started elsewhere.
             guest.is_evicted = True
-            for task in self._tasks.get(guest, ()):
+            for task in self._tasks[guest]:
                 task.cancel()
         self.stalls.pass_turn(guest)
         try:
@@ -84,8 +86,10 @@ class SharedLoop(asyncio.SelectorEventLoop):
         """Create a task that belongs to the current guest."""
         task: asyncio.Task[Any] = super().create_task(coro, **options)
         if (guest := current_guest.get()) in self._tasks:
-            self._tasks[guest].add(task)
-            task.add_done_callback(self._tasks[guest].discard)
+            tasks, parent = self._tasks[guest], asyncio.current_task(self)
+            ancestors = () if parent is None else (parent, *tasks.get(parent, ()))
+            tasks[task] = {each for each in ancestors if not each.done()}
+            task.add_done_callback(tasks.pop)
         return task
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
@@ -93,14 +97,20 @@ class SharedLoop(asyncio.SelectorEventLoop):
 
         In a shared executor one tenant's jobs would delay all others, and their lookups of host names.
         """
-        if executor is not None or (guest := current_guest.get()) is None:
+        if (guest := current_guest.get()) is None:
             return super().run_in_executor(executor, func, *args)
+        job = self._submit(guest, func, *args) if executor is None else executor.submit(func, *args)
+        guest.jobs[job] = executor
+        job.add_done_callback(guest.jobs.pop)
+        return asyncio.wrap_future(job, loop=self)
+
+    def _submit(self, guest: Guest, func: Any, *args: Any) -> Future[Any]:
         with self._executors_lock:
             own, jobs = self._executors.get(guest) or (ThreadPoolExecutor(), set())
             jobs.add(job := own.submit(func, *args))
             self._executors[guest] = own, jobs
         job.add_done_callback(partial(self._end_job, guest))
-        return asyncio.wrap_future(job, loop=self)
+        return job
 
     def _end_job(self, guest: Guest, job: Future[Any]) -> None:
         with self._executors_lock:
@@ -112,23 +122,24 @@ class SharedLoop(asyncio.SelectorEventLoop):
 
     def admit(self, guest: Guest) -> None:
         """Note the tasks that `guest` creates from now on."""
-        self._tasks[guest] = set()
+        self._tasks[guest] = {}
 
     def dismiss(self, guest: Guest) -> None:
-        """Note no more tasks of `guest`."""
+        """Note no more tasks and turns of `guest`."""
         del self._tasks[guest]
 
     async def end_leftovers(self, guest: Guest) -> None:
         """Cancel the guest's other tasks, and wait for them and for its jobs, as `asyncio.run()` does.
 
-        A task that a module's global leads to goes on, such as the reader of a shared client.
+        A task that a module's global leads to goes on, such as the reader of a shared client, and so do its
+        descendants.
         """
-        spared = {asyncio.current_task()}
-        while left := {task for task in self._tasks[guest] if not (task.done() or task in spared)}:
+        shared: _Tasks = set()
+        while left := self._leftovers(guest, shared):
             with suppress(asyncio.CancelledError):
                 with guest.held.monitor.control.untimed():
-                    spared |= await self._shared_among({task for task in left if not task.cancelling()})
-                if doomed := left - spared:
+                    shared |= await self._shared_among({task for task in left if not task.cancelling()})
+                if doomed := left & self._leftovers(guest, shared):
                     for task in doomed:
                         if not task.cancelling():
                             task.cancel()
@@ -139,6 +150,14 @@ class SharedLoop(asyncio.SelectorEventLoop):
             while not job.done():
                 with suppress(BaseException):  # the job's own, or a cancellation
                     await asyncio.wrap_future(job)
+
+    def _leftovers(self, guest: Guest, shared: _Tasks) -> _Tasks:
+        own = asyncio.current_task()
+        return {
+            task
+            for task, ancestors in self._tasks[guest].items()
+            if not (task is own or task.done() or task in shared or ancestors & shared)
+        }
 
     async def _shared_among(self, tasks: _Tasks) -> _Tasks:
         if not tasks:

@@ -9,8 +9,9 @@ from __future__ import annotations
 import threading
 import time
 from collections import defaultdict
-from dataclasses import dataclass
-from typing import Final, NamedTuple
+from concurrent.futures import Executor, Future
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
 
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
@@ -29,10 +30,12 @@ class Guest:
     # How often it was found blocking the loop.
     strikes: int = 0
     is_evicted: bool = False
+    # What it has sent to threads and has not ended, each with the executor that it has asked for.
+    jobs: dict[Future[Any], Executor | None] = field(default_factory=dict)
 
 
 class Turn(NamedTuple):
-    """What the loop executes. `guest` is None for the code of the worker, of asyncio and of transports."""
+    """What the loop executes. `guest` is None for the worker, asyncio, transports and ended attempts."""
 
     guest: Guest | None
     began_at: float

@@ -123,19 +123,23 @@ class Executor:
         self._coroutines.give_back_unstarted()
 
     def stop(self, seconds: float) -> bool:
-        """End the threads, each after its task; return False if that takes longer than `seconds`."""
+        """End the threads and the loop, after their tasks; return False if that takes over `seconds`."""
+        deadline = time.monotonic() + seconds
+        have_ended = self._stop_threads(deadline)
+        return self._coroutines.stop(deadline - time.monotonic()) and have_ended
+
+    def _stop_threads(self, deadline: float) -> bool:
         with self._lock:
             numbers = range(len(self._threads))
         for _ in numbers:
             self._calls.put(False)
-        deadline = time.monotonic() + seconds
         for number in numbers:
             # A thread may be replaced while it is waited for.
             while (thread := self._threads[number]).is_alive() or thread is not self._threads[number]:
                 if (left := deadline - time.monotonic()) <= 0:
                     return False
                 thread.join(left)
-        return self._coroutines.stop(deadline - time.monotonic())
+        return True
 
     def _start(self, number: int, slot: _Slot | None = None, first: _Job | None = None) -> threading.Thread:
         thread = threading.Thread(

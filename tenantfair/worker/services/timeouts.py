@@ -7,7 +7,7 @@
 From the second step on, a worker that owns its process no longer trusts it. It isolates the task's tenant,
 claims no more, and is replaced once its other tasks have ended. In any other process it abandons a stuck
 thread. An isolated task is not stopped here, but by the thread that follows it. Coroutines that are stranded
-behind one that blocks their shared event loop are given back.
+behind one that blocks their shared event loop are given back once no thread works for them.
 """
 
 from __future__ import annotations
@@ -80,9 +80,9 @@ class Timeouts(Service):
         # Here, because the dispatcher may be waiting for the database.
         self._completer.requeue(context.ahead.take_overdue())
         in_threads = [held for held in self._leases.unconcluded() if held.kill_child is None]
-        if stranded := [held for held in in_threads if held.monitor.control.is_stranded]:
-            in_thread(self._abandon, stranded)
-            in_threads = [held for held in in_threads if not held.monitor.control.is_stranded]
+        if stranded := set(filter(_can_leave_loop, in_threads)):
+            in_thread(self._abandon, list(stranded))
+            in_threads = [held for held in in_threads if held not in stranded]
         self._stopping = {
             held: self._stopping.get(held) or self._ask(held)
             for held in in_threads
@@ -109,7 +109,7 @@ class Timeouts(Service):
         before = time.monotonic() - self.config.settings.freeze_timeout
         stuck = {held for held, stopping in self._stopping.items() if stopping.is_stuck}
         stuck |= {held for held, since in self._locked_out.items() if since < before}
-        return stuck.issuperset(self._leases.unconcluded())
+        return all(held in stuck or held.monitor.control.is_stranded for held in self._leases.unconcluded())
 
     def cut_off(self) -> None:
         """Give an outcome to every task that still runs, because the process is about to end."""
@@ -183,6 +183,11 @@ class Timeouts(Service):
             delay = retry_backoff(held.lease.failures) if outcome.delay is None else outcome.delay
             return replace(outcome, delay=max(delay, _SHORTEST_RETRY))
         return outcome
+
+
+def _can_leave_loop(held: HeldLease) -> bool:
+    """Return whether a coroutine is stranded, and giving it back cannot start its run beside its own jobs."""
+    return held.monitor.control.is_stranded and (held.monitor.lost.is_set() or not held.has_jobs())
 
 
 def _must_stop(held: HeldLease) -> bool:

@@ -1,28 +1,58 @@
 """Tasks for the shared event loop. Each ends by itself in the end."""
 
 import asyncio
+import socket
 import sys
 import threading
 import time
+from contextlib import closing, contextmanager, suppress
 
 from asgiref.sync import sync_to_async
 from django.db import connection, transaction
 from django.utils import translation
 
-from tenantfair.backend import task_options
+from tenantfair.backend import TenantFairBackend, task_options
 from tenantfair.compat import task
 from tenantfair.models import Run
 from tenantfair.tenants import current_tenant
+from tenantfair.worker.loop.shared import current_guest
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES
 
 # What the tasks tell the test, and what they keep from run to run. Both are emptied after each test.
 SEEN = []
 KEPT = {}
+# The last attempt that has reached each gate.
+GUESTS = {}
 LOCAL = threading.local()
 HOUR = 3600
 
 once = task_options(retry_limit=0)
+# Only `expire()` ends this limit, so a task gets as far as its test needs on any machine.
+limited = task_options(timeout=HOUR, retry_limit=0)
+
+
+class Wrapping(TenantFairBackend):
+    @contextmanager
+    def attempt_context(self, tenant_id):
+        LOCAL.value = [tenant_id, Run.objects.count()]
+        yield
+
+    def call_task(self, task, args, kwargs):
+        return ["wrapped", super().call_task(task, args, kwargs)]
+
+
+def reach(gate):
+    GUESTS[gate] = current_guest.get()
+    GATES[f"{gate} reached"].set()
+
+
+def expire(gate, after=0.0):
+    """Move the time limit of the attempt that has reached `gate`."""
+    GATES.wait(f"{gate} reached")
+    control = GUESTS[gate].held.monitor.control
+    # A reading of its clock is too early if the machine stalls in the middle of it.
+    control.deadline = max(control.now() for _ in range(3)) + after
 
 
 async def until(condition):
@@ -33,7 +63,7 @@ async def until(condition):
 
 
 async def at_gate(gate):
-    GATES[f"{gate} reached"].set()
+    reach(gate)
     await until(GATES[gate].is_set)
 
 
@@ -68,7 +98,7 @@ async def meet(count, language):
     return [current_tenant(), translation.get_language(), threads]
 
 
-@once
+@limited
 @task
 async def wait(gate):
     SEEN.append("loop")
@@ -78,12 +108,6 @@ async def wait(gate):
         GATES[f"{gate} cancelled"].set()
         raise
     GATES[f"{gate} passed"].set()
-
-
-@task_options(timeout=2, retry_limit=0)
-@task
-async def wait_within_limit(gate):
-    await at_gate(gate)
 
 
 @once
@@ -98,12 +122,21 @@ async def wait_within_own_limit(gate):
 @once
 @task
 async def echo(text):
-    """Use a client that the first run has connected, with a reader task of its own."""
+    """Use a client that the first run has connected, with a tree of tasks of its own."""
     if not KEPT:
         KEPT["questions"], KEPT["answers"] = asyncio.Queue(), asyncio.Queue()
-        KEPT["reader"] = asyncio.create_task(_answer())
+        KEPT["reader"] = asyncio.create_task(_serve())
     KEPT["questions"].put_nowait(text)
     return await asyncio.wait_for(KEPT["answers"].get(), LONGEST_WAIT_SECONDS)
+
+
+async def _serve():
+    async with asyncio.TaskGroup() as group:
+        group.create_task(_serve_more())
+
+
+async def _serve_more():
+    await asyncio.gather(_answer(), asyncio.sleep(HOUR))
 
 
 async def _answer():
@@ -164,10 +197,11 @@ async def leave_transaction():
     await sync_to_async(transaction.atomic().__enter__)()
 
 
-@task_options(timeout=1, retry_limit=0)
+@limited
 @task
-async def long_query():
-    await sync_to_async(value_of)(f"SELECT pg_sleep({LONGEST_WAIT_SECONDS})")
+async def long_query(gate):
+    reach(gate)
+    await sync_to_async(value_of)(f"SELECT pg_sleep({2 * LONGEST_WAIT_SECONDS}), '{gate}'")
 
 
 @task
@@ -212,23 +246,47 @@ async def _block(gate, others):
         await until(GATES[f"{other} reached"].is_set)
     if "limit" in KEPT:
         KEPT["limit"].reschedule(0)
-    GATES[f"{gate} reached"].set()
+    _hold(gate)
+
+
+def _hold(gate):
+    with suppress(RuntimeError):  # in a thread of its own
+        KEPT["blocked"] = asyncio.get_running_loop()
+    reach(gate)
     GATES.wait(gate)
 
 
-@once
+@limited
 @task
 async def block(gate, *others):
     await _block(gate, others)
 
 
-@task_options(timeout=2, retry_limit=0)
 @task
-async def block_past_limit(gate, *others):
-    await _block(gate, others)
+async def block_in_transport(gate):
+    class Blocking(asyncio.Protocol):
+        def data_received(self, data):
+            _hold(gate)
+
+    ours, theirs = socket.socketpair()
+    with theirs:
+        transport, _ = await asyncio.get_running_loop().create_connection(Blocking, sock=ours)
+        with closing(transport):
+            theirs.send(b"x")
+            await until(GATES[gate].is_set)
 
 
-@task_options(timeout=0.05, retry_limit=0)
+@task
+async def leave_blocking_client(gate, other):
+    KEPT["client"] = asyncio.create_task(_block(gate, [other]))
+
+
+@task
+async def wait_in_thread(gate, how):
+    await (sync_to_async(_hold)(gate) if how == "sync_to_async" else asyncio.to_thread(_hold, gate))
+
+
+@limited
 @task
 async def ignore_cancellation(gate):
     while not GATES[gate].is_set():

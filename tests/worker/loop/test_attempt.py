@@ -9,7 +9,6 @@ from django.db import connections
 from django.utils import translation
 
 from tenantfair import runs
-from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import signals
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, Worker
@@ -130,24 +129,29 @@ def test_a_drain_asks_it_to_yield():
     assert (code.result(), runs.get(run_id).saved_state) == (EXIT_DRAINED, "drained")
 
 
-def test_a_time_limit_cancels_it_and_its_query(configure, caplog):
-    configure(STOP_GRACE=3)
-    ids = [enqueue(slow_tasks.coroutine, seen := gate()), enqueue(tasks.long_query)]
+def test_a_time_limit_cancels_it_and_its_query(monkeypatch):
+    monkeypatch.setattr("tenantfair.worker.services.timeouts._INTERRUPT_SHARE", 0)
+    ids = [enqueue(tasks.wait, waiting := gate()), enqueue(tasks.long_query, querying := gate())]
+    sleeps = f"SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '{querying}'"
 
-    assert run_until_idle() == EXIT_DRAINED
+    with running(Worker()) as code:
+        until(lambda: tasks.value_of(sleeps), "the query runs")
+        tasks.expire(waiting)
+        tasks.expire(querying)
+        assert list(map(end_of, ids)) == [["failed", TIMEOUT]] * 2
 
-    assert list(map(end_of, ids)) == [["failed", TIMEOUT]] * 2
-    assert GATES[seen].is_set()
-    assert not records(caplog, "task_stuck")
+    assert GATES[f"{waiting} cancelled"].is_set()
+    assert (code.result(), tasks.value_of(sleeps)) == (EXIT_DRAINED, 0)
 
 
 def test_one_that_ignores_its_cancellation_is_abandoned_and_the_loop_goes_on(configure, caplog):
     configure(STOP_GRACE=0.1)
-    held = gate()
-    neighbour, stuck = enqueue(tasks.wait, held), enqueue(tasks.ignore_cancellation, held)
+    neighbour, stuck = enqueue(tasks.wait, held := gate()), enqueue(tasks.ignore_cancellation, deaf := gate())
 
     with running(Worker()):
+        tasks.expire(deaf)
         assert end_of(stuck) == ["failed", TIMEOUT]
+        GATES[deaf].set()
         GATES[held].set()
         assert end_of(neighbour) == ["completed"]
 
@@ -254,18 +258,8 @@ def test_a_receiver_that_keeps_nothing_in_its_thread_does_not_keep_the_thread(mo
     assert (list(map(end_of, ids)), started) == ([["completed"]] * 5, ["tenantfair-sync"] * 5)
 
 
-class Wrapping(TenantFairBackend):
-    @contextmanager
-    def attempt_context(self, tenant_id):
-        tasks.LOCAL.value = [tenant_id, Run.objects.count()]
-        yield
-
-    def call_task(self, task, args, kwargs):
-        return ["wrapped", super().call_task(task, args, kwargs)]
-
-
 def test_a_backends_own_methods_surround_a_call_that_is_still_on_the_loop(settings):
-    settings.TASKS = {"default": {"BACKEND": f"{__name__}.Wrapping"}}
+    settings.TASKS = {"default": {"BACKEND": f"{tasks.__name__}.Wrapping"}}
     ids = [enqueue(tasks.where), enqueue(tasks.read_locals), enqueue(slow_tasks.coroutine, gate())]
 
     run_until_idle()

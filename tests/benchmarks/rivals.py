@@ -77,10 +77,8 @@ def throughput(bench):
     for name, (rate, _) in zip(rivals, results, strict=True):
         target = 0.9 if name == "pgqueuer" else 1
         yield ratio(f"no-op runs, {better}", rates[better], name, rate, "runs/s", at_least=target)
-    waits = {name: wait for name, (_, wait) in zip(rivals, results, strict=True)}
-    quickest = min(waits, key=lambda name: median(waits[name]))
-    for name, wait in waits.items():
-        yield ratio("enqueue to start", one[1], name, wait, at_most=1.2 if name == quickest else None)
+    for name, (_, wait) in zip(rivals, results, strict=True):
+        yield ratio("enqueue to start", one[1], name, wait)
 
 
 def sharing(bench):

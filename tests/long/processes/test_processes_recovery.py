@@ -86,14 +86,18 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         worker = stage.start_worker("--worker-id=deaf")
         # Without a lease, two of the threads would borrow their connections.
         gate = stage.gate()
-        stage.enqueue("quick")
-        stage.until_all("completed")
         stage.until_started(stage.enqueue("hold", str(gate))[0])
         own = (
             "SELECT query FROM pg_stat_activity WHERE application_name = 'deaf' AND query NOT LIKE '%trial%'"
             " AND datname = current_database()"
         )
-        until(lambda: len(stage.query(own)) == 6, "all six threads have connected")
+
+        def have_connected():
+            # A completer that found its connection borrowed keeps a second one until its next outcome.
+            stage.until_completed(*stage.enqueue("quick"))
+            return len(stage.query(own)) == 6
+
+        until(have_connected, "all six threads have connected")
 
         deaf |= pairs
         for name in ("listener", "heartbeat", "dispatcher", "maintenance thread"):

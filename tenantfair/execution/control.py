@@ -96,7 +96,12 @@ class CallControl:
         return time.monotonic() - self._delay()
 
     def _delay(self) -> float:
-        return 0.0 if self.delay is None else self.delay()
+        return 0.0 if (delay := self.delay) is None else delay()
+
+    def forget(self) -> None:
+        """Drop what leads back to the attempt, so that it need not wait for the garbage collector."""
+        if not (self.is_calling or self.is_abandoned):
+            self.on_deadline = self.delay = self._cancel = None
 
     @property
     def is_calling(self) -> bool:
@@ -184,9 +189,9 @@ class CallControl:
     def ask(self) -> None:
         """Ask the task to end: a coroutine is cancelled, and a function can see it in its context."""
         self.is_asked = True
-        if self._cancel is not None:
+        if (cancel := self._cancel) is not None:
             with suppress(RuntimeError):  # its loop has closed
-                self._cancel()
+                cancel()
 
     @property
     def is_interruptible(self) -> bool:

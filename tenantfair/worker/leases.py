@@ -164,6 +164,7 @@ class HeldLeases:
         with self._changed:
             for held in settled:
                 self._held.pop(held.lease.claim_token, None)
+                held.monitor.control.forget()
                 if self._watchdog and held.row is not None:
                     self._watchdog.write_row(held.row, None)
                     self._free_rows.append(held.row)

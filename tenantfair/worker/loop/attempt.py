@@ -184,6 +184,7 @@ class LoopAttempt:
             if not self.control.is_stranded:
                 self._conclude(held, outcome, time.monotonic() - self._began_at)
         finally:
+            del self._steps  # it leads back here, and a cycle would wait for the garbage collector
             self._on_end(self)
 
     def _has_receivers(self, signal: Signal) -> bool:

@@ -262,6 +262,9 @@ def pickled_tasks():
 # Reading and using them
 
 
+OF_LIVE_WORKERS = ("live_workers", "threads", "busy_threads", "listeners_up", "listeners_down")
+
+
 def fields(record, *without):
     values = asdict(record) if is_dataclass(record) else record._asdict()
     return {name: value for name, value in values.items() if name not in without}
@@ -286,7 +289,7 @@ def read_database(alias):
             for scope, inspection in policy.inspect_many(scopes, using=alias).items()
         },
         "stale": [fields(lease, "overdue") for lease in leases.stale(using=alias)],
-        "totals": fields(monitoring.totals(using=alias)),
+        "totals": fields(monitoring.totals(using=alias), *OF_LIVE_WORKERS),
         "activity": [fields(point) for point in monitoring.series("day", using=alias) if point.starts],
         "failures": [fields(group) for group in monitoring.failure_groups("day", limit=50, using=alias)],
         "rows": {

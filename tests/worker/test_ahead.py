@@ -16,6 +16,7 @@ from tenantfair.worker.context import Activity
 from tenantfair.worker.pool import ThreadPool, ThreadShare
 from tenantfair.worker.services import completer
 from tenantfair.worker.waiting import Wakeup
+from tests.certify.scene import certified
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force, snapshot
 from tests.support.worker_parts import GATES, NEVER, hold, run_until_idle, running, until, worker_context
@@ -247,6 +248,24 @@ class TestWorker:
         assert run_until_idle(concurrency=1) == EXIT_DRAINED
 
         assert [(run.status, len(run.worker_ids)) for run in Run.objects.all()] == [("completed", 1)] * 70
+
+    def test_the_certificate_holds_for_claims_ahead_and_leases_given_back(self, gate, clock):
+        def play():
+            self.enqueue(gate, 1)
+            runs.enqueue_many(
+                runs.NewRun(task=worker_tasks.thread_name, tenant_id=f"t{n % 7}") for n in range(70)
+            )
+            with running(worker := Worker(concurrency=1, listen=False, interval=NEVER)):
+                self.until_waiting(worker, 5)
+                clock.now = LATE
+                self.until_waiting(worker, 0)
+                self.open_all(gate)
+                until(lambda: not Run.objects.exclude(status="completed"), "all runs complete")
+
+        certificate = certified(play)
+
+        assert (certificate.violations, certificate.holds) == ([], True)
+        assert certificate.judged >= 7
 
     def test_outcomes_are_stored_in_full_batches_while_leases_wait(self, monkeypatch):
         sizes, settle = [], runs.settle

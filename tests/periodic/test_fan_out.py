@@ -54,7 +54,7 @@ def test_a_kill_before_or_after_any_commit_repeats_and_loses_nothing(in_pairs):
             fire_due(using="default", now=tick)
         else:
             break
-    assert point > 6
+    assert point >= 6  # before and after each of three pieces
     assert set(Counter(fired()).values()) == {1}
     assert len(fired()) == 5 * (point + 1)
 

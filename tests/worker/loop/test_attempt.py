@@ -132,7 +132,10 @@ def test_a_drain_asks_it_to_yield():
 def test_a_time_limit_cancels_it_and_its_query(monkeypatch):
     monkeypatch.setattr("tenantfair.worker.services.timeouts._INTERRUPT_SHARE", 0)
     ids = [enqueue(tasks.wait, waiting := gate()), enqueue(tasks.long_query, querying := gate())]
-    sleeps = f"SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '{querying}'"
+    sleeps = (
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()"
+        f" AND wait_event = 'PgSleep' AND query ~ '{querying}'"
+    )
 
     with running(Worker()) as code:
         until(lambda: tasks.value_of(sleeps), "the query runs")

@@ -34,8 +34,8 @@ def pause_members(domain):
 
 def test_a_call_that_has_not_reached_every_member_is_not_exhausted(domain):
     build(domain, 100)
-    pause_members(domain)
     fill(domain, MEMBER, QUEUED, 100)
+    pause_members(domain)
     domain.queued("z")
     first = domain.claim(2)
     assert (first.scopes, first.call.disposition) == ([], "budget")

@@ -106,7 +106,10 @@ def test_opposite_orders_do_not_meet(conn: Session, other: Session, known: bool)
     assert_exact(conn)
 
 
-def test_counters_are_taken_in_scope_order(session: Another, conn: Session, other: Session) -> None:
+@pytest.mark.parametrize("write", ["enqueue", "finish"])
+def test_counters_are_taken_in_scope_order(
+    session: Another, conn: Session, other: Session, write: str
+) -> None:
     """A commit that waits for the first of its scopes holds none of the later ones yet."""
     for scope in ("b", "a", "B", "é"):
         enqueue(conn, scope)
@@ -114,14 +117,17 @@ def test_counters_are_taken_in_scope_order(session: Another, conn: Session, othe
     script(holder, "BEGIN", "SELECT FROM tenantfair_schedule WHERE scope_key = 'B' FOR NO KEY UPDATE")
     conn.execute("BEGIN")
     for scope in ("é", "b", "a", "B"):
-        enqueue(conn, scope)
+        if write == "enqueue":
+            enqueue(conn, scope)
+        else:
+            conn.execute(FINISH_ALL + " WHERE tenant_id = %s", [scope])
     commit = in_background(conn.execute, "COMMIT")
     until_blocked(other, conn)
     free = other.execute("SELECT FROM tenantfair_schedule FOR NO KEY UPDATE SKIP LOCKED").rowcount
     holder.execute("ROLLBACK")
     result(commit)
     assert free == 3
-    assert counts(other) == {"b": 2, "a": 2, "B": 2, "é": 2}
+    assert counts(other) == dict.fromkeys("baBé", 2 if write == "enqueue" else 0)
 
 
 def test_commit_that_waits_for_a_new_partition_holds_no_counter(

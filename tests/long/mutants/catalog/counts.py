@@ -24,7 +24,11 @@ MUTANTS = (
     Mutant(
         "fold-sum",
         "The fold adds up all notes of its transaction.",
-        SqlFunction("tenantfair_fold", "coalesce(v_deltas[v_count], 0) + v_note.delta", "v_note.delta"),
+        SqlFunction(
+            "tenantfair_fold",
+            "coalesce(v_deltas[v_count], 0) + v_note.delta",
+            "greatest(v_deltas[v_count], v_note.delta)",
+        ),
         "sql/test_counter_updates.py::test_statements_of_one_transaction_add_up",
     ),
     Mutant(
@@ -36,7 +40,7 @@ MUTANTS = (
             "PERFORM FROM tenantfair_schedule WHERE scope_key = ANY (v_open)"
             " ORDER BY scope_key DESC FOR NO KEY UPDATE;",
         ),
-        "sql/test_counter_locks.py::test_counters_are_taken_in_scope_order",
+        "sql/test_counter_locks.py::test_counters_are_taken_in_scope_order[finish]",
     ),
     Mutant(
         "fold-before-claim",

@@ -91,7 +91,10 @@ def cancelled(bench):
         client.cancel_all()
         return client.first_grant(1)[0]
 
-    new, old = bench.alternate(*(partial(after_cancel, client) for client in bench.both()), rounds=2)
+    sides = bench.both()
+    for client in sides:
+        client.prepare()
+    new, old = bench.alternate(*(partial(after_cancel, client) for client in sides), rounds=2)
     yield _time_row(f"first grant just after the runs of {tenants:,} tenants were cancelled", new, old)
 
 

@@ -20,6 +20,8 @@ MARK: Final = "TENANTFAIR_STARTED_BY"
 MARK_PREFIX: Final = secrets.token_hex(4)
 # In a PID namespace that has not mounted its own /proc, the numbers there are those of other processes.
 EXISTS: Final = os.path.exists("/proc/self/stat") and os.readlink("/proc/self") == str(os.getpid())
+# PF_KTHREAD, among the flags of a process.
+_KERNEL_THREAD: Final = 0x00200000
 # On a busy machine, a process may wait long for the processor while its program is loaded.
 _LOADING_SECONDS: Final = 1.0
 # A killed process ends at once, unless it waits for a device or returns much memory.
@@ -33,6 +35,7 @@ class Process(NamedTuple):
     pid: int
     started: int
     parent: int
+    # 0 if the session began outside this PID namespace.
     session: int
 
 
@@ -66,7 +69,7 @@ class Table:
         self._by_mark: defaultdict[str, list[Process]] = defaultdict(list)
         for process in sorted(self._processes.values(), key=lambda each: (each.started, each.pid)):
             self._by_parent[process.parent].append(process)
-            mark = (b"\0" + _environment(process)).partition(b"\0%s=" % MARK.encode())[2]
+            mark = (b"\0" + _environment(process.pid)).partition(b"\0%s=" % MARK.encode())[2]
             self._by_mark[os.fsdecode(mark.partition(b"\0")[0])].append(process)
 
     def marks(self, prefix: str) -> list[str]:
@@ -112,22 +115,22 @@ def _signal(pid: int) -> bool:
     return True
 
 
-def _environment(process: Process) -> bytes:
+def _environment(pid: int) -> bytes:
     """Return the environment of a process. It reads as empty while a program is loaded."""
     give_up_at = time.monotonic() + _LOADING_SECONDS
-    # Kernel threads, which have none, are in session 0.
-    while process.session and time.monotonic() < give_up_at:
-        before = _code_address(process.pid)
-        environment = _file(process.pid, "environ")
-        if environment != b"" or (before != 0 and before == _code_address(process.pid)):
+    while time.monotonic() < give_up_at:
+        before = _code_address(pid)
+        environment = _file(pid, "environ")
+        if environment != b"" or (before != 0 and before == _code_address(pid)):
             return environment or b""
         time.sleep(0.001)
     return b""
 
 
 def _code_address(pid: int) -> int | None:
-    """Return where the program of a process begins: 0 while it is loaded, and None after its end."""
-    return int(fields[23]) if (fields := _status(pid)) else None
+    """Return where the program of a process begins: 0 while it is loaded, and None if it has none."""
+    fields = _status(pid)
+    return int(fields[23]) if fields and not int(fields[6]) & _KERNEL_THREAD else None
 
 
 def _status(pid: int) -> list[bytes]:

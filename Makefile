@@ -81,7 +81,7 @@ snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/sch
 test-matrix: $(VENV)/.stamp ## Run a slice of the tests on other versions of Python, Django and PostgreSQL
 	@$(PY) -m tests.long.matrix $(ARGS)
 
-bench: $(VENV)/.stamp ## Measure speed beside the last release (15 minutes; QUICK=1: a short trial)
+bench: $(VENV)/.stamp ## Measure speed beside the last release (half an hour; QUICK=1: a short trial)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)
 
 bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from types import SimpleNamespace
 
+DRAIN_SECONDS = 3
+
 
 @dataclass(kw_only=True)
 class Execution:
@@ -109,7 +111,9 @@ class History:
                 return line.pid in (one.pid, *one.ancestors)
             if line.kind == "terminate":  # it can only cut off what runs at the end of the drain
                 exits = self.lines("exit", pid=line.pid)
-                return one.outcome is None and any(end.at >= one.started for end in exits)
+                # A task can return after its run was given back, in the last moments of the process.
+                is_late = one.outcome == "returned" and one.ended > line.began + DRAIN_SECONDS
+                return (one.outcome is None or is_late) and any(end.at >= one.started for end in exits)
             return line.at >= one.claimed
 
         return {line.kind for line in self.lines("disturbance") if is_cause(line)}

@@ -104,6 +104,13 @@ CASES = [
         disturbed("restart", 3, 4, "east"),
     ),
     ("a_repeat_has_a_cause", disturbed("terminate", 1, 4) + exited(4, 75), CUT_OFF, REPEAT),
+    # The drain ends at 4.
+    (
+        "a_repeat_has_a_cause",
+        disturbed("terminate", 1, 5) + exited(5, 75) + ran("a", 6, 7),
+        ran("a", 0.5, 4.1),
+        ran("a", 0.5, 3.9),
+    ),
     ("a_repeat_has_a_cause", ran("a", 1, 3, outcome="snoozed"), ran("a", 4, 5), ran("a", 2, 5)),
     ("a_repeat_has_a_cause", CUT_OFF, disturbed("crash", 2, 2), disturbed("crash", 2, 2, pid=2)),
     (

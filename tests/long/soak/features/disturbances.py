@@ -6,10 +6,10 @@ import time
 from tests.long.processes.stage import until
 from tests.long.soak import record
 from tests.long.soak.fleet import children, family, send
+from tests.long.soak.history import DRAIN_SECONDS
 from tests.long.soak.tenants import ALIASES
 
 LEASE_SECONDS = 6
-DRAIN_SECONDS = 3
 SETTINGS = {"LEASE_SECONDS": LEASE_SECONDS, "DRAIN_TIMEOUT": DRAIN_SECONDS}
 # Shorter than a lease, and longer.
 ABSENCES = (0.5, 2, LEASE_SECONDS + 1)

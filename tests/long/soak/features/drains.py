@@ -1,7 +1,7 @@
 """Runs outlast the drain of a worker that is terminated."""
 
 from tests.long.soak.features.delivery import work
-from tests.long.soak.features.disturbances import DRAIN_SECONDS
+from tests.long.soak.history import DRAIN_SECONDS
 from tests.long.soak.tenants import ALIASES
 
 

@@ -70,7 +70,8 @@ def act_on_the_servers(soak, rng):
 
 
 def rule_a_worker_ends_only_when_told(history):
-    codes = {"kill": [-signal.SIGKILL], "terminate": [0, 75], "crash": [-signal.SIGKILL, 3]}
+    # A process that has just replaced itself holds no runs, and does not handle SIGTERM yet.
+    codes = {"kill": [-signal.SIGKILL], "terminate": [0, 75, -signal.SIGTERM], "crash": [-signal.SIGKILL, 3]}
     for end in history.lines("exit"):
         if not any(
             end.code in codes.get(line.kind, []) for line in history.lines("disturbance", pid=end.pid)

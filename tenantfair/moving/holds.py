@@ -66,7 +66,9 @@ def begin(route: Route, *, hold_only: bool) -> bool:
             route.store(source, held_on=route.target)
         else:
             _set_hold(route, source, moved_to=route.target, moving_from=None)
-            route.store(source, sent=0, held_on=None, copied=None, keeps_slots=None, leaving=True)
+            route.store(
+                source, sent=0, held_on=None, copied=None, keeps_slots=None, arrived_at=None, leaving=True
+            )
             _record(route, "move_started", route.source)
     return True
 
@@ -88,7 +90,8 @@ def release(route: Route) -> bool:
         sent = state_of(source).get("sent")
         if target.moving_from == route.source:
             _write(route, target, moving_from=None, paused=F("own_pause"), own_pause=None)
-            route.store(target, copied=None, keeps_slots=None)
+            arrived_at = route.target_database.now().isoformat()
+            route.store(target, copied=None, keeps_slots=None, arrived_at=arrived_at)
             _record(route, "move_finished", route.target, runs=sent)
             wakeups.request(route.target)
         if sent is not None:

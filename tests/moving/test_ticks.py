@@ -8,6 +8,7 @@ import pytest
 from django.db import connections
 from django.db.backends.signals import connection_created
 
+from tenantfair.claim import claim_due
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTick, Run
 from tenantfair.periodic import fire_due
@@ -116,6 +117,21 @@ def test_a_database_that_is_down_costs_only_the_ticks_of_tenants_that_move_from_
     for alias in BOTH:
         fire(alias, tick, tenant, EAST)
     assert [ticks_of(each) for each in LISTED] == [[tick]] * 3
+
+
+@pytest.mark.parametrize(("away", "home"), [("default", EAST), (EAST, "default")])
+def test_a_busy_tenant_needs_its_old_database_no_longer_after_the_move(tenants, away, home):
+    tenant = next(tenants)
+    move(tenant)
+    if home == "default":
+        move(tenant, source=EAST, target="default")
+    tick = next_tick() + timedelta(minutes=1)
+    assert claim_due(1, using=home, now=tick).leases
+    with down(away):
+        fire(home, tick, tenant, home)
+    assert ticks_of(tenant) == [tick]
+    fire(away, tick, tenant, away)
+    assert ticks_of(tenant) == [tick]
 
 
 def test_a_row_fires_where_its_tenant_is_whatever_the_map_says(east):

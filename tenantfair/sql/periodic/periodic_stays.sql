@@ -3,7 +3,10 @@ SELECT
     scope_key,
     moved_to IS NOT NULL AS has_left,
     -- A move may have ended after the tick. The margin is for the difference of two servers' clocks.
-    moving_from IS NOT NULL OR updated_at >= %(tick)s::timestamptz - interval '5 seconds' AS is_recent,
+    -- A move by 0.2.0 has recorded no arrival. updated_at is no earlier than its end, but each grant sets it too.
+    moving_from IS NOT NULL
+        OR coalesce((move_state ->> 'arrived_at')::timestamptz, updated_at)
+            >= %(tick)s::timestamptz - interval '5 seconds' AS is_recent,
     coalesce(move_state ? 'leaving', false) AS is_leaving,
     (
         SELECT min(left_at::timestamptz) AT TIME ZONE 'UTC'

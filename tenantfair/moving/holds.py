@@ -52,7 +52,7 @@ def check(route: Route, source: Partition | None, target: Partition | None) -> N
 def begin(route: Route, *, hold_only: bool) -> bool:
     """Hold the tenant on the target with its limits, and then mark it on the source, unless `hold_only`.
 
-    Returns False, and changes nothing, while the target has an open batch from an earlier move away from it.
+    Returns False, and changes nothing, while the target has a shipment open from a move away from it.
     """
     is_known = route.partition(route.source).exists()
     with _both_locked(route) as (source, target):

@@ -170,7 +170,7 @@ class _Move:
         for alias in filter(_is_unstarted, (route.source, route.target)):
             policy.synchronize(alias)
         if earlier := route.onward():
-            transfer.finish_batch(earlier)
+            transfer.finish_shipment(earlier)
         self._has_begun = holds.begin(route, hold_only=hold_only)
         self._report(held=route.partition(route.target).filter(moving_from=route.source).exists())
         return self._has_begun
@@ -193,8 +193,8 @@ class _Move:
         self._report(held=False, moved=not (self.result.key_taken or self.result.protected))
         return not self.result.key_taken
 
-    def _add(self, batches: Iterable[transfer.Counts]) -> None:
-        for counts in batches:
+    def _add(self, shipments: Iterable[transfer.Counts]) -> None:
+        for counts in shipments:
             self._report(**{name: getattr(self.result, name) + n for name, n in counts._asdict().items()})
 
     def _count_running(self) -> int:

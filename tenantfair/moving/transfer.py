@@ -1,7 +1,8 @@
-"""Hands a tenant's rows to the target in batches, each exactly once.
+"""Hands a tenant's rows to the target in shipments, each exactly once.
 
-A batch takes three commits. The source freezes its runs and notes the batch on the partition. The target
-inserts them, together with a receipt. The source deletes them. A tenant has one open batch at a time.
+A shipment takes three commits. The source freezes its runs and notes the shipment on the partition. The
+target inserts them, together with a receipt. The source deletes them. A tenant has one open shipment at a
+time. It is stored under the key "batch", which workers of 0.2.0 read and write too.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from tenantfair.moving.route import Route, state_of, transaction_on
 from tenantfair.runs import unique_keys
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states
 
-BATCH_SIZE: Final = 200
+SHIPMENT_SIZE: Final = 200
 # How many runs are in memory with their payloads at one time.
 _WHOLE_RUNS: Final = 25
 _COMPARED_IDS: Final = 2_000
@@ -40,9 +41,9 @@ class Counts(NamedTuple):
 
 
 def send_runs(route: Route, may_leave: Q) -> Iterator[Counts]:
-    """Finish the open batch, then move the runs that may leave, oldest first. Yields after each batch."""
-    yield finish_batch(route)
-    for chosen in _chunks(route.unfinished_ids(may_leave), BATCH_SIZE):
+    """Finish the open shipment, then move the runs that may leave, oldest first. Yields after each one."""
+    yield finish_shipment(route)
+    for chosen in _chunks(route.unfinished_ids(may_leave), SHIPMENT_SIZE):
         taken = with_taken_keys(route, chosen)
         yield Counts(key_taken=len(taken))
         if free := [pk for pk in chosen if pk not in taken]:
@@ -50,7 +51,7 @@ def send_runs(route: Route, may_leave: Q) -> Iterator[Counts]:
 
 
 def send_periodic_tasks(route: Route) -> Iterator[Counts]:
-    """Move the tenant's periodic tasks. Yields after each batch."""
+    """Move the tenant's periodic tasks. Yields after each shipment."""
     for chosen in _chunks(sorted(route.periodic_tasks().values_list("pk", flat=True)), _WHOLE_RUNS):
         yield from _send(route, [], chosen, Q())
 
@@ -83,9 +84,9 @@ def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
     return {wanted[key][0] for key, run in on_target.items() if run.run_id != wanted[key][1]}
 
 
-def finish_batch(route: Route) -> Counts:
-    """Deliver the open batch, if there is one, and delete it on the source."""
-    if _open_batch(route) is None:
+def finish_shipment(route: Route) -> Counts:
+    """Deliver the open shipment, if there is one, and delete it on the source."""
+    if _open_shipment(route) is None:
         return Counts()
     receipt = _deliver(route)
     return Counts() if receipt is None else _delete(route, receipt)
@@ -95,12 +96,12 @@ def _send(
     route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], may_leave: Q
 ) -> Iterator[Counts]:
     while (protected := _freeze(route, run_ids, periodic_ids, may_leave)) is None:
-        yield finish_batch(route)  # another process has opened it
-    yield finish_batch(route)._replace(protected=protected)
+        yield finish_shipment(route)  # another process has opened it
+    yield finish_shipment(route)._replace(protected=protected)
 
 
 def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], may_leave: Q) -> int | None:
-    """Open a batch and return how many rows foreign keys keep out of it; None if a batch is open already."""
+    """Open a shipment and return how many rows foreign keys keep out of it; None if one is open already."""
     with transaction_on(route.source):
         source = route.lock(route.source)
         route.require_left(source)
@@ -114,7 +115,7 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
         _runs(route, leaving).filter(IS_CLAIMED).update(wake_at=F("claimed_at"), **NO_CLAIM)
         _runs(route, leaving).update(moving_to=route.target)
 
-        # Periodic tasks travel inside the batch, so that no tick fires on both sides.
+        # Periodic tasks travel inside the shipment, so that no tick fires on both sides.
         locked = _lock(route.periodic_tasks().filter(pk__in=periodic_ids))
         kept_tasks = referenced(route.source_database, PeriodicTask, locked)
         tasks = route.periodic_tasks().filter(pk__in=[pk for pk in locked if pk not in kept_tasks])
@@ -126,24 +127,24 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
 
 
 def _deliver(route: Route) -> dict[str, Any] | None:
-    """Insert the open batch on the target, unless its receipt is there, and return the receipt."""
+    """Insert the open shipment on the target, unless its receipt is there, and return the receipt."""
     with transaction_on(route.target):
         target = route.lock(route.target)
-        # Read under the target's lock. A batch that was read earlier may be closed by now, and the next
-        # batch's receipt may have replaced its receipt.
-        batch = _open_batch(route)
-        if batch is None:
+        # Read under the target's lock. A shipment that was read earlier may be closed by now, and the next
+        # shipment's receipt may have replaced its receipt.
+        shipment = _open_shipment(route)
+        if shipment is None:
             return None
         received = state_of(target).get("received", {})
         receipt: dict[str, Any] = received.get(route.source, {})
-        if receipt.get("batch") == batch["id"]:
+        if receipt.get("batch") == shipment["id"]:
             return receipt
         keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
         reset: _Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
-        for chosen in _chunks(batch["runs"], _WHOLE_RUNS):
+        for chosen in _chunks(shipment["runs"], _WHOLE_RUNS):
             _insert_runs(route.target_database, [row | reset for row in _export(_runs(route, chosen))])
-        _insert(route.target_database, PeriodicTask, batch["periodic_tasks"], unless_taken="tenant, name")
-        receipt = {"batch": batch["id"], "refused": _missing(route, batch["runs"])}
+        _insert(route.target_database, PeriodicTask, shipment["periodic_tasks"], unless_taken="tenant, name")
+        receipt = {"batch": shipment["id"], "refused": _missing(route, shipment["runs"])}
         route.store(target, received=received | {route.source: receipt})
         wakeups.request(route.target)
     return receipt
@@ -158,20 +159,20 @@ def _missing(route: Route, ids: Sequence[int]) -> list[int]:
 
 
 def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
-    """Close the batch on the source: delete the runs that have arrived, and unfreeze the others."""
+    """Close the shipment on the source: delete the runs that have arrived, and unfreeze the others."""
     with transaction_on(route.source):
         source = route.lock(route.source)
         state = state_of(source)
-        batch, refused = state.get("batch"), receipt["refused"]
-        if batch is None or batch["id"] != receipt["batch"]:
+        shipment, refused = state.get("batch"), receipt["refused"]
+        if shipment is None or shipment["id"] != receipt["batch"]:
             return Counts()
-        arrived = _lock(_runs(route, [pk for pk in batch["runs"] if pk not in refused]))
+        arrived = _lock(_runs(route, [pk for pk in shipment["runs"] if pk not in refused]))
         if tables := set(referenced(route.source_database, Run, arrived).values()):
             raise reference_error(route, tables)
         _delete_silently(_runs(route, arrived))
         _runs(route, refused).update(moving_to=None)
         route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
-    return Counts(runs=len(arrived), periodic_tasks=len(batch["periodic_tasks"]), key_taken=len(refused))
+    return Counts(runs=len(arrived), periodic_tasks=len(shipment["periodic_tasks"]), key_taken=len(refused))
 
 
 def reference_error(route: Route, tables: set[str]) -> MoveRefused:
@@ -182,7 +183,7 @@ def reference_error(route: Route, tables: set[str]) -> MoveRefused:
     )
 
 
-def _open_batch(route: Route) -> dict[str, Any] | None:
+def _open_shipment(route: Route) -> dict[str, Any] | None:
     return state_of(route.partition(route.source).filter(moved_to=route.target).first()).get("batch")
 
 
@@ -226,7 +227,7 @@ def _insert_runs(database: Database, rows: Sequence[_Row]) -> None:
     except IntegrityError as error:
         if not unique_keys.is_violation(error):
             raise
-        # A statement has only one conflict target. This is rare: the key was free when the batch began.
+        # A statement has only one conflict target. This is rare: the key was free when the shipment began.
         for row in rows if len(rows) > 1 else ():
             _insert_runs(database, [row])
 

@@ -241,7 +241,7 @@ class _Removal:
     def _stop_starts(self) -> None:
         with self.database.short_transaction():
             self.periodic.filter(enabled=True).update(enabled=False)
-            self._drop_move_batch()
+            self._drop_shipment()
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
@@ -249,8 +249,8 @@ class _Removal:
                 with suppress(InactiveEngine, NotInitialized, TenantMoved):
                     policy.pause(self.scope_key or None, using=self.database.alias)
 
-    def _drop_move_batch(self) -> None:
-        """Give up the batch that a move is handing over, so that its runs can be cancelled."""
+    def _drop_shipment(self) -> None:
+        """Give up the shipment that a move is handing over, so that its runs can be cancelled."""
         partition = self.partition.filter(move_state__has_key="batch")
         if state := partition.select_for_update(no_key=True).values_list("move_state", flat=True).first():
             frozen = Run.objects.using(self.database.alias).filter(plans.pk_in(state.pop("batch")["runs"]))

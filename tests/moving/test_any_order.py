@@ -21,9 +21,9 @@ from tests.support.tasks import echo
 STAGES = {
     "not begun": lambda: None,
     "held": lambda: move(hold_only=True),
-    "killed": lambda: move_until("finish_batch"),
+    "killed": lambda: move_until("finish_shipment"),
     "moved": move,
-    "reversed": lambda: (move_until("finish_batch"), move(source=EAST, target="default")),
+    "reversed": lambda: (move_until("finish_shipment"), move(source=EAST, target="default")),
 }
 at_each_stage = pytest.mark.parametrize("stage", STAGES.values(), ids=STAGES)
 
@@ -302,7 +302,7 @@ def test_the_command_says_that_a_tenant_stays_on_another_database(east):
 
 def test_the_leases_that_a_move_waits_for_are_listed(east):
     run_id = run_in("claimed").run_id
-    move_until("finish_batch")
+    move_until("finish_shipment")
     PLACED["acme"] = east
 
     assert str(run_id) in command("tenantfair_leases", "list", "--tenant=acme")

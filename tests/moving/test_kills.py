@@ -50,7 +50,7 @@ class Workers:
 
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_move_resumes_after_a_kill_at_each_commit(east, monkeypatch, is_running):
-    monkeypatch.setattr(transfer, "BATCH_SIZE", 2)
+    monkeypatch.setattr(transfer, "SHIPMENT_SIZE", 2)
     for point in count():
         tenant, workers = f"t{point}", Workers()
         policy.put_override(tenant, CAP)

@@ -297,7 +297,7 @@ def test_a_foreign_key_is_refused_and_never_cascades(east):
 
 
 def test_a_locked_run_is_not_overtaken(east, monkeypatch):
-    monkeypatch.setattr(transfer, "BATCH_SIZE", 1)
+    monkeypatch.setattr(transfer, "SHIPMENT_SIZE", 1)
     ids = [enqueue(), enqueue()]
     with sessions() as connect, (other := connect()).transaction():
         other.execute("SELECT id FROM tenantfair_run WHERE run_id = %s FOR UPDATE", [ids[0]])

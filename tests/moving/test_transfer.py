@@ -1,4 +1,4 @@
-"""What holds while a killed move has a batch open."""
+"""What holds while a killed move has a shipment open."""
 
 from datetime import timedelta
 from types import SimpleNamespace
@@ -38,7 +38,7 @@ def test_a_forwarded_run_that_has_run_and_is_pruned_is_not_delivered_again(east)
     assert (ids_on("default"), ids_on(east)) == ([], [])
 
 
-def test_a_mover_that_was_overtaken_does_not_close_a_later_batch(east):
+def test_a_mover_that_was_overtaken_does_not_close_a_later_shipment(east):
     route, first = Route("acme", "default", east), enqueue()
     move_until("_delete")
     receipt = transfer._deliver(route)

@@ -56,10 +56,10 @@ def test_killed_move_under_load(make_stage, monkeypatch):
         with stage.connect() as holder:
             holder.execute("SELECT pg_advisory_lock(44)")
             with started(stage, *MOVE):
-                until(lambda: stage.query(WAITING), "a mover has committed a batch on the target only")
+                until(lambda: stage.query(WAITING), "a mover has committed a shipment on the target only")
             assert (stage.statuses(), east.statuses()) == ({"running": 252}, {"running": 200})
 
-        # The workers finish the killed command's batch, but the target stays held.
+        # The workers finish the killed command's shipment, but the target stays held.
         until(lambda: east.statuses() == {"running": 250}, "the backlog is forwarded")
         assert len(stage.ledger.events("start")) == 2
         with started(stage, *MOVE) as resumed:

@@ -5,15 +5,17 @@ from tests.long.mutants.mutant import Mutant, PythonFunction
 MUTANTS = (
     Mutant(
         "move-receipt",
-        "A batch is delivered once.",
-        PythonFunction("tenantfair.moving.transfer._deliver", "receipt.get('batch') == batch['id']", "False"),
+        "A shipment is delivered once.",
+        PythonFunction(
+            "tenantfair.moving.transfer._deliver", "receipt.get('batch') == shipment['id']", "False"
+        ),
         "moving/test_transfer.py::test_a_forwarded_run_that_has_run_and_is_pruned_is_not_delivered_again",
     ),
     Mutant(
         "move-own-batch",
-        "A receipt closes only its own batch.",
-        PythonFunction("tenantfair.moving.transfer._delete", "batch['id'] != receipt['batch']", "False"),
-        "moving/test_transfer.py::test_a_mover_that_was_overtaken_does_not_close_a_later_batch",
+        "A receipt closes only its own shipment.",
+        PythonFunction("tenantfair.moving.transfer._delete", "shipment['id'] != receipt['batch']", "False"),
+        "moving/test_transfer.py::test_a_mover_that_was_overtaken_does_not_close_a_later_shipment",
     ),
     Mutant(
         "move-frozen",

@@ -1,7 +1,9 @@
 """Adds columns and tables. No row is rewritten, and processes of 0.2.0 need not write any of them."""
 
 from django.db import migrations, models
+from django.db.models.functions import Now
 
+from tenantfair.run_ids import new_run_id
 from tenantfair.sql import install, load
 
 LOCKS = load("lock_beside_workers")
@@ -18,6 +20,12 @@ class Migration(migrations.Migration):
             install("tenantfair_recheck.v1"), "ALTER TABLE tenantfair_alarm DROP COLUMN recheck_since;"
         ),
         migrations.AddField("run", "tick", models.DateTimeField(null=True, verbose_name="tick")),
+        migrations.AddField("run", "expires_at", models.DateTimeField(null=True, verbose_name="expires at")),
+        migrations.AddField("run", "batch_id", models.UUIDField(null=True, verbose_name="batch")),
+        migrations.AddField("run", "batch_stage", models.IntegerField(null=True, verbose_name="stage")),
+        migrations.AddField(
+            "run", "debounce_key", models.TextField(db_collation="C", null=True, verbose_name="debounce key")
+        ),
         migrations.AddField("policy", "settings_digest", models.TextField(editable=False, null=True)),
         migrations.AddField("policy", "settings_history", models.JSONField(editable=False, null=True)),
         migrations.AddField("policy", "leases_spared_up_to", models.DateTimeField(editable=False, null=True)),
@@ -31,6 +39,48 @@ class Migration(migrations.Migration):
             name="isolation",
             field=models.JSONField(null=True, verbose_name="isolation"),
         ),
+        migrations.CreateModel(
+            name="Batch",
+            fields=[
+                (
+                    "batch_id",
+                    models.UUIDField(
+                        default=new_run_id, primary_key=True, serialize=False, verbose_name="batch id"
+                    ),
+                ),
+                ("scope_key", models.TextField(db_collation="C", verbose_name="tenant")),
+                ("unfinished", models.BigIntegerField(db_default=0, verbose_name="unfinished")),
+                ("completed", models.BigIntegerField(db_default=0, verbose_name="completed")),
+                ("failed", models.BigIntegerField(db_default=0, verbose_name="failed")),
+                ("cancelled", models.BigIntegerField(db_default=0, verbose_name="cancelled")),
+                ("stage", models.IntegerField(db_default=0, verbose_name="stage")),
+                ("stages", models.JSONField(db_default=models.Value([], models.JSONField()), default=list)),
+                ("on_failure", models.JSONField(null=True)),
+                ("allow_failures", models.BooleanField(db_default=False, verbose_name="allows failures")),
+                ("enqueued_at", models.DateTimeField(db_default=Now(), verbose_name="enqueued at")),
+                ("reported_at", models.DateTimeField(null=True)),
+                ("cancelled_at", models.DateTimeField(null=True, verbose_name="cancelled at")),
+                ("finished_at", models.DateTimeField(null=True, verbose_name="finished at")),
+                ("moving_to", models.TextField(null=True, verbose_name="moving to")),
+            ],
+            options={
+                "verbose_name": "batch",
+                "verbose_name_plural": "batches",
+                "default_permissions": ("view",),
+                "indexes": [
+                    models.Index(name="tenantfair_batch_time", fields=["enqueued_at", "batch_id"]),
+                    models.Index(
+                        name="tenantfair_batch_tenant", fields=["scope_key", "enqueued_at", "batch_id"]
+                    ),
+                    models.Index(
+                        name="tenantfair_batch_open",
+                        fields=["scope_key"],
+                        condition=models.Q(finished_at__isnull=True),
+                    ),
+                ],
+            },
+        ),
+        migrations.RunSQL(install("tenantfair_batch_table.v1"), migrations.RunSQL.noop),
         # Last, so that going back takes the locks first.
         migrations.RunSQL(migrations.RunSQL.noop, LOCKS),
     ]

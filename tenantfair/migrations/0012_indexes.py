@@ -26,6 +26,32 @@ class Migration(migrations.Migration):
             ),
         ),
         ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                name="tenantfair_run_batch",
+                fields=["batch_id", "id"],
+                condition=models.Q(batch_id__isnull=False),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                name="tenantfair_run_expiring",
+                fields=["scope_key", "expires_at"],
+                condition=models.Q(
+                    expires_at__isnull=False, finished_at__isnull=True, started_at__isnull=True
+                ),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                name="tenantfair_run_debounced",
+                fields=["debounce_key", "scope_key", "task_path"],
+                condition=models.Q(debounce_key__isnull=False, finished_at__isnull=True),
+            ),
+        ),
+        ReplaceIndexConcurrently(
             model_name="periodictask",
             index=models.Index(
                 name="tenantfair_periodic_turn",

@@ -9,6 +9,7 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 # First, because it refuses a project that has not installed the app.
 from tenantfair.models import base  # noqa: F401
 from tenantfair.models.audit import AuditEntry
+from tenantfair.models.batches import Batch
 from tenantfair.models.monitoring import ActivityBucket, Dashboard, FailureBucket, Survey, WorkerStatus
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
@@ -19,6 +20,7 @@ __all__ = [
     "MIN_SCAN_BUDGET",
     "ActivityBucket",
     "AuditEntry",
+    "Batch",
     "Dashboard",
     "FailureBucket",
     "Lease",

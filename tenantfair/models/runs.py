@@ -67,6 +67,11 @@ class Run(models.Model):
     poisoned_at = models.DateTimeField(_("poisoned at"), null=True)
     finished_at = models.DateTimeField(_("finished at"), null=True)
     tick = models.DateTimeField(_("tick"), null=True)
+    expires_at = models.DateTimeField(_("expires at"), null=True)
+    # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
+    # The batch's `on_failure` run has none.
+    batch_id = models.UUIDField(_("batch"), null=True)
+    batch_stage = models.IntegerField(_("stage"), null=True)
 
     status = models.TextField(_("status"), choices=Status, db_default=Status.RUNNING)
     # NULL and '' differ on purpose: NULL is the tenantless scope, '' is refused.
@@ -82,6 +87,7 @@ class Run(models.Model):
     claimed_by = models.TextField(_("claimed by"), null=True)  # noqa: DJ001 - NULL while unclaimed
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - NULL unless poisoned
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
+    debounce_key = models.TextField(_("debounce key"), null=True, db_collation="C")  # noqa: DJ001 - as above
     # The W3C trace context of the enqueue; see `tenantfair.telemetry.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
     # Set while a move hands the run over. The target may have it already, so this copy must not change.
@@ -208,6 +214,19 @@ class Run(models.Model):
             ),
             models.Index(
                 F("scope_key"), FAILED_AT, F("id"), name="tenantfair_run_scope_failures", condition=HAS_FAILED
+            ),
+            models.Index(
+                name="tenantfair_run_batch", fields=["batch_id", "id"], condition=Q(batch_id__isnull=False)
+            ),
+            models.Index(
+                name="tenantfair_run_expiring",
+                fields=["scope_key", "expires_at"],
+                condition=Q(expires_at__isnull=False, finished_at__isnull=True, started_at__isnull=True),
+            ),
+            models.Index(
+                name="tenantfair_run_debounced",
+                fields=["debounce_key", "scope_key", "task_path"],
+                condition=Q(debounce_key__isnull=False, finished_at__isnull=True),
             ),
         ]
 

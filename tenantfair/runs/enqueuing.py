@@ -205,7 +205,8 @@ def _copy_lines(rows: Sequence[Columns], now: datetime) -> str:
         f"{stamp if row.run_after is None and row.delay is None else _due(row, now)}\t{stamp}\t{stamp}"
         f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
-        f"\t{row.trace_context or ''}\n"
+        f"\t{row.expires_at or ''}\t{row.debounce_key or ''}\t{row.batch_id or ''}"
+        f"\t{'' if row.batch_stage is None else row.batch_stage}\t{row.trace_context or ''}\n"
         for row in rows
     ]
     return "".join(lines).replace("\\", "\\\\")

@@ -94,6 +94,11 @@ class Columns(NamedTuple):
     unique_key: str | None
     trace_context: str | None
     tick: datetime | None = None
+    expires_at: datetime | None = None
+    debounce_key: str | None = None
+    # Only COPY writes these two.
+    batch_id: UUID | None = None
+    batch_stage: int | None = None
 
 
 class Enqueued(NamedTuple):

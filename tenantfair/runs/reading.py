@@ -52,6 +52,10 @@ class RunView:
     priority: int = 0
     unique_key: str | None = field(default=None, repr=False)
     tick: datetime | None = None
+    expires_at: datetime | None = None
+    debounce_key: str | None = field(default=None, repr=False)
+    batch_id: UUID | None = None
+    batch_stage: int | None = None
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]

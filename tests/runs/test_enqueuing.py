@@ -162,7 +162,8 @@ def test_the_three_inserts_store_the_same_row() -> None:
 def test_each_insert_names_every_prepared_column(name: str) -> None:
     inserted = set(re.findall(r"\w+", statement(name).partition(")")[0]))
 
-    assert set(Columns._fields) - inserted <= {"run_after", "delay", "unique_key"}
+    only_copied = set() if name == "copy_runs" else {"batch_id", "batch_stage"}
+    assert set(Columns._fields) - inserted - only_copied <= {"run_after", "delay", "unique_key"}
 
 
 def test_many_runs_are_few_statements() -> None:

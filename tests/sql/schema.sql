@@ -50,6 +50,28 @@ CREATE TABLE tenantfair_auditentry (
 CREATE INDEX tenantfair_audit_tenant ON tenantfair_auditentry USING btree (scope_key, at, id);
 CREATE INDEX tenantfair_audit_time ON tenantfair_auditentry USING btree (at, id);
 
+CREATE TABLE tenantfair_batch (
+    batch_id uuid NOT NULL,
+    scope_key text COLLATE "C" NOT NULL,
+    unfinished bigint DEFAULT 0 NOT NULL,
+    completed bigint DEFAULT 0 NOT NULL,
+    failed bigint DEFAULT 0 NOT NULL,
+    cancelled bigint DEFAULT 0 NOT NULL,
+    stage integer DEFAULT 0 NOT NULL,
+    stages jsonb DEFAULT '[]'::jsonb NOT NULL,
+    on_failure jsonb,
+    allow_failures boolean DEFAULT false NOT NULL,
+    enqueued_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    reported_at timestamp with time zone,
+    cancelled_at timestamp with time zone,
+    finished_at timestamp with time zone,
+    moving_to text,
+    CONSTRAINT tenantfair_batch_pkey PRIMARY KEY (batch_id)
+) WITH (fillfactor=50, vacuum_truncate=off);
+CREATE INDEX tenantfair_batch_open ON tenantfair_batch USING btree (scope_key) WHERE (finished_at IS NULL);
+CREATE INDEX tenantfair_batch_tenant ON tenantfair_batch USING btree (scope_key, enqueued_at, batch_id);
+CREATE INDEX tenantfair_batch_time ON tenantfair_batch USING btree (enqueued_at, batch_id);
+
 CREATE TABLE tenantfair_cursor (
     queues text[] NOT NULL,
     ring_position bigint NOT NULL,
@@ -264,13 +286,20 @@ CREATE TABLE tenantfair_run (
     moving_to text,
     unique_key text COLLATE "C",
     tick timestamp with time zone,
+    expires_at timestamp with time zone,
+    batch_id uuid,
+    batch_stage integer,
+    debounce_key text COLLATE "C",
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
 ) WITH (autovacuum_vacuum_scale_factor=0.01, autovacuum_vacuum_threshold=1000, toast_tuple_target=768);
+CREATE INDEX tenantfair_run_batch ON tenantfair_run USING btree (batch_id, id) WHERE (batch_id IS NOT NULL);
 CREATE INDEX tenantfair_run_cancelled ON tenantfair_run USING btree (id) WHERE (status = 'cancelled'::text);
 CREATE INDEX tenantfair_run_claimed ON tenantfair_run USING btree (scope_key, claimed_at, id) INCLUDE (tenant_admitted_at) WHERE (claim_token IS NOT NULL);
+CREATE INDEX tenantfair_run_debounced ON tenantfair_run USING btree (debounce_key, scope_key, task_path) WHERE ((debounce_key IS NOT NULL) AND (finished_at IS NULL));
 CREATE INDEX tenantfair_run_due ON tenantfair_run USING btree (wake_at, id) WHERE ((status = 'running'::text) AND (wake_at IS NOT NULL));
+CREATE INDEX tenantfair_run_expiring ON tenantfair_run USING btree (scope_key, expires_at) WHERE ((expires_at IS NOT NULL) AND (finished_at IS NULL) AND (started_at IS NULL));
 CREATE INDEX tenantfair_run_failed ON tenantfair_run USING btree (id) WHERE (status = 'failed'::text);
 CREATE INDEX tenantfair_run_failures ON tenantfair_run USING btree (COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE INDEX tenantfair_run_finished ON tenantfair_run USING btree (finished_at, id) WHERE (finished_at IS NOT NULL);

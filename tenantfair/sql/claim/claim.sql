@@ -36,6 +36,9 @@ SELECT
     (run).worker_ids::text AS worker_ids,
     (run).priority,
     (run).tick,
+    (run).expires_at,
+    (run).debounce_key,
+    (run).batch_id,
     (run).trace_context,
     (
         SELECT part.isolation::text FROM tenantfair_partition AS part

@@ -14,6 +14,10 @@ COPY tenantfair_run (
     retry_limit,
     priority,
     tick,
+    expires_at,
+    debounce_key,
+    batch_id,
+    batch_stage,
     trace_context
 )
 FROM STDIN

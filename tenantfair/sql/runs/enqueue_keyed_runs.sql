@@ -16,6 +16,8 @@ INSERT INTO tenantfair_run (
     retry_limit,
     priority,
     tick,
+    expires_at,
+    debounce_key,
     trace_context
 )
 SELECT
@@ -41,6 +43,8 @@ SELECT
     unnest(%(retry_limit)s::smallint[]),
     unnest(%(priority)s::smallint[]),
     unnest(%(tick)s::timestamptz[]),
+    unnest(%(expires_at)s::timestamptz[]),
+    unnest(%(debounce_key)s::text[]),
     unnest(%(trace_context)s::text[])
 FROM (SELECT coalesce(%(now)s::timestamptz, statement_timestamp()) AS now) AS clock
 ON CONFLICT (unique_key, scope_key, task_path) WHERE finished_at IS NULL AND unique_key IS NOT NULL DO NOTHING

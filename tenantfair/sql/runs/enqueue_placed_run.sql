@@ -17,6 +17,8 @@ INSERT INTO tenantfair_run (
     retry_limit,
     priority,
     tick,
+    expires_at,
+    debounce_key,
     trace_context
 )
 SELECT
@@ -37,6 +39,8 @@ SELECT
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
     %(tick)s::timestamptz,
+    %(expires_at)s::timestamptz,
+    %(debounce_key)s::text,
     %(trace_context)s::text
 WHERE EXISTS (
     SELECT FROM tenantfair_placement(ARRAY[%(tenant_id)s::text])

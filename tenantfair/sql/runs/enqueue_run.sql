@@ -15,6 +15,8 @@ INSERT INTO tenantfair_run (
     retry_limit,
     priority,
     tick,
+    expires_at,
+    debounce_key,
     trace_context
 )
 VALUES (
@@ -35,6 +37,8 @@ VALUES (
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
     %(tick)s::timestamptz,
+    %(expires_at)s::timestamptz,
+    %(debounce_key)s::text,
     %(trace_context)s::text
 )
 ON CONFLICT (run_id) DO NOTHING

@@ -1,0 +1,54 @@
+"""The batch table."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from django.db import models
+from django.db.models import Q, Value
+from django.db.models.functions import Now
+from django.utils.translation import gettext_lazy as _
+
+from tenantfair.run_ids import new_run_id
+
+
+class Batch(models.Model):
+    """Runs of one tenant that are counted together, and the runs that follow them."""
+
+    batch_id = models.UUIDField(_("batch id"), primary_key=True, default=new_run_id)
+    scope_key = models.TextField(_("tenant"), db_collation="C")
+
+    # The members of all stages so far. Pruning a member does not lower them.
+    unfinished = models.BigIntegerField(_("unfinished"), db_default=0)
+    completed = models.BigIntegerField(_("completed"), db_default=0)
+    failed = models.BigIntegerField(_("failed"), db_default=0)
+    cancelled = models.BigIntegerField(_("cancelled"), db_default=0)
+
+    # The first members are stage 0. `stages` lists the runs of stage 1 and later.
+    stage = models.IntegerField(_("stage"), db_default=0)
+    stages = models.JSONField(default=list, db_default=Value([], models.JSONField()))
+    on_failure = models.JSONField(null=True)
+    allow_failures = models.BooleanField(_("allows failures"), db_default=False)
+
+    enqueued_at = models.DateTimeField(_("enqueued at"), db_default=Now())
+    # When `on_failure` was inserted, which happens at most once.
+    reported_at = models.DateTimeField(null=True)
+    cancelled_at = models.DateTimeField(_("cancelled at"), null=True)
+    finished_at = models.DateTimeField(_("finished at"), null=True)
+    moving_to = models.TextField(_("moving to"), null=True)  # noqa: DJ001 - NULL takes no space
+
+    class Meta:
+        verbose_name = _("batch")
+        verbose_name_plural = _("batches")
+        default_permissions = ("view",)
+        # No index has a count, so that an outcome updates the row in place.
+        indexes: ClassVar = [
+            models.Index(name="tenantfair_batch_time", fields=["enqueued_at", "batch_id"]),
+            models.Index(name="tenantfair_batch_tenant", fields=["scope_key", "enqueued_at", "batch_id"]),
+            models.Index(
+                name="tenantfair_batch_open", fields=["scope_key"], condition=Q(finished_at__isnull=True)
+            ),
+        ]
+
+    def __str__(self) -> str:
+        return str(self.batch_id)

@@ -78,6 +78,7 @@ INSTALLED_BY: Final = {
         "tenantfair_nudges.v2",
         "tenantfair_explain.v2",
         "tenantfair_roster.v1",
+        "tenantfair_audit.v2",
         "tenantfair_claimed_run.v1",
         "tenantfair_placement.v1",
         "tenantfair_follow_up.v1",

@@ -5,12 +5,8 @@ from django.db import migrations
 from tenantfair.sql import install, load, manifest, pinned
 
 FILES = manifest.INSTALLED_BY["0013_functions"]
-# The first file has the earlier functions of tenantfair_run_updated.v2, and one that the second supersedes.
-SUPERSEDED = [
-    "tenantfair_run_unfinished.v1",
-    "tenantfair_run_inserted.v2",
-    *manifest.superseded_by("0013_functions"),
-]
+# The first file has the earlier functions of tenantfair_run_updated.v2, and one that a later file supersedes.
+SUPERSEDED = ["tenantfair_run_unfinished.v1", *manifest.superseded_by("0013_functions")]
 REPLACED = {name for file in SUPERSEDED for name in manifest.functions_of(file)}
 ADDED = [name for file in FILES for name in manifest.functions_of(file) if name not in REPLACED]
 REMOVED = ("tenantfair_members", "tenantfair_rotation", "tenantfair_group_work")

@@ -74,6 +74,7 @@ INSTALLED_BY: Final = {
         "tenantfair_walk.v2",
         "tenantfair_idle.v2",
         "tenantfair_fold.v3",
+        "tenantfair_run_inserted.v3",
         "tenantfair_run_updated.v2",
         "tenantfair_nudges.v2",
         "tenantfair_explain.v2",

@@ -24,6 +24,8 @@ TenantFairError
 ├── ProcessDied                 stored, never raised: the process of an isolated run ended without an outcome
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
+├── WaitRefused                 a wait in a task, or in a transaction that could hide the end or hold it up
+├── WaitTimeout (TimeoutError)  a run or a batch has not ended within a wait's timeout
 ├── WorkerNotFound              no live worker has this id
 ├── RunNotFound                 no run has this id
 ├── RunExists                   a run with this id is already there; nothing was written
@@ -73,6 +75,8 @@ __all__ = [
     "UniqueKeyBusy",
     "UniqueKeyTaken",
     "UnknownDatabase",
+    "WaitRefused",
+    "WaitTimeout",
     "WorkerNotFound",
 ]
 
@@ -264,6 +268,22 @@ class TransactionLeftOpen(TenantFairError):
 
 class RunPoisoned(TenantFairError):
     """A run was started too often without an outcome. Logged and sent to error trackers, never raised."""
+
+
+class WaitRefused(TenantFairError):
+    """A wait could keep the end from coming or from being seen; the message says what to do instead."""
+
+
+class WaitTimeout(TenantFairError, TimeoutError):
+    """A run or a batch has not ended within a wait's timeout. It goes on, and was last seen in `state`."""
+
+    def __init__(self, run_id: UUID, state: str) -> None:
+        self.run_id = run_id
+        self.state = state
+        super().__init__(f"{run_id} is still {state}")
+
+    def __reduce__(self) -> tuple[type[WaitTimeout], tuple[UUID, str]]:
+        return type(self), (self.run_id, self.state)
 
 
 class WorkerNotFound(TenantFairError, LookupError):

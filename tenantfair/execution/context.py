@@ -19,6 +19,7 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils.functional import Promise
 
 from tenantfair import metrics, runs
 from tenantfair.claim.records import Lease
@@ -36,6 +37,7 @@ from tenantfair.core import payloads
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
+from tenantfair.runs.progress import Meter, checked
 from tenantfair.runs.running import saved_checkpoint
 
 
@@ -45,14 +47,15 @@ class LeaseMonitor:
 
     `lost` is set once the worker has lost the lease, and `draining` once it has been asked to stop.
     `excuses(error)` tells whether the task raised `error` because of a database outage.
-    `control` lets the worker stop the task. Without `expects_other_code`, no other version of the task will
-    come, so arguments that do not fit fail the run at once.
+    `control` lets the worker stop the task, and `meter` has its progress. Without `expects_other_code`, no
+    other version of the task will come, so arguments that do not fit fail the run at once.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
     lost: Event = field(default_factory=Event)
     draining: Event = field(default_factory=Event)
     control: CallControl = field(default_factory=CallControl, repr=False)
+    meter: Meter = field(default_factory=Meter, repr=False)
     expects_other_code: bool = True
 
 
@@ -200,6 +203,14 @@ class RunContext(AnyTaskContext):
     async def acheckpoint(self, state: Any) -> None:
         """`checkpoint()` for coroutines."""
         await sync_to_async(self.checkpoint, thread_sensitive=True)(state)
+
+    def progress(self, done: int, total: int | None = None, *, message: str | Promise = "") -> None:
+        """Say how far this attempt is, for `runs.status()`. Makes no query, so any thread may call it often.
+
+        The worker stores the latest values about once a second, outside the task's transaction. The message
+        is cut to 200 characters. Raises `InvalidRun` unless the numbers are integers of zero or more.
+        """
+        self.running.monitor.meter.latest = checked(done, total, message)
 
     def still_owner(self) -> bool:
         """Return False once the worker knows that it has lost the run. Makes no query."""

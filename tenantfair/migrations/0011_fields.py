@@ -81,6 +81,18 @@ class Migration(migrations.Migration):
             },
         ),
         migrations.RunSQL(install("tenantfair_batch_table.v1"), migrations.RunSQL.noop),
+        migrations.CreateModel(
+            name="Progress",
+            fields=[
+                ("claim_token", models.UUIDField(primary_key=True, serialize=False)),
+                ("run_id", models.UUIDField()),
+                ("done", models.BigIntegerField()),
+                ("total", models.BigIntegerField(null=True)),
+                ("message", models.TextField()),
+            ],
+            options={"default_permissions": ()},
+        ),
+        migrations.RunSQL(install("tenantfair_progress_table.v1"), migrations.RunSQL.noop),
         # Last, so that going back takes the locks first.
         migrations.RunSQL(migrations.RunSQL.noop, LOCKS),
     ]

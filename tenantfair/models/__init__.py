@@ -13,6 +13,7 @@ from tenantfair.models.batches import Batch
 from tenantfair.models.monitoring import ActivityBucket, Dashboard, FailureBucket, Survey, WorkerStatus
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
+from tenantfair.models.progress import Progress
 from tenantfair.models.runs import Lease, Run
 
 __all__ = [
@@ -28,6 +29,7 @@ __all__ = [
     "PeriodicTask",
     "PeriodicTick",
     "Policy",
+    "Progress",
     "Run",
     "Schedule",
     "Survey",

@@ -90,9 +90,9 @@ def delete(status_id: UUID, *, using: str) -> None:
     send_report(Database(using), "worker_delete", {"id": status_id})
 
 
-def prune(*, using: str) -> None:
-    """Delete the rows of workers that have long been dead."""
-    send_report(Database(using), "worker_prune", {"kept": DEAD_KEPT})
+def prune(*, using: str) -> bool:
+    """Delete the rows of workers that have long been dead, and return whether there were any."""
+    return send_report(Database(using), "worker_prune", {"kept": DEAD_KEPT}) is not None
 
 
 def send_report(database: Database, name: str, params: Mapping[str, Any]) -> tuple[Any, ...] | None:

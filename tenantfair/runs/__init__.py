@@ -30,6 +30,7 @@ from tenantfair.runs.reading import RunView, get
 from tenantfair.runs.removal import RemovalResult, remove_tenant
 from tenantfair.runs.running import checkpoint, heartbeat
 from tenantfair.runs.states import STATE_EXPRESSION, State, state_of
+from tenantfair.runs.watching import Status, await_, status, wait
 from tenantfair.tenants import TENANTLESS
 
 __all__ = [
@@ -54,8 +55,10 @@ __all__ = [
     "Settlement",
     "Snoozed",
     "State",
+    "Status",
     "Waiting",
     "Yielded",
+    "await_",
     "cancel",
     "cancel_many",
     "checkpoint",
@@ -75,4 +78,6 @@ __all__ = [
     "settle",
     "signal",
     "state_of",
+    "status",
+    "wait",
 ]

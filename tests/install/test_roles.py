@@ -4,6 +4,7 @@ import pytest
 from django.db import connection, connections
 
 from tenantfair import claim, doctor, policy, runs
+from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.testing import drain
 from tenantfair.worker import Worker, preflight
@@ -67,6 +68,9 @@ def test_roles_keep_working_after_the_upgrade(released):
     assert claim.due_work_exists(using=released)
     assert claim.claim_due(1, queues=["other"], using=released).leases == []
     assert [outcome.result for outcome in drain(using=released)] == [2]
+    ended = {name: [] for name in ("claim_token", "run_id", "done", "total", "message", "ended")}
+    Database(released).execute("progress_write", ended)
+    Database(released).execute("progress_sweep")
     execute(released, "SET ROLE tf_admin")
     policy.put_override("acme", 2, using=released)
     policy.put_default(3, using=released)
@@ -75,6 +79,7 @@ def test_roles_keep_working_after_the_upgrade(released):
     assert [finding.id for finding in doctor.examine(released).findings if finding.severity == "error"] == []
     execute(released, "SET ROLE tf_web")
     assert runs.get(kept, using=released).result == 2
+    assert runs.status(kept, tenant_id="acme", using=released).has_ended
 
 
 def test_the_owner_keeps_working_when_another_role_has_migrated(released):

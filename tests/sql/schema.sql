@@ -226,6 +226,15 @@ CREATE TABLE tenantfair_policy (
 CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused, paused_queues, lease_recovery, reaper_enabled, reaper_dry_run_only ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'paused', 'paused_queues', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only');
 CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
 
+CREATE TABLE tenantfair_progress (
+    claim_token uuid NOT NULL,
+    run_id uuid NOT NULL,
+    done bigint NOT NULL,
+    total bigint,
+    message text NOT NULL,
+    CONSTRAINT tenantfair_progress_pkey PRIMARY KEY (claim_token)
+) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, fillfactor=50, vacuum_truncate=off);
+
 CREATE TABLE tenantfair_roster (
     group_key text COLLATE "C" NOT NULL,
     scope_key text COLLATE "C" NOT NULL,

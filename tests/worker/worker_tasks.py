@@ -28,6 +28,28 @@ def apart() -> None:
     return None
 
 
+@task(takes_context=True)
+def report(context: Any, name: str, done: int = 3, message: str = "booking") -> None:
+    """Report in a transaction that has locked the run, and keep that open until `NAME`."""
+    with transaction.atomic():
+        context.checkpoint(name)
+        context.progress(done, 10, message=message)
+        GATES[f"{name} started"].set()
+        GATES.wait(name)
+
+
+@task(takes_context=True)
+async def report_in_coroutine(context: Any, name: str) -> None:
+    context.progress(3, 10, message="booking")
+    await sync_to_async(GATES.wait)(name)
+
+
+@task(takes_context=True)
+def report_in_thread(context: Any, name: str) -> None:
+    threading.Thread(target=context.progress, args=[3, 10], kwargs={"message": "booking"}).start()
+    GATES.wait(name)
+
+
 @task
 def thread_name() -> str:
     return threading.current_thread().name

@@ -54,6 +54,7 @@ from tenantfair.admin.runs.listing import RunChangeList, search_by_id
 from tenantfair.core.display import printable
 from tenantfair.models import Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
+from tenantfair.runs.progress import stored_report
 
 PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
 # Lists do not load these columns. The claim token authorizes writes to a run, so no page loads it.
@@ -172,9 +173,12 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
             text = Cast(field, TextField())
             excerpts |= {f"{field}_start": Left(text, LONGEST_TEXT), f"{field}_length": Length(text)}
         row = Run.objects.using(run._state.db).filter(pk=run.pk)
-        details = row.values("errors", "worker_ids", **excerpts).first()
+        progress = {"report": stored_report()} if run.claimed_at else {}
+        details = row.values("errors", "worker_ids", **excerpts, **progress).first()
         if details is None:
             raise Http404
+        if details.get("report") and not self.has_payload_permission(request):
+            details["report"]["message"] = ""
         tenant_url = self.link_to(request, Partition, url_name(Partition, "change"), quoted_id(run.scope_key))
         vars(run).update(details, tenant_url=tenant_url)
         return run
@@ -199,8 +203,9 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
     def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
         errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
         tick = ("tick_shown",) if obj is not None and obj.tick else ()
+        progress = ("progress",) if obj is not None and vars(obj).get("report") else ()
         sections = [
-            (None, {"fields": _GENERAL}),
+            (None, {"fields": (*_GENERAL, *progress)}),
             (_("Times"), {"fields": (*tick, *_TIMES)}),
             (_("Attempts"), {"fields": (*_ATTEMPTS, errors)}),
         ]
@@ -279,6 +284,12 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
         if obj.finished_at is None or obj.last_attempted_at is None or obj.status == Run.Status.CANCELLED:
             return EMPTY
         return duration(obj.finished_at - obj.last_attempted_at)
+
+    @admin.display(description=gettext_lazy("progress"))
+    def progress(self, obj: Run) -> SafeString:
+        report = vars(obj)["report"]
+        count = report["done"] if report["total"] is None else _("%(done)s of %(total)s") % report
+        return with_detail(format_html("{}", count), printable(report["message"]))
 
     @admin.display(description=gettext_lazy("run"))
     def short_id(self, obj: Run) -> SafeString:

@@ -20,6 +20,7 @@ from tenantfair.execution.execute import fail_attempt
 from tenantfair.metrics import store
 from tenantfair.runs import Abandoned, Crashed, Outcome, Released
 from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.progress import Report
 from tenantfair.worker.context import Context
 from tenantfair.worker.isolated.child import (
     EXIT_TIMED_OUT,
@@ -84,7 +85,10 @@ class IsolatedAttempt:
         while self._outcome is None and not control.is_abandoned:
             # Messages come first: this thread may be late, and the task may have ended in time.
             if child in (ready := wait(self._awaited, _CHECK_SECONDS)):
-                self._receive(child.recv())
+                self._receive(message := child.recv())
+                # Reports may come for as long as the task runs, so they must not put its end off.
+                if isinstance(message, Report) and not child.poll() and not self._supervise():
+                    return
             elif ready:
                 # A process that the task has forked can keep the child's connection open.
                 if self._read_exit_code(0.0) and not child.poll():
@@ -92,10 +96,15 @@ class IsolatedAttempt:
             elif self._pid is None:
                 if not self._may_still_start():
                     return
-            elif time.monotonic() < self._kill_at:
-                self._pass_on_requests()
-            else:
+            elif not self._supervise():
                 return
+
+    def _supervise(self) -> bool:
+        """Pass the worker's requests on to the child. Return False instead once it is to be killed."""
+        if time.monotonic() >= self._kill_at:
+            return False
+        self._pass_on_requests()
+        return True
 
     def _may_still_start(self) -> bool:
         monitor, launcher = self._held.monitor, self._fork.launcher
@@ -128,6 +137,8 @@ class IsolatedAttempt:
                 self._note_timeout()
             case Deadline(moment, timeout):
                 self._deadline, self._timeout = moment, timeout
+            case Report():
+                self._held.monitor.meter.latest = message
             case Outage(states):
                 child.send(self._held.monitor.excuses(ExceptionGroup("", list(map(_driver_error, states)))))
             case Ended(outcome, counters):

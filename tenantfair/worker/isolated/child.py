@@ -1,7 +1,7 @@
 """The process of one isolated attempt, and the messages between it and the worker.
 
 The child sends its process id, receives an `Order`, and calls the task in its main thread. A second thread
-receives the worker's requests and watches the time limit.
+receives the worker's requests, watches the time limit and sends each new `Report` of progress.
 The worker kills the child's process group once it has the outcome.
 """
 
@@ -31,6 +31,7 @@ from tenantfair.execution.connections import TaskConnections, disconnect_waiting
 from tenantfair.execution.interrupting import interrupt
 from tenantfair.metrics.store import Key, export
 from tenantfair.runs import Outcome
+from tenantfair.runs.progress import Report
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.process.signals import StopRequests
@@ -42,6 +43,7 @@ EXIT_TIMED_OUT: Final = 1
 
 _CHECK_SECONDS: Final = 0.05
 _FLUSH_SECONDS: Final = 2.0
+_REPORT_SECONDS: Final = 0.25
 _STDERR: Final = 2
 
 
@@ -105,6 +107,10 @@ class Child:
         self._monitor = LeaseMonitor(excuses=self._is_excused)
         self._monitor.control.on_deadline = self._on_deadline
         self._answers: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._reported: Report | None = None
+        self._report_at = 0.0
+        # Only an outcome can take several writes, and a report must not come between them.
+        self._sending = threading.Lock()
 
     def run(self) -> None:
         """Make the attempt and send its outcome."""
@@ -123,7 +129,8 @@ class Child:
             with naming_database(order.using, in_message=order.names_database):
                 outcome = leftovers.ending(self._monitor.control, attempt)
             _flush()
-            self._worker.send(Ended(outcome, export()))
+            with self._sending:
+                self._worker.send(Ended(outcome, export()))
 
     def _on_deadline(self, moment: float) -> None:
         control = self._monitor.control
@@ -153,8 +160,16 @@ class Child:
                 is_overdue = monitor.control.thread is not None and monitor.control.is_overdue
                 if not monitor.control.is_asked and (monitor.lost.is_set() or is_overdue):
                     self._stop()
+                self._send_progress()
         # Without the worker the lease is not renewed, and the run will start again elsewhere.
         os.killpg(0, signal.SIGKILL)
+
+    def _send_progress(self) -> None:
+        latest, now = self._monitor.meter.latest, time.monotonic()
+        if latest != self._reported and now >= self._report_at:
+            self._reported, self._report_at = latest, now + _REPORT_SECONDS
+            with self._sending:
+                self._worker.send(latest)
 
     def _stop(self) -> None:
         control = self._monitor.control

@@ -1,4 +1,4 @@
-"""Writes the worker's row and its activity, and reads requests to drain (decision 0040).
+"""Writes the worker's row, its activity and its tasks' progress, and reads requests to drain (decision 0040).
 
 At each beat it also looks for migrations and for other workers' settings. No other thread waits for it,
 except briefly at exit, and its failures do not affect the worker's health.
@@ -28,11 +28,12 @@ from tenantfair.monitoring import activity, workers
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker.context import Context
+from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.listener import Listener
 
 _BEAT_SECONDS: Final = REPORT_INTERVAL.total_seconds()
-# Between beats, the row is checked this often, and written if the worker's status has changed.
+# Between beats, the worker's status and its tasks' progress are checked this often, and written if changed.
 _CHECK_SECONDS: Final = 1.0
 _PRUNE_SECONDS: Final = 60.0
 # Well below the silence after which the worker counts as dead.
@@ -56,6 +57,7 @@ class Reporter(Service):
         super().__init__(context)
         self._listener = listener
         self._activity = context.activity
+        self._progress = ProgressWriter(context.database, context.leases)
         self._id = uuid4()
         self._host = socket.gethostname().encode(errors="replace").decode()
         self._settings_digest = settings_digest(self.config.settings)
@@ -82,22 +84,27 @@ class Reporter(Service):
 
     def _step(self) -> None:
         now = time.monotonic()
-        if now >= self._beat_at:
+        is_beat = now >= self._beat_at
+        if is_beat or self._progress.write not in self._failing:
+            self._attempt(self._progress.write)
+        if is_beat:
             self._beat_at = now + jittered(_BEAT_SECONDS)
             self._attempt(self._write_row)
             self._activity.seal()
             self._attempt(self._store_activity)
             self._attempt(self._watch)
-        elif not self._failing and self._status() != self._written:
+        elif self._write_row not in self._failing and self._status() != self._written:
             self._attempt(self._write_row)
         if now >= self._prune_at:
             self._prune_at = now + jittered(_PRUNE_SECONDS)
             self._attempt(self._prune)
+            self._attempt(self._progress.sweep)
 
     def _on_stop(self) -> None:
         self._attempt(self._delete_row if self._is_clean_exit else self._write_row)
         self._activity.seal(is_last=True)
         self._attempt(self._store_activity)
+        self._attempt(self._progress.write)
 
     def _status(self) -> workers.Status:
         config, context = self.config, self.context
@@ -153,7 +160,8 @@ class Reporter(Service):
                 raise
 
     def _prune(self) -> None:
-        workers.prune(using=self.config.using)
+        if workers.prune(using=self.config.using):
+            self._progress.needs_sweep = True
         activity.prune(using=self.config.using)
 
     def _attempt(self, job: Job) -> None:
@@ -180,7 +188,9 @@ class Reporter(Service):
     def _on_denied(self, job: Job) -> None:
         if not self._denied_until:
             with suppress(Error), self._deadline():
-                message = "This worker may not report itself or its activity. Run as the tables' owner: %s"
+                message = (
+                    "This worker may not report its state, activity or progress. Run as the tables' owner: %s"
+                )
                 self.log.warning("report_not_granted", message, self.context.database.value("report_grant"))
         self._denied_until[job] = time.monotonic() + jittered(_DENIED_SECONDS)
 

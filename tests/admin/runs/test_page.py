@@ -14,7 +14,7 @@ from django.test import Client
 from tenantfair.admin.base import counts
 from tenantfair.admin.base.mixins import MAX_CHOSEN
 from tenantfair.admin.runs import listing
-from tenantfair.models import Run
+from tenantfair.models import Progress, Run
 from tenantfair.runs import get
 from tests.support.admin_pages import messages_of, page_of, person, run_url, runs_url
 from tests.support.db.rows import sessions
@@ -419,3 +419,19 @@ class TestPermissions:
 
         assert client.post(runs_url(), fields).status_code == 403
         assert state(run) == "queued"
+
+
+def test_a_running_run_shows_its_progress_and_the_message_as_a_payload(reader: Client) -> None:
+    run = run_in("claimed")
+    assert "field-progress" not in reader.get(run_url(run.pk)).content.decode()
+    Progress.objects.create(claim_token=run.claim_token, run_id=run.run_id, done=3, total=8, message="<b>row")
+
+    without, with_payload = (
+        client.get(run_url(run.pk)).content.decode()
+        for client in (reader, person("view_run", "view_payload"))
+    )
+
+    assert "3 of 8" in without
+    assert "b&gt;row" not in without
+    assert "&lt;b&gt;row" in with_payload
+    assert str(run.claim_token) not in with_payload

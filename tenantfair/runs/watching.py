@@ -1,0 +1,176 @@
+"""Reads how far a run or a batch is, and waits for its end."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import partial
+from typing import Final, Literal
+from uuid import UUID
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+from tenantfair import databases
+from tenantfair.core import values
+from tenantfair.db import Database
+from tenantfair.exceptions import RunNotFound, WaitRefused, WaitTimeout
+from tenantfair.jitter import jittered
+from tenantfair.models import Batch, Run
+from tenantfair.runs import progress
+from tenantfair.runs.states import STATE_EXPRESSION, State
+from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless, validate_tenant
+
+_FIRST_PAUSE: Final = 0.01
+_LONGEST_PAUSE: Final = 0.25
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Status:
+    """How far a run or a batch is. It has no payloads, and its `repr` omits the message.
+
+    A run has the progress of its running attempt, so none before a start and none after an outcome. A batch
+    has the number of its finished members, and of all its members so far.
+    """
+
+    id: UUID
+    state: State | Literal["open"]
+    done: int = 0
+    total: int | None = None
+    message: str = field(default="", repr=False)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it is finished or poisoned. Only a retry can make it go on."""
+        return self.state in {"completed", "failed", "cancelled", "poisoned"}
+
+
+def status(id: UUID | str, *, tenant_id: TenantKey | Tenantless, using: str | None = None) -> Status:
+    """Return the status of a tenant's run or batch. Raises `RunNotFound`, also for another tenant's id."""
+    scope_key = TENANTLESS_SCOPE if tenant_id is TENANTLESS else validate_tenant(tenant_id)
+    return databases.search(partial(_read, values.run_id(id), scope_key=scope_key), using)
+
+
+def wait(id: UUID | str, *, timeout: float | timedelta, using: str | None = None) -> Status:
+    """Return the status of a run or a batch once it has ended. Raises `WaitTimeout` after `timeout`.
+
+    Raises `WaitRefused` where the wait could keep the end from coming or from being seen: in a task, in a
+    transaction that has written runs, and in one at REPEATABLE READ. Raises `RunNotFound` also for a run that
+    is deleted meanwhile.
+    """
+    waiter = _Waiter(id, timeout, using)
+    while not (found := waiter.poll()).has_ended:
+        time.sleep(waiter.next_pause(found))
+    return found
+
+
+async def await_(id: UUID | str, *, timeout: float | timedelta, using: str | None = None) -> Status:
+    """`wait()` for coroutines. A connection that a poll opens is closed, or returned to its pool, at once."""
+    waiter = _Waiter(id, timeout, using)
+    while not (found := await sync_to_async(waiter.poll_and_disconnect)()).has_ended:
+        await asyncio.sleep(waiter.next_pause(found))
+    return found
+
+
+class _Waiter:
+    """The polls of one wait, and the pauses between them."""
+
+    def __init__(self, wanted: UUID | str, timeout: float | timedelta, using: str | None) -> None:
+        self._id = values.run_id(wanted)
+        self._deadline = time.monotonic() + values.seconds(timeout, what="timeout")
+        self._using = using
+        self._pause = _FIRST_PAUSE
+        # The database on which it was last found.
+        self._alias: str | None = None
+        if progress.current_attempt.get() is not None:
+            raise WaitRefused(
+                "a task that waits keeps its slot, which the other run may need;"
+                " enqueue what follows as a later stage of a batch, or snooze"
+            )
+
+    def poll(self) -> Status:
+        """Return the status. The other databases are asked only at first, and during a move."""
+        if self._alias is not None:
+            with suppress(RunNotFound, databases.InTransit):
+                return self._read(self._alias)
+        return databases.search(self._read, self._using)
+
+    def poll_and_disconnect(self) -> Status:
+        """Do what `poll()` does. Connections that were open stay, because their sessions may have state."""
+        unopened = [
+            connections[alias]
+            for alias in databases.aliases(self._using)
+            if connections[alias].connection is None
+        ]
+        try:
+            return self.poll()
+        finally:
+            for connection in unopened:
+                connection.close()
+
+    def next_pause(self, last: Status) -> float:
+        """Return the seconds until the next poll, or raise `WaitTimeout`."""
+        if (left := self._deadline - time.monotonic()) <= 0:
+            raise WaitTimeout(self._id, last.state)
+        pause, self._pause = self._pause, min(2 * self._pause, _LONGEST_PAUSE)
+        return min(jittered(pause), left)
+
+    def _read(self, alias: str) -> Status:
+        found = _read(self._id, alias)
+        if alias != self._alias and not found.has_ended:
+            _require_view_of_end(Database(alias))
+        self._alias = alias
+        return found
+
+
+def _require_view_of_end(database: Database) -> None:
+    """Raise `WaitRefused` if the caller's transaction could hide the end of a run, or hold it up."""
+    if not database.in_transaction:
+        return
+    keeps_snapshot, has_written = database.one("wait_obstacles")
+    if has_written:
+        raise WaitRefused(
+            "the open transaction has enqueued, changed or locked runs, which workers see only after its"
+            " commit; wait after the commit, and in a view use transaction.non_atomic_requests"
+        )
+    if keeps_snapshot:
+        raise WaitRefused("the open transaction is not at READ COMMITTED, so it would never see the end")
+
+
+def _read(wanted: UUID, alias: str, **filters: str) -> Status:
+    """Return the status on one database, or raise what `databases.search()` expects."""
+    alias = databases.get(alias).alias
+    found, moving_to = _of_run(wanted, alias, filters) or _of_batch(wanted, alias, filters)
+    if moving_to is not None:
+        raise databases.InTransit(wanted, found)
+    return found
+
+
+def _of_run(wanted: UUID, alias: str, filters: dict[str, str]) -> tuple[Status, str | None] | None:
+    rows = Run.objects.using(alias).filter(run_id=wanted, **filters)
+    for state, token, moving_to, report in rows.values_list(
+        STATE_EXPRESSION, "claim_token", "moving_to", progress.stored_report()
+    ):
+        own_token, meter = progress.current_attempt.get() or (None, progress.Meter())
+        # A task sees its own report at once. In `testing.drain()`, no worker stores it.
+        latest = meter.latest._asdict() if meter.latest and token == own_token else report
+        return Status(id=wanted, state=state, **latest or {}), moving_to
+    return None
+
+
+def _of_batch(wanted: UUID, alias: str, filters: dict[str, str]) -> tuple[Status, str | None]:
+    batch = Batch.objects.using(alias).filter(pk=wanted, **filters).defer("stages", "on_failure").first()
+    if batch is None:
+        raise RunNotFound(wanted)
+    state: State | Literal["open"] = "completed"
+    if batch.finished_at is None:
+        state = "open"
+    elif batch.cancelled_at is not None:
+        state = "cancelled"
+    elif batch.failed + batch.cancelled and not batch.allow_failures:
+        state = "failed"
+    done = batch.completed + batch.failed + batch.cancelled
+    return Status(id=wanted, state=state, done=done, total=done + batch.unfinished), batch.moving_to

@@ -1,0 +1,16 @@
+-- Stores the progress that has changed, and deletes that of attempts that have ended. It touches no run.
+
+WITH ended AS (
+    DELETE FROM tenantfair_progress WHERE claim_token = ANY (%(ended)s::uuid[])
+)
+INSERT INTO tenantfair_progress (claim_token, run_id, done, total, message)
+SELECT *
+FROM unnest(
+    %(claim_token)s::uuid[],
+    %(run_id)s::uuid[],
+    %(done)s::bigint[],
+    %(total)s::bigint[],
+    %(message)s::text[]
+)
+ON CONFLICT (claim_token) DO UPDATE
+SET done = excluded.done, total = excluded.total, message = excluded.message

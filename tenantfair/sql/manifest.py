@@ -71,6 +71,7 @@ INSTALLED_BY: Final = {
         "tenantfair_candidates.v2",
         "tenantfair_plan_turns.v2",
         "tenantfair_pick_runs.v2",
+        "tenantfair_lease_runs.v2",
         "tenantfair_walk.v2",
         "tenantfair_idle.v2",
         "tenantfair_fold.v3",

@@ -26,6 +26,7 @@ TenantFairError
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── WaitRefused                 a wait in a task, or in a transaction that could hide the end or hold it up
 ├── WaitTimeout (TimeoutError)  a run or a batch has not ended within a wait's timeout
+├── RunExpired                  stored, never raised: a run was cancelled because it did not start in time
 ├── WorkerNotFound              no live worker has this id
 ├── RunNotFound                 no run has this id
 ├── RunExists                   a run with this id is already there; nothing was written
@@ -62,6 +63,7 @@ __all__ = [
     "ProcessDied",
     "RunBusy",
     "RunExists",
+    "RunExpired",
     "RunNotActive",
     "RunNotFound",
     "RunPoisoned",
@@ -284,6 +286,10 @@ class WaitTimeout(TenantFairError, TimeoutError):
 
     def __reduce__(self) -> tuple[type[WaitTimeout], tuple[UUID, str]]:
         return type(self), (self.run_id, self.state)
+
+
+class RunExpired(TenantFairError):
+    """A run was cancelled because it did not start in time. Stored as the run's error, never raised."""
 
 
 class WorkerNotFound(TenantFairError, LookupError):

@@ -43,6 +43,7 @@ class TenantTask(AnyTask):
     timeout: Seconds | None = field(default=None, repr=False)
     unique_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
     isolated: bool | None = field(default=None, repr=False)
+    expires: Seconds | None = field(default=None, repr=False)
     options: TaskOptions = field(init=False, repr=False)
     # The fields that are options. In a class from `_extended()`, others of these names may be the project's.
     _option_names: ClassVar[tuple[str, ...]] = OPTION_NAMES
@@ -100,6 +101,7 @@ def task_options(
     timeout: Seconds | None = None,
     unique_key: Callable[..., UniqueKey | None] | None = None,
     isolated: bool | None = None,
+    expires: Seconds | None = None,
 ) -> Callable[[T], T]:
     """Return a decorator that sets options on a task. It goes above `@task`.
 
@@ -110,6 +112,7 @@ def task_options(
     - `timeout`: the time limit of one attempt.
     - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
     - `isolated`: whether each attempt runs alone in a process of its own.
+    - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
 
     Durations are seconds or timedeltas. `InvalidTask` names an option that cannot work.
     """
@@ -120,6 +123,7 @@ def task_options(
         "timeout": timeout,
         "unique_key": unique_key,
         "isolated": isolated,
+        "expires": expires,
     }
     _validated(given)
 

@@ -31,7 +31,7 @@ from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
-from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, follow_ups
+from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, expiring, follow_ups
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
@@ -66,6 +66,7 @@ def drain(
 
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
     many starts as it would until `now`. Runs of a tenant that has moved are forwarded, as by a worker.
+    Runs that have not started before their expiry are cancelled, and have no outcome.
 
     Tasks share the test's thread, database sessions and cache backends; unlike a worker, it does not reset
     them between tasks. Under django-tenants the test's schema is restored after each task.
@@ -195,9 +196,11 @@ def _batches_at(
     """Claim until nothing is left or locks block a whole lap; return the seconds until more is due."""
     since: tuple[int, int] | None = None
     while True:
-        follow_ups.create_all(database)
         # Never before the real clock, by which the runs that tasks enqueue are due.
         now = moment if moment is not None and moment > database.now() else None
+        follow_ups.create_all(database)
+        if expiring.expire_all(database, now):
+            continue  # it may have freed a key
         batch = claim.claim_due(
             _BATCH, using=database.alias, now=now, allow_in_transaction=True, queues=queues
         )

@@ -245,11 +245,16 @@ def check_limits(
     """
     own: Counter[str] = Counter()
     shared: Counter[str] = Counter()
-    for scope, queue, runs, admitted in grants:
+    spent: Counter[str] = Counter()
+    for scope, queue, runs, admitted, late in grants:
         tenant = domain[scope]
         own[scope] += admitted
         if tenant.options.group is not None:
             shared[tenant.root] += admitted
+        spent[scope] += admitted - late
+        # A parent's own rate applies to its whole group, and the default rate only to its own runs.
+        if tenant.root != scope and domain[tenant.root].options.micros:
+            spent[tenant.root] += admitted - late
         if not claim.serves(queue):
             verdict.broken(Rule.WALK, f"{runs} runs of a queue that was not asked for", scope)
         if domain.is_paused(tenant, queue):
@@ -272,8 +277,6 @@ def check_limits(
             counted = (m for m in members if m.options.scope in own or m.options.scope not in edited)
             _check_cap(sum(member.admitted() for member in counted), cap, " in the group", parent, verdict)
 
-    # A parent's own rate applies to its whole group, and the default rate only to its own runs.
-    spent = dict(own) | {parent: n for parent, n in shared.items() if domain[parent].options.micros}
     for scope, admitted in spent.items():
         tenant = domain[scope]
         if admitted and (micros := domain.micros(tenant)):

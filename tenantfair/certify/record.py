@@ -40,12 +40,16 @@ class Runs(NamedTuple):
 
 
 class Grant(NamedTuple):
-    """Runs of one tenant and queue that were leased or poisoned; `admitted` of them took a free slot."""
+    """Runs of one tenant and queue that were leased or poisoned; `admitted` of them took a free slot.
+
+    `late` of those were past their expiry, and cost no token.
+    """
 
     scope: str
     queue: str
     runs: int
     admitted: int
+    late: int = 0
 
 
 class Grants(NamedTuple):

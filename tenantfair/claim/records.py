@@ -12,7 +12,7 @@ from uuid import UUID
 WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
 Preference = Literal["ready", "expired"]
 
-_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors", "debounce_key"})
+_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors"})
 
 
 class Lease(NamedTuple):
@@ -54,8 +54,8 @@ class Lease(NamedTuple):
     tick: datetime | None = None
     # The JSON text of the tenant's marks, which `tenantfair.runs.isolating` reads. Few tenants have any.
     isolation: str | None = None
-    expires_at: datetime | None = None
-    debounce_key: str | None = None
+    # Whether the run's first claim came after its expiry. Then its task must not be called.
+    is_late: bool = False
     batch_id: UUID | None = None
 
     @property

@@ -37,6 +37,7 @@ class TaskOptions:
     timeout: float | None = None
     unique_key: Callable[..., UniqueKey | None] | None = None
     isolated: bool = False
+    expires: float | None = None
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
@@ -99,11 +100,16 @@ def _retry_backoff(value: Any) -> float | Callable[[int], Seconds]:
     return _function(value, "retry_backoff") if callable(value) else _seconds(value, "retry_backoff")
 
 
-def _timeout(value: object) -> float:
-    seconds = _seconds(value, "timeout")
+def _positive_seconds(value: object, what: str, without: str) -> float:
+    seconds = _seconds(value, what)
     if not seconds:
-        raise InvalidRun("timeout must be more than 0; leave it out for no time limit")
+        raise InvalidRun(f"{what} must be more than 0; leave it out for {without}")
     return seconds
+
+
+def validate_expires(value: object) -> float:
+    """Return a duration for `expires` in seconds, or raise `InvalidRun`."""
+    return _positive_seconds(value, "expires", "no expiry")
 
 
 def _isolated(value: object) -> bool:
@@ -123,9 +129,10 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "retry_limit": _retry_limit,
     "retry_on": _retry_on,
     "retry_backoff": _retry_backoff,
-    "timeout": _timeout,
+    "timeout": lambda value: _positive_seconds(value, "timeout", "no time limit"),
     "unique_key": lambda value: _function(value, "unique_key"),
     "isolated": _isolated,
+    "expires": validate_expires,
 }
 
 

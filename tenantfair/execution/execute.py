@@ -42,7 +42,7 @@ from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.progress import current_attempt
 from tenantfair.telemetry.failures import already_reported, report_failure
@@ -68,6 +68,7 @@ def execute(
 ) -> Outcome:
     """Run a lease in this thread and return its outcome. No exception of the task is raised.
 
+    - A run that was claimed after its expiry: `Expired`, without a call.
     - A task that this host cannot find: `Abandoned`.
     - Arguments that do not fit the task: `Abandoned` for one to two hours, and then `Failed`.
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
@@ -165,6 +166,8 @@ class Steps:
     def before(self) -> Call | Outcome:
         """Return the call to make, or the outcome if none is to be made."""
         lease = self._attempt.lease
+        if lease.is_late:
+            return Expired(lease)
         try:
             task = resolve(lease.task_path, lease.backend, lease.queue_name)
             course = _Execution(task, self._attempt, self._worker_id).outcome(self._caches, self._failure)

@@ -83,6 +83,7 @@ FAMILIES: Final = (
                 "failed",
                 "abandoned",
                 "crashed",
+                "expired",
                 "poison",
             )
         },
@@ -101,6 +102,7 @@ FAMILIES: Final = (
                 "released",
                 "abandoned",
                 "crashed",
+                "expired",
             )
         },
     ),
@@ -119,6 +121,9 @@ FAMILIES: Final = (
         name="tenantfair_periodic_runs_total",
         help="Runs that ticks have enqueued here, and those that they have left out.",
         labels={"result": ("new", "absorbed", "blocked", "dropped")},
+    ),
+    Family(
+        name="tenantfair_expired_runs_total", help="Runs cancelled here because they did not start in time."
     ),
     Family(
         name="tenantfair_pruned_runs_total",

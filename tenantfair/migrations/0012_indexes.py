@@ -46,6 +46,26 @@ class Migration(migrations.Migration):
         ReplaceIndexConcurrently(
             model_name="run",
             index=models.Index(
+                name="tenantfair_run_next_expiry",
+                fields=["expires_at"],
+                condition=models.Q(
+                    models.lookups.Exact(
+                        models.Func(
+                            "started_at",
+                            "finished_at",
+                            "moving_to",
+                            function="num_nonnulls",
+                            output_field=models.IntegerField(),
+                        ),
+                        0,
+                    ),
+                    expires_at__isnull=False,
+                ),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
                 name="tenantfair_run_debounced",
                 fields=["debounce_key", "scope_key", "task_path"],
                 condition=models.Q(debounce_key__isnull=False, finished_at__isnull=True),

@@ -223,6 +223,24 @@ class Run(models.Model):
                 fields=["scope_key", "expires_at"],
                 condition=Q(expires_at__isnull=False, finished_at__isnull=True, started_at__isnull=True),
             ),
+            # Its condition is spelled differently, so that no query for one tenant can be planned over it.
+            models.Index(
+                name="tenantfair_run_next_expiry",
+                fields=["expires_at"],
+                condition=Q(
+                    Exact(
+                        Func(
+                            "started_at",
+                            "finished_at",
+                            "moving_to",
+                            function="num_nonnulls",
+                            output_field=models.IntegerField(),
+                        ),
+                        0,
+                    ),
+                    expires_at__isnull=False,
+                ),
+            ),
             models.Index(
                 name="tenantfair_run_debounced",
                 fields=["debounce_key", "scope_key", "task_path"],

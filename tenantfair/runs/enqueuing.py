@@ -16,7 +16,7 @@ from uuid import UUID
 from django.db import Error, IntegrityError, transaction
 
 from tenantfair import placement
-from tenantfair.core.task_options import UniqueKey
+from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import PartlyEnqueued, RunExists
@@ -47,6 +47,7 @@ def enqueue(
     retry_limit: int | None = None,
     priority: int | None = None,
     unique_key: UniqueKey | None = None,
+    expires: datetime | Seconds | None = None,
     using: str | None = None,
 ) -> UUID:
     """Create one run of `task` and return its id.
@@ -59,6 +60,8 @@ def enqueue(
     While an unfinished run of this tenant and task has `unique_key`, its id is returned and no run is
     created. If that run starts between this call and the caller's commit, another follows it. If an open
     transaction has written it, the call waits, and raises `UniqueKeyBusy` after `UNIQUE_KEY_TIMEOUT`.
+
+    The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
     """
     new = NewRun(
         task=task,
@@ -71,6 +74,7 @@ def enqueue(
         retry_limit=retry_limit,
         priority=priority,
         unique_key=unique_key,
+        expires=expires,
     )
     return create(new, using=using).run_id
 
@@ -205,7 +209,7 @@ def _copy_lines(rows: Sequence[Columns], now: datetime) -> str:
         f"{stamp if row.run_after is None and row.delay is None else _due(row, now)}\t{stamp}\t{stamp}"
         f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
-        f"\t{row.expires_at or ''}\t{row.debounce_key or ''}\t{row.batch_id or ''}"
+        f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}\t{row.batch_id or ''}"
         f"\t{'' if row.batch_stage is None else row.batch_stage}\t{row.trace_context or ''}\n"
         for row in rows
     ]

@@ -21,10 +21,12 @@ from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import Partition, Policy, Run
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import (
+    EXPIRY_ERROR,
     UNSET,
     Abandoned,
     Completed,
     Crashed,
+    Expired,
     Failed,
     Outcome,
     Released,
@@ -345,10 +347,14 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)
         case Released(started=False, requeue=True) if lease.work_class == "queued_ready":
             return _row(lease, "returned", due_at=lease.eligible_at)
+        case Released(started=False, interrupted=True):
+            return _row(lease, "interrupted")
         case Released(started=started):
             return _row(lease, "released" if started else "returned")
         case Crashed(error=error):
             return _row(lease, "crashed", error=_error(error), delay=_CRASH_DELAY)
+        case Expired():
+            return _row(lease, "expired", error=_error(EXPIRY_ERROR))
         case Abandoned(reason=reason, error_class=error_class):
             record = {"exception_class_path": error_class, "traceback": reason}
             return _row(lease, "abandoned", error=_error(record), delay=abandon_backoff(lease.abandons))

@@ -14,15 +14,16 @@ from django.db import DatabaseError
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.runs.new import Columns
 
-# A follow-up gets a new id, and the database computes its due time.
-_NOT_KEPT: Final = frozenset({"run_id", "run_after", "delay"})
+# A follow-up gets a new id, and the database computes its times.
+_TIMES: Final = ("run_after", "delay", "expires_at", "expires_in")
+_NOT_KEPT: Final = frozenset({"run_id", *_TIMES})
 
 
 def record(database: Database, rows: Sequence[Columns]) -> None:
     """Record, in the caller's transaction, that other runs have absorbed the enqueues of `rows`."""
     if rows:
-        due = {"run_after": [row.run_after for row in rows], "delay": [row.delay for row in rows]}
-        database.execute("absorb_enqueues", {"run": [_as_json(row) for row in rows], **due})
+        times = {name: [getattr(row, name) for row in rows] for name in _TIMES}
+        database.execute("absorb_enqueues", {"run": [_as_json(row) for row in rows], **times})
 
 
 def create_all(database: Database) -> int:

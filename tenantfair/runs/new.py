@@ -8,7 +8,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from types import NoneType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 from uuid import UUID
 
 from tenantfair import databases
@@ -18,10 +18,12 @@ from tenantfair.core import payloads, values
 from tenantfair.core.task_options import (
     MAX_RETRY_LIMIT,
     NO_OPTIONS,
+    Seconds,
     TaskOptions,
     UniqueKey,
     options_of,
     require_arguments_fit,
+    validate_expires,
 )
 from tenantfair.core.values import task_priority, validate_priority
 from tenantfair.db import Database
@@ -30,6 +32,9 @@ from tenantfair.quantities import is_integer
 from tenantfair.run_ids import new_run_id
 from tenantfair.telemetry import otel
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
+
+# A time or a delay from the database's clock, as `values.due()` returns them.
+_When: TypeAlias = tuple[datetime | None, timedelta | None]
 
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
@@ -63,6 +68,7 @@ class NewRun:
     `run_after` is an aware datetime, or a timedelta counted from the database's clock. `retry_limit` is the
     number of attempts that may fail before the run fails. `priority`, -100..100, orders the due runs of one
     tenant, highest first. While an unfinished run of the tenant and task has `unique_key`, none is created.
+    The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
     """
 
     task: Any
@@ -75,6 +81,7 @@ class NewRun:
     retry_limit: int | None = None
     priority: int | None = None
     unique_key: UniqueKey | None = None
+    expires: datetime | Seconds | None = None
 
 
 class Columns(NamedTuple):
@@ -94,7 +101,9 @@ class Columns(NamedTuple):
     unique_key: str | None
     trace_context: str | None
     tick: datetime | None = None
+    # A time, or a duration from the database's clock, as `run_after` and `delay`.
     expires_at: datetime | None = None
+    expires_in: timedelta | None = None
     debounce_key: str | None = None
     # Only COPY writes these two.
     batch_id: UUID | None = None
@@ -144,8 +153,10 @@ class Preparation:
         if new.priority is not None:
             priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
-        key = new.unique_key
+        key, expires = new.unique_key, new.expires
+        due = values.due(after, what="run_after")
         if options is not None:
+            expires = options.expires if expires is None else expires
             _require_fit(task.func, task.takes_context + len(new.args), new.kwargs, "the task")
             if key is None and options.unique_key is not None:
                 _require_fit(options.unique_key, len(new.args), new.kwargs, "the task's unique_key function")
@@ -161,9 +172,11 @@ class Preparation:
             backend,
             limit,
             priority,
-            *values.due(after, what="run_after"),
+            *due,
             None if key is None else _unique_key(key),
             otel.current_context(),
+            None,
+            *_expiry(expires, due),
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
@@ -260,6 +273,25 @@ def _require_fit(
         require_arguments_fit(function, positional, tuple(kwargs or ()))
     except TypeError as error:
         raise InvalidRun(f"the arguments do not fit {what}: {error}") from None
+
+
+def _expiry(expires: object, due: _When) -> _When:
+    if expires is None:
+        return None, None
+    if isinstance(expires, datetime):
+        return values.moment(expires, what="expires"), None
+    return _later(due, validate_expires(expires), "expires")
+
+
+def _later(when: _When, seconds: float, what: str) -> _When:
+    """Return the time that comes `seconds` after `when`."""
+    moment, delay = when
+    if moment is None:
+        return None, (delay or timedelta(0)) + timedelta(seconds=seconds)
+    try:
+        return values.moment(moment + timedelta(seconds=seconds), what=what), None
+    except OverflowError:
+        raise InvalidRun(f"run_after plus {what} lies after the year 9999") from None
 
 
 def _unique_key(value: object) -> str:

@@ -20,6 +20,11 @@ from tenantfair.exceptions import InvalidRun
 # The most signals that can be pending for one run.
 MAX_SIGNALS: Final = 1_000
 
+EXPIRY_ERROR: Final = {
+    "exception_class_path": "tenantfair.exceptions.RunExpired",
+    "traceback": "tenantfair.exceptions.RunExpired: the run did not start in time",
+}
+
 _RETRY_BASE: Final = timedelta(seconds=5)
 _ABANDON_BASE: Final = timedelta(seconds=30)
 _LONGEST_BACKOFF: Final = timedelta(hours=1)
@@ -150,7 +155,14 @@ class Crashed:
     error: Mapping[str, str] = field(repr=False)
 
 
-Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned | Crashed
+@dataclass(frozen=True, slots=True)
+class Expired:
+    """The lease is late, so the task was not called. The run is cancelled with `RunExpired`."""
+
+    lease: Lease
+
+
+Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned | Crashed | Expired
 
 
 def outcome_name(outcome: Outcome) -> str:

@@ -199,4 +199,6 @@ QUEUED: Final[Mapping[str, Any]] = {**_FREED, "status": Run.Status.RUNNING, "wak
 CANCEL: Final = Transition(
     "cancel", UNFINISHED, {**_FREED, "status": Run.Status.CANCELLED, "wake_at": None, "finished_at": Now()}
 )
-RETRY: Final = Transition("retry", ("poisoned", "failed"), {**QUEUED, "failures": 0, "finished_at": None})
+RETRY: Final = Transition(
+    "retry", ("poisoned", "failed"), {**QUEUED, "failures": 0, "finished_at": None, "expires_at": None}
+)

@@ -43,6 +43,8 @@ class Row:
     locked: bool = False
     queue: str = "default"
     priority: int = 0
+    # Whether the run has not started before its expiry.
+    is_late: bool = False
 
     @property
     def work_class(self) -> str:
@@ -509,7 +511,8 @@ class Call(Moment):
         for scope in {row.scope for row in rows}:
             tenant = domain.tenants[scope]
             tenant.epoch += 1
-            admissions = sum(row.scope == scope and not (row.admitted or self.is_poison(row)) for row in rows)
+            own = [row for row in rows if row.scope == scope]
+            admissions = sum(not (row.admitted or row.is_late or self.is_poison(row)) for row in own)
             self.spend(tenant, tenant.interval or domain.interval, admissions)
             if admissions and tenant.group not in (None, scope):
                 self.spend(domain.tenants[tenant.group], domain.tenants[tenant.group].interval, admissions)

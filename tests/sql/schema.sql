@@ -314,6 +314,7 @@ CREATE INDEX tenantfair_run_failures ON tenantfair_run USING btree (COALESCE(fin
 CREATE INDEX tenantfair_run_finished ON tenantfair_run USING btree (finished_at, id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_run_history ON tenantfair_run USING btree (scope_key, id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_run_lane ON tenantfair_run USING btree (scope_key, queue_name, priority, wake_at, id) WHERE ((num_nulls(tenant_admitted_at) = 1) AND (wake_at IS NOT NULL));
+CREATE INDEX tenantfair_run_next_expiry ON tenantfair_run USING btree (expires_at) WHERE ((num_nonnulls(started_at, finished_at, moving_to) = 0) AND (expires_at IS NOT NULL));
 CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, id) WHERE (poisoned_at IS NOT NULL);
 CREATE INDEX tenantfair_run_prunable ON tenantfair_run USING btree (status, (finished_at AT TIME ZONE 'UTC'::text), id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
@@ -394,7 +395,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 99d67e9ce06032dc791d3a1c0d3bca79
+--     body md5 704db7172ea8770452467b80c5537daa
 
 -- FUNCTION tenantfair_actor()
 --     RETURNS text
@@ -645,7 +646,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET lock_timeout=1ms
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 3a728ef8430d7ab25ad861474f245069
+--     body md5 1a0bfec428f0efc4d82645b713f3c11f
 
 -- FUNCTION tenantfair_forget_absorbed()
 --     RETURNS trigger
@@ -654,7 +655,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 0b8bd32b067f8cc086db6a88b94edf17
+--     body md5 8f2dd2a2f76a3f10e197f21987f23d5a
 
 -- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
 --         p_policy tenantfair_policy,
@@ -747,7 +748,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_call tenantfair_claim_row)
 --     RETURNS SETOF tenantfair_claim_row
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 aa9f7b2bbff4351c0c479285c8777067
+--     body md5 13db1ad37b272712123c1b282d3b1c17
 
 -- FUNCTION tenantfair_limited_alarms(p_position bigint)
 --     RETURNS TABLE(is_limited boolean)
@@ -908,7 +909,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         p_request tenantfair_request)
 --     RETURNS tenantfair_picked
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 24ba2bbb155ea96c3f8547844708d045
+--     body md5 c98a2abde7dc80b50f12244840a9cd6c
 
 -- FUNCTION tenantfair_placement(p_scope_keys text[])
 --     RETURNS TABLE(scope_key text,
@@ -967,6 +968,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, IMMUTABLE, PARALLEL SAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
 --     body md5 038c0750306d59096af654fa6a6b0e56
+
+-- FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamp with time zone)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 00f03eb9b42449cddd09e6c55fe95e95
 
 -- FUNCTION tenantfair_queue_head(p_scope text,
 --         p_policy tenantfair_policy,

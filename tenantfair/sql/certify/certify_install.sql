@@ -63,11 +63,14 @@ BEGIN
                 SELECT
                     pg_catalog.json_build_array(
                         run.scope_key, run.queue_name, count(*),
-                        count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL)
+                        count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL),
+                        count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL AND run.is_late)
                     ) AS data,
                     min(run.ordinal) AS first
                 FROM (
-                    SELECT id, scope_key, queue_name, claim_token, poisoned_at, row_number() OVER () AS ordinal
+                    SELECT
+                        id, scope_key, queue_name, claim_token, poisoned_at, started_at >= expires_at AS is_late,
+                        row_number() OVER () AS ordinal
                     FROM new_rows
                 ) AS run
                 JOIN old_rows AS was ON was.id = run.id

@@ -145,8 +145,7 @@ SELECT
     run.worker_ids::text AS worker_ids,
     run.priority,
     run.tick,
-    run.expires_at,
-    run.debounce_key,
+    (run.started_at >= run.expires_at) IS TRUE AS is_late,
     run.batch_id,
     run.trace_context,
     (

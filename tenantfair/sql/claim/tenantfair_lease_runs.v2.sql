@@ -1,6 +1,6 @@
 -- The writes of a grant: the only UPDATE that admits runs, and what it is charged to.
 
--- How many of the picks admit a run of one tenant, and so cost it a token.
+-- How many of the picks admit a run of one tenant in time, and so cost it a token.
 CREATE OR REPLACE FUNCTION tenantfair_admissions(p_picks tenantfair_pick[], p_partition tid)
     RETURNS bigint
     LANGUAGE plpgsql
@@ -87,15 +87,15 @@ BEGIN
         run.checkpoint_seq, run.failures, run.retry_limit::integer, run.claim_abandons, run.queue_name, run.backend,
         run.enqueued_at, run.started_at, run.errors, run.worker_ids,
         run.claim_token, run.claimed_at, run.claim_attempts, run.poisoned_at, run.poison_reason,
-        pick.work_class, pick.eligible_at,
+        CASE pick.work_class WHEN 'queued_late' THEN 'queued_ready' ELSE pick.work_class END, pick.eligible_at,
         p_call.call_token, p_call.transaction_id, p_call.demand, p_call.inspections + pick.visit, pick.ordinal,
         NULL::bigint, coalesce((c_turns[pick.visit - 1]).ring_position, p_call.cursor_after),
         NULL::bigint, coalesce((c_turns[pick.visit]).ring_position, p_call.cursor_after),
         (p_plan.visits[pick.visit]).ring_position, run.scope_key,
         CASE pick.work_class
-            WHEN 'queued_ready' THEN 'queued_promotion'
+            WHEN 'admitted_ready' THEN 'admitted_reacquisition'
             WHEN 'expired' THEN 'expired_recovery'
-            ELSE 'admitted_reacquisition'
+            ELSE 'queued_promotion'
         END,
         NULL::integer, 1::bigint, NULL::integer, NULL::jsonb;
 

@@ -3,6 +3,9 @@
 -- The partitions were locked by an earlier statement, so this one counts the admitted runs in a snapshot taken after
 -- the locks. That is what makes the cap exact. A run that changed between the read and the lock is stale. Of a
 -- tenant's queue only an unbroken prefix is granted: a head that is locked or stale is never bypassed.
+--
+-- A queued run that is past its expiry is picked as `queued_late`, which costs no token. Its worker cancels it: to
+-- finish it here would lock the tenant's count.
 
 CREATE OR REPLACE FUNCTION tenantfair_pick_runs(
     p_plan tenantfair_plan, p_demand integer, p_policy tenantfair_policy, p_request tenantfair_request
@@ -18,11 +21,7 @@ DECLARE
             visit.ordinality::integer AS visit,
             own.is_group,
             candidate.*,
-            (
-                SELECT run.ctid FROM tenantfair_run AS run WHERE run.id = candidate.id
-                -- condition: lock_run
-                FOR NO KEY UPDATE SKIP LOCKED
-            ) AS locked
+            held.*
         FROM unnest(p_plan.visits) WITH ORDINALITY AS visit
         CROSS JOIN LATERAL (
             SELECT
@@ -48,7 +47,13 @@ DECLARE
             SELECT * FROM tenantfair_group_candidates(own.tenant, p_policy, p_request, own.share)
             WHERE own.is_group
             OFFSET 0
-        ) AS candidate;
+        ) AS candidate
+        LEFT JOIN LATERAL (
+            SELECT run.ctid AS locked, run.expires_at <= coalesce(run.started_at, p_request.now) AS is_late
+            FROM tenantfair_run AS run WHERE run.id = candidate.id
+            -- condition: lock_run
+            FOR NO KEY UPDATE SKIP LOCKED
+        ) AS held ON true;
     v_visit    integer;
     v_granted  integer[] := array_fill(0, ARRAY[cardinality(p_plan.visits)]);
     v_promoted integer[] := v_granted;
@@ -85,6 +90,9 @@ BEGIN
             END IF;
             v_promoted[v_visit] := v_promoted[v_visit] + 1;
             v_is_spent[v_visit] := v_promoted[v_visit] = v_run.room;
+            IF v_run.is_late THEN
+                v_run.work_class := 'queued_late';
+            END IF;
         END IF;
 
         v_granted[v_visit] := v_granted[v_visit] + 1;

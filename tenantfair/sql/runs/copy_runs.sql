@@ -15,7 +15,6 @@ COPY tenantfair_run (
     priority,
     tick,
     expires_at,
-    debounce_key,
     batch_id,
     batch_stage,
     trace_context

@@ -43,7 +43,10 @@ SELECT
     unnest(%(retry_limit)s::smallint[]),
     unnest(%(priority)s::smallint[]),
     unnest(%(tick)s::timestamptz[]),
-    unnest(%(expires_at)s::timestamptz[]),
+    unnest(ARRAY(
+        SELECT coalesce(expiry.expires_at, (clock.now AT TIME ZONE 'UTC' + expiry.expires_in) AT TIME ZONE 'UTC')
+        FROM unnest(%(expires_at)s::timestamptz[], %(expires_in)s::interval[]) AS expiry (expires_at, expires_in)
+    )),
     unnest(%(debounce_key)s::text[]),
     unnest(%(trace_context)s::text[])
 FROM (SELECT coalesce(%(now)s::timestamptz, statement_timestamp()) AS now) AS clock

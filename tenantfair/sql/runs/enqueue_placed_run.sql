@@ -18,7 +18,6 @@ INSERT INTO tenantfair_run (
     priority,
     tick,
     expires_at,
-    debounce_key,
     trace_context
 )
 SELECT
@@ -39,8 +38,10 @@ SELECT
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
     %(tick)s::timestamptz,
-    %(expires_at)s::timestamptz,
-    %(debounce_key)s::text,
+    coalesce(
+        %(expires_at)s::timestamptz,
+        (statement_timestamp() AT TIME ZONE 'UTC' + %(expires_in)s::interval) AT TIME ZONE 'UTC'
+    ),
     %(trace_context)s::text
 WHERE EXISTS (
     SELECT FROM tenantfair_placement(ARRAY[%(tenant_id)s::text])

@@ -16,7 +16,6 @@ INSERT INTO tenantfair_run (
     priority,
     tick,
     expires_at,
-    debounce_key,
     trace_context
 )
 VALUES (
@@ -37,8 +36,10 @@ VALUES (
     %(retry_limit)s::smallint,
     %(priority)s::smallint,
     %(tick)s::timestamptz,
-    %(expires_at)s::timestamptz,
-    %(debounce_key)s::text,
+    coalesce(
+        %(expires_at)s::timestamptz,
+        (statement_timestamp() AT TIME ZONE 'UTC' + %(expires_in)s::interval) AT TIME ZONE 'UTC'
+    ),
     %(trace_context)s::text
 )
 ON CONFLICT (run_id) DO NOTHING

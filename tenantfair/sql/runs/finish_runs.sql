@@ -42,7 +42,8 @@ clock AS MATERIALIZED (
         END AS lock_timeout
 ),
 -- `step` is the outcome's kind after two decisions that need the row: a retry past the limit fails, and a run that
--- waits for a signal that is already pending is woken.
+-- waits for a signal that is already pending is woken. An interrupted run is returned like one that has not begun, but
+-- can no longer expire.
 held AS MATERIALIZED (
     SELECT
         run.id,
@@ -50,6 +51,7 @@ held AS MATERIALIZED (
         CASE
             WHEN outcome.kind = 'retry' AND run.failures >= run.retry_limit THEN 'failed'
             WHEN outcome.kind = 'waiting' AND jsonb_array_length(run.pending_signals) > outcome.consumed THEN 'woken'
+            WHEN outcome.kind = 'interrupted' THEN 'returned'
             ELSE outcome.kind
         END AS step
     FROM outcome
@@ -66,10 +68,11 @@ accepted AS (
         tenant_id = run.tenant_id,
         status = CASE
             WHEN held.step IN ('completed', 'failed', 'waiting') THEN held.step
+            WHEN held.step = 'expired' THEN 'cancelled'
             ELSE 'running'
         END,
         wake_at = CASE
-            WHEN held.step IN ('completed', 'failed', 'waiting') THEN NULL
+            WHEN held.step IN ('completed', 'failed', 'waiting', 'expired') THEN NULL
             WHEN held.step IN ('retry', 'snoozed', 'abandoned', 'crashed')
             -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
             THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
@@ -117,18 +120,25 @@ accepted AS (
         -- Removes what the claim recorded, if the run was never started.
         worker_ids = CASE
             WHEN held.step IN ('returned', 'abandoned') THEN run.worker_ids - -1
+            WHEN held.step = 'expired' THEN '[]'
             ELSE run.worker_ids
         END,
         started_at = CASE
             WHEN held.step IN ('returned', 'abandoned') AND jsonb_array_length(run.worker_ids) <= 1 THEN NULL
+            WHEN held.step = 'expired' THEN NULL
             ELSE run.started_at
         END,
         last_attempted_at = CASE
             WHEN held.step IN ('returned', 'abandoned') AND jsonb_array_length(run.worker_ids) <= 1 THEN NULL
+            WHEN held.step = 'expired' THEN NULL
             ELSE run.last_attempted_at
         END,
+        expires_at = CASE
+            WHEN held.kind = 'interrupted' AND run.started_at < run.expires_at THEN NULL
+            ELSE run.expires_at
+        END,
         finished_at = CASE
-            WHEN held.step IN ('completed', 'failed') THEN clock.now
+            WHEN held.step IN ('completed', 'failed', 'expired') THEN clock.now
         END,
         updated_at = CASE
             WHEN held.step IN ('released', 'returned', 'abandoned') THEN run.updated_at

@@ -4,6 +4,9 @@
 -- own writes, so a start that can see the row sees those too, and deletes it. A row that is left when its key is free
 -- has been missed, and a worker turns it into a run.
 --
+-- An enqueue does not expire with the run that has absorbed it. That run's expiry is put off to the enqueue's, or, if
+-- it is too late for that, the row stays.
+--
 -- These functions run as the owner. tenantfair_fold explains why they call polymorphic functions by their schema.
 
 -- Whether the run's next start is still to come, and will not resume from saved state.
@@ -37,7 +40,8 @@ BEGIN
     FROM jsonb_array_elements(p_runs) AS element (run)
     CROSS JOIN jsonb_to_record(element.run) AS given (tenant_id text, unique_key text, task_path text)
     WHERE (
-        SELECT tenantfair_starts_afresh(holder.wake_at, holder.state) FROM tenantfair_run AS holder
+        SELECT tenantfair_starts_afresh(holder.wake_at, holder.state) OR (holder.started_at >= holder.expires_at) IS TRUE
+        FROM tenantfair_run AS holder
         WHERE holder.unique_key = given.unique_key
             AND holder.scope_key = coalesce(given.tenant_id, '')
             AND holder.task_path = given.task_path
@@ -66,6 +70,11 @@ BEGIN
         TRUNCATE tenantfair_absorbed;
     ELSIF TG_RELID = 'tenantfair_partition'::regclass::oid THEN
         DELETE FROM tenantfair_absorbed WHERE scope_key = OLD.scope_key;
+    -- The run was claimed too late and is not called. Or it moves, and may expire on the target.
+    ELSIF TG_OP = 'UPDATE' AND OLD.expires_at <= coalesce(
+        OLD.started_at, NEW.started_at, CASE WHEN NEW.moving_to IS NOT NULL THEN timestamptz 'infinity' END
+    ) THEN
+        NULL;
     -- Deleting or cancelling a run withdraws the enqueues that it has absorbed so far.
     ELSIF TG_OP = 'DELETE' OR NEW.status = 'cancelled' OR tenantfair_starts_afresh(OLD.wake_at, OLD.state) THEN
         DELETE FROM tenantfair_absorbed WHERE id = ANY (ARRAY (
@@ -107,6 +116,23 @@ AS $tenantfair_has_absorbed$
     SELECT max(id) IS NOT NULL FROM tenantfair_absorbed
 $tenantfair_has_absorbed$;
 
+-- Makes a run that has not started expire no sooner than p_expires_at (null: never). False if it cannot be done now.
+CREATE OR REPLACE FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamptz)
+    RETURNS boolean
+    LANGUAGE plpgsql
+AS $tenantfair_put_off_expiry$
+BEGIN
+    UPDATE tenantfair_run SET expires_at = p_expires_at
+    WHERE id = (
+        SELECT id FROM tenantfair_run
+        WHERE id = p_run AND num_nonnulls(started_at, finished_at, moving_to) = 0
+            AND expires_at < coalesce(p_expires_at, 'infinity')
+        FOR NO KEY UPDATE SKIP LOCKED
+    );
+    RETURN FOUND;
+END
+$tenantfair_put_off_expiry$;
+
 -- Goes through the next enqueues after the id p_after. One whose key is free becomes a run, and one whose key's run is
 -- still to start is deleted. Returns the last id that it has passed, or null at the end, and the number of new runs.
 --
@@ -130,15 +156,20 @@ DECLARE
 BEGIN
     created := 0;
     FOR v_next IN
-        SELECT absorbed.id, absorbed.scope_key, (
-            SELECT tenantfair_starts_afresh(holder.wake_at, holder.state) AND holder.moving_to IS NULL
+        SELECT absorbed.id, absorbed.scope_key, found.*
+        FROM tenantfair_absorbed AS absorbed
+        LEFT JOIN LATERAL (
+            SELECT
+                holder.id AS holder,
+                tenantfair_starts_afresh(holder.wake_at, holder.state) AND holder.moving_to IS NULL AS will_be_seen,
+                CASE WHEN (holder.started_at < holder.expires_at) IS NOT TRUE THEN holder.expires_at END AS expires_at
             FROM tenantfair_run AS holder
             WHERE holder.unique_key = absorbed.unique_key
                 AND holder.scope_key = absorbed.scope_key
                 AND holder.task_path = absorbed.task_path
                 AND holder.finished_at IS NULL
-        ) AS will_be_seen
-        FROM tenantfair_absorbed AS absorbed
+            LIMIT 1
+        ) AS found ON true
         WHERE absorbed.id > p_after
         ORDER BY absorbed.id
         LIMIT 200
@@ -159,6 +190,8 @@ BEGIN
                 CONTINUE WHEN v_count = 0;
                 created := created + 1;
                 v_scope := v_next.scope_key;
+            ELSIF v_next.expires_at < coalesce((v_run ->> 'expires_at')::timestamptz, 'infinity') THEN
+                CONTINUE WHEN NOT tenantfair_put_off_expiry(v_next.holder, (v_run ->> 'expires_at')::timestamptz);
             END IF;
             DELETE FROM tenantfair_absorbed WHERE id = v_next.id;
         EXCEPTION

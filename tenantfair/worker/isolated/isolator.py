@@ -45,7 +45,7 @@ class Isolator:
 
     def wants(self, lease: Lease) -> bool:
         """Return whether `lease` is to run in a child. It imports no task that may have harmed a process."""
-        return self.distrusts(lease) or self.is_requested(lease)
+        return not lease.is_late and (self.distrusts(lease) or self.is_requested(lease))
 
     def is_requested(self, lease: Lease) -> bool:
         """Return whether the task asks for a child and can have one. It imports the task."""

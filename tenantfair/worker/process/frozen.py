@@ -39,6 +39,7 @@ def _lease(run: Run) -> Lease:
     renamed = {
         "database": None,
         "isolation": None,
+        "is_late": False,
         "attempt": run.claim_attempts,
         "signals": run.pending_signals,
         "abandons": run.claim_abandons,

@@ -50,6 +50,7 @@ _RELEASES: Final = {
     "waiting": "waiting",
     "abandoned": "abandoned",
     "crashed": "crashed",
+    "expired": "expired",
 }
 # A batch may be too large for its deadline, so each failure in a row extends that.
 _LONGEST_DEADLINE_FACTOR: Final = 8
@@ -306,6 +307,8 @@ class Completer(Service):
                 and (reason := _RELEASES.get(outcome)) is not None
             ):
                 metrics.increment("tenantfair_admission_releases_total", number, reason=reason)
+        if expired := names.count("expired"):
+            metrics.increment("tenantfair_expired_runs_total", expired)
         # A run that was given back before its start has no duration.
         durations = [pending.seconds for pending in batch if pending.seconds]
         metrics.increment("tenantfair_task_seconds_total", sum(durations))

@@ -43,7 +43,7 @@ class Coroutines:
     def launch(self, held: HeldLease, completer: Completer) -> None:
         """Start `held` on the loop or in a thread. It does not wait for the import of the task."""
         path = held.lease.task_path
-        if self._isolator.distrusts(held.lease):
+        if held.lease.is_late or self._isolator.distrusts(held.lease):
             self._to_thread(held, completer)
             return
         with self._lock:

@@ -313,9 +313,10 @@ class Dispatcher(Service):
         for held in unstarted:
             self._completer.give_back(held)
         started = [held.lease for held in taken if held not in unstarted]
+        in_time = [lease for lease in started if not lease.is_late]
         # A lease that was taken over after it expired has no due time.
-        observe(WAIT, [lease.waited for lease in started if lease.work_class != "expired"])
-        context.activity.count_starts(started, lease_seconds=context.leases.lease_seconds)
+        observe(WAIT, [lease.waited for lease in in_time if lease.work_class != "expired"])
+        context.activity.count_starts(in_time, lease_seconds=context.leases.lease_seconds)
         self._threads.count_starts(len(taken), len(started))
         if self._threads.pool.tasks_left == 0:
             self.stop()

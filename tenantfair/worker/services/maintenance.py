@@ -1,4 +1,4 @@
-"""Fires periodic tasks, creates follow-ups, forwards and prunes runs, and surveys the tenants."""
+"""Fires periodic tasks, creates follow-ups, expires, forwards and prunes runs, and surveys the tenants."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
-from tenantfair.runs import follow_ups, pruning
+from tenantfair.runs import expiring, follow_ups, pruning
 from tenantfair.sql import statement
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
@@ -47,7 +47,8 @@ _SHORTEST_PRUNE_PAUSE: Final = 0.01
 # The pause between rounds of pruning is the shortest retention age, within these bounds.
 _PRUNE_ROUND_SECONDS: Final = (1.0, 60.0)
 _FORWARD_ROUND_SECONDS: Final = 2.0
-_FOLLOW_UP_STEP_SECONDS: Final = 0.1
+_PASS_STEP_SECONDS: Final = 0.1
+_NO_NEXT_ROW: Final = "SELECT NULL AS clock, NULL AS check_at"
 
 
 @dataclass(slots=True)
@@ -59,11 +60,33 @@ class Job:
     failures: int = 0
 
 
+class Pass:
+    """Work that comes in batches, and is done for a short time at each step."""
+
+    def __init__(self, begin: Callable[[], Iterator[object]]) -> None:
+        self._begin = begin
+        self._batches: Iterator[object] | None = None
+
+    def step(self, *, has_work: bool) -> float:
+        """Go on with the pass, or begin one if there is work. Return the seconds until the next step."""
+        if not (has_work or self._batches):
+            return math.inf
+        # Cleared first, so that an error ends the pass.
+        batches, self._batches = self._batches, None
+        batches = batches or self._begin()
+        until = time.monotonic() + _PASS_STEP_SECONDS
+        for _ in batches:
+            if time.monotonic() >= until:
+                self._batches = batches
+                return _BATCH_PAUSE
+        return math.inf
+
+
 class Maintenance(Service):
     """Runs each job in turn. A job that fails delays no other, and affects neither claims nor health.
 
-    In a worker that ends when idle, it does what is due at the start. After that it only creates follow-ups
-    and forwards runs, each time it is woken.
+    In a worker that ends when idle, it does what is due at the start. After that it only creates follow-ups,
+    and expires and forwards runs, each time it is woken.
     """
 
     name = "maintenance"
@@ -83,21 +106,24 @@ class Maintenance(Service):
         self._entries_job = Job("Firing periodic tasks", lambda: self._entries.fire(self._began_at))
         self._rows_job = Job("Firing periodic tasks", self._fire_rows)
         self._prune_job = Job("Pruning", self._retention.step)
+        follow_up = Pass(lambda: follow_ups.create_in_batches(context.database))
+        expire = Pass(lambda: expiring.expire_in_batches(context.database))
         self._jobs = [
             self._entries_job,
             self._rows_job,
-            Job("Creating follow-ups", self._follow_up),
+            Job("Creating follow-ups", lambda: follow_up.step(has_work=self._may_have_absorbed)),
+            Job("Expiring runs", lambda: expire.step(has_work=self._has_late)),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
             Job("Surveying the tenants", self._survey),
         ]
-        self._follow_ups: Iterator[int] | None = None
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + jittered(_SURVEY_DELAY)
-        # What the last look has found. Without one, each job asks for itself.
+        # What the last look has found. Without one, expiry waits, and each other job asks for itself.
         self._is_read_only = False
         self._may_have_absorbed = True
+        self._has_late = False
         self._rows_due_at = 0.0
         self._has_caught_up = False
         # In a worker that ends when idle, the database's time at the start. No later tick fires.
@@ -154,6 +180,7 @@ class Maintenance(Service):
     # In a worker that ends when idle
 
     def _step_until_idle(self) -> None:
+        self._attempt(Job("Expiring runs", self._expire_all))
         self._attempt(Job("Creating follow-ups", self._follow_up_all))
         if self._has_caught_up:
             self._forward_all()
@@ -175,6 +202,9 @@ class Maintenance(Service):
             jobs = (self._entries, self._entries_job), (self._rows, self._rows_job)
             if pause and not any(ticker.is_waiting and not job.failures for ticker, job in jobs):
                 break
+
+    def _expire_all(self) -> None:
+        expiring.expire_all(self.context.database)
 
     def _follow_up_all(self) -> None:
         follow_ups.create_all(self.context.database)
@@ -203,21 +233,22 @@ class Maintenance(Service):
         It fails on a read-only connection, and on a deaf one sooner than the long deadline of a job would.
         """
         self._is_read_only, self._may_have_absorbed, self._rows_due_at = False, True, 0.0
+        self._has_late = False
         with self.context.connections.deadline("maintenance thread"):
             if (found := self._read_look()) is None:
                 self._is_read_only, _ = self.context.database.one("read_only")
             else:
                 self._is_read_only, self._may_have_absorbed = found["is_read_only"], found["has_absorbed"]
+                self._has_late = found["has_late"]
         if self._is_read_only:
             raise read_only_error()
-        if found is not None:
+        if found is not None and self._may_fire_rows:
             self._rows_due_at = time.monotonic() + self._rows.rest(found["clock"], found["check_at"])
 
     def _read_look(self) -> dict[str, Any] | None:
-        """Return None if the table of periodic tasks is locked, or the role may not read it."""
-        if not self._may_fire_rows:
-            return None
-        sql = statement("maintenance_look").format(next_row=statement("periodic_next_row"))
+        """Return None if the table of periodic tasks or that of runs is locked."""
+        next_row = statement("periodic_next_row") if self._may_fire_rows else _NO_NEXT_ROW
+        sql = statement("maintenance_look").format(next_expiry=statement("next_expiry"), next_row=next_row)
         try:
             return with_aware_times(run_without_waiting(self.context.database, sql, {})[0])
         except Error as error:
@@ -235,19 +266,6 @@ class Maintenance(Service):
                 message = "This worker does not fire PeriodicTask rows. To use them, restart it after: %s"
                 self.log.info("periodic_not_granted", message, grant)
         return self._rows.fire(self._began_at) if self._may_fire_rows else math.inf
-
-    def _follow_up(self) -> float:
-        if not (self._may_have_absorbed or self._follow_ups):
-            return math.inf
-        # Cleared first, so that an error ends the pass.
-        batches, self._follow_ups = self._follow_ups, None
-        batches = batches or follow_ups.create_in_batches(self.context.database)
-        until = time.monotonic() + _FOLLOW_UP_STEP_SECONDS
-        for _ in batches:
-            if time.monotonic() >= until:
-                self._follow_ups = batches
-                return _BATCH_PAUSE
-        return math.inf
 
     def _survey(self) -> float:
         if time.monotonic() >= self._survey_at:

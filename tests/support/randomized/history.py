@@ -31,7 +31,7 @@ MIXES = (
 _INSERT = """
     INSERT INTO tenantfair_run (
         tenant_id, task_path, status, wake_at, claim_token, claimed_at, tenant_admitted_at, claim_attempts,
-        poisoned_at, poison_reason, finished_at, queue_name, priority
+        poisoned_at, poison_reason, finished_at, queue_name, priority, expires_at
     )
     SELECT
         nullif(scope, ''), 'tests.task',
@@ -44,9 +44,11 @@ _INSERT = """
         CASE WHEN kind = 'poisoned' THEN at END,
         CASE WHEN kind = 'poisoned' THEN 'test' END,
         CASE WHEN kind = 'completed' THEN at END,
-        queue, priority
+        queue, priority,
+        -- About one run in five is late.
+        CASE WHEN n %% 5 = 2 THEN timestamptz '-infinity' END
     FROM unnest(%s::text[], %s::text[], %s::timestamptz[], %s::integer[], %s::text[], %s::integer[])
-        AS new (scope, kind, at, attempts, queue, priority)
+        WITH ORDINALITY AS new (scope, kind, at, attempts, queue, priority, n)
 """
 # Seconds from now at which a run of each kind is due or was claimed.
 _TIMES = {

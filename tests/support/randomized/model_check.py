@@ -157,13 +157,14 @@ class Checker:
         for (limit, cap), count in admitted.items():
             assert count <= max(cap, earlier[limit, cap]), limit
         spent: Counter[tuple[str, str]] = Counter()
-        for row in found.outcomes:
+        late = {row.id for row in before.rows if row.is_late}
+        for run, row in zip(self.claim_domain.ids(found.outcomes), found.outcomes, strict=True):
             parent = before.turn_of(row.scope_key)
             assert not any(
                 each.paused for each in (before, before.tenants[row.scope_key], before.tenants[parent])
             )
             assert row.queue_name not in before.paused_queues
-            if row.work_class == "queued_ready" and row.claim_token is not None:
+            if row.work_class == "queued_ready" and row.claim_token is not None and run not in late:
                 spent.update([("tenant", row.scope_key), ("group", parent)])
         for bucket in spent.keys() & self.rates.keys():
             interval, burst = self.rates[bucket]

@@ -24,7 +24,7 @@ _ROWS = """
     SELECT
         id, scope_key, wake_at, claimed_at, tenant_admitted_at IS NOT NULL, claim_attempts,
         CASE WHEN poisoned_at IS NOT NULL THEN 'poisoned' WHEN status <> 'running' THEN status END,
-        id = ANY (%s::bigint[]), queue_name, priority
+        id = ANY (%s::bigint[]), queue_name, priority, (expires_at = '-infinity') IS TRUE
     FROM tenantfair_run ORDER BY id
 """
 _CURSORS = "SELECT queues, ring_position, laps, lap_end, turn_used FROM tenantfair_cursor"

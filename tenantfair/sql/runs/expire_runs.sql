@@ -1,0 +1,27 @@
+-- Cancels the first runs of one tenant that have not started in time. It skips those that are locked or moving.
+--
+-- It does not name claim_token, so the enqueues that a run has absorbed are not withdrawn (tenantfair_follow_up).
+
+UPDATE tenantfair_run
+SET
+    status = 'cancelled',
+    wake_at = NULL,
+    tenant_admitted_at = NULL,
+    poisoned_at = NULL,
+    poison_reason = NULL,
+    claim_attempts = 0,
+    claim_abandons = 0,
+    -- Keeps the last ten errors.
+    errors = CASE WHEN jsonb_typeof(errors) = 'array' THEN errors - (-10) ELSE '[]' END || %(error)s::jsonb,
+    finished_at = statement_timestamp(),
+    updated_at = statement_timestamp()
+WHERE id = ANY (ARRAY (
+    SELECT id FROM tenantfair_run
+    WHERE scope_key = %(scope_key)s::text
+        AND expires_at <= coalesce(%(now)s::timestamptz, statement_timestamp())
+        AND started_at IS NULL AND finished_at IS NULL
+        AND claim_token IS NULL AND moving_to IS NULL
+    ORDER BY expires_at
+    LIMIT %(limit)s::integer
+    FOR NO KEY UPDATE SKIP LOCKED
+))

@@ -29,6 +29,8 @@ TenantFairError
 ├── RunExpired                  stored, never raised: a run was cancelled because it did not start in time
 ├── WorkerNotFound              no live worker has this id
 ├── RunNotFound                 no run has this id
+│   └── BatchNotFound           no batch has this id
+├── BatchClosed                 the batch has ended or was cancelled; nothing was written
 ├── RunExists                   a run with this id is already there; nothing was written
 ├── UniqueKeyTaken              a failed run cannot be retried while another run has its unique key
 ├── UniqueKeyBusy               an enqueue gave up waiting for a key; also Django's OperationalError
@@ -45,6 +47,8 @@ from uuid import UUID
 from django.db import OperationalError
 
 __all__ = [
+    "BatchClosed",
+    "BatchNotFound",
     "ClaimUnavailable",
     "ConfigurationError",
     "DatabasesUnavailable",
@@ -306,6 +310,26 @@ class RunNotFound(TenantFairError, LookupError):
     def __init__(self, run_id: UUID) -> None:
         self.run_id = run_id
         super().__init__(str(run_id))
+
+
+class BatchNotFound(RunNotFound):
+    """No batch has this id."""
+
+    def __init__(self, batch_id: UUID) -> None:
+        self.batch_id = batch_id
+        super().__init__(batch_id)
+
+
+class BatchClosed(TenantFairError):
+    """The batch's state, which is in `state`, does not allow the operation; nothing was written."""
+
+    def __init__(self, batch_id: UUID, state: str) -> None:
+        self.batch_id = batch_id
+        self.state = state
+        super().__init__(batch_id, state)
+
+    def __str__(self) -> str:
+        return f"batch {self.batch_id} is {self.state}"
 
 
 class RunExists(TenantFairError):

@@ -66,7 +66,10 @@ TRIGGERS: Final = {
 
 # The objects that the SQL files add to those of the models.
 _OTHER_COLUMNS: Final = {
-    "tenantfair_pending": ("xid", "opens", "scope_key", "delta", "gathers", "due_at"),
+    "tenantfair_pending": (
+        *("xid", "opens", "scope_key", "delta", "gathers", "due_at"),
+        *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to"),
+    ),
     "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run"),
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
     "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited", "recheck_since"),

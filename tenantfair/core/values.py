@@ -26,7 +26,7 @@ _LOWEST_PRIORITY: Final = -100
 _HIGHEST_PRIORITY: Final = 100
 
 
-def run_id(value: object) -> UUID:
+def run_id(value: object, *, what: str = "a run id") -> UUID:
     """Return a UUID, or parse its text. Raises `InvalidRun` for anything else."""
     if isinstance(value, UUID):
         return value
@@ -35,7 +35,7 @@ def run_id(value: object) -> UUID:
             return UUID(value)
         except ValueError:
             pass
-    raise InvalidRun(f"a run id is a UUID, not {shown(value)}")
+    raise InvalidRun(f"{what} is a UUID, not {shown(value)}")
 
 
 def delay(value: object, *, what: str) -> timedelta:

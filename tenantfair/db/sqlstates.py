@@ -9,6 +9,7 @@ from typing import Final
 import django.db
 import psycopg
 
+UNIQUE_VIOLATION: Final = "23505"
 READ_ONLY: Final = "25006"
 SERIALIZATION_FAILURE: Final = "40001"
 DEADLOCK_DETECTED: Final = "40P01"

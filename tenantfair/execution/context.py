@@ -175,6 +175,11 @@ class RunContext(AnyTaskContext):
         return self.running.lease.tick
 
     @property
+    def batch_id(self) -> UUID | None:
+        """The batch of a member or of an `on_failure` run, None for any other run."""
+        return self.running.lease.batch_id
+
+    @property
     def state(self) -> Any:
         """The state saved last, None when none has been."""
         return self.running.lease.state

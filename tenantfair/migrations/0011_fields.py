@@ -57,6 +57,8 @@ class Migration(migrations.Migration):
                 ("stages", models.JSONField(db_default=models.Value([], models.JSONField()), default=list)),
                 ("on_failure", models.JSONField(null=True)),
                 ("allow_failures", models.BooleanField(db_default=False, verbose_name="allows failures")),
+                ("notifies", models.BooleanField(db_default=True)),
+                ("stage_error", models.TextField(null=True)),
                 ("enqueued_at", models.DateTimeField(db_default=Now(), verbose_name="enqueued at")),
                 ("reported_at", models.DateTimeField(null=True)),
                 ("cancelled_at", models.DateTimeField(null=True, verbose_name="cancelled at")),
@@ -93,6 +95,11 @@ class Migration(migrations.Migration):
             options={"default_permissions": ()},
         ),
         migrations.RunSQL(install("tenantfair_progress_table.v1"), migrations.RunSQL.noop),
+        migrations.RunSQL(
+            install("tenantfair_pending_batches.v1"),
+            "ALTER TABLE tenantfair_pending"
+            " DROP batch_id, DROP completed, DROP failed, DROP cancelled, DROP cancels, DROP adds_to;",
+        ),
         # Last, so that going back takes the locks first.
         migrations.RunSQL(migrations.RunSQL.noop, LOCKS),
     ]

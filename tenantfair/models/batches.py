@@ -29,6 +29,10 @@ class Batch(models.Model):
     stages = models.JSONField(default=list, db_default=Value([], models.JSONField()))
     on_failure = models.JSONField(null=True)
     allow_failures = models.BooleanField(_("allows failures"), db_default=False)
+    # The setting LISTEN at the enqueue: whether a new stage wakes the workers.
+    notifies = models.BooleanField(db_default=True)
+    # The SQLSTATE with which the project's constraints or triggers have refused the next stage.
+    stage_error = models.TextField(null=True)  # noqa: DJ001 - NULL unless refused
 
     enqueued_at = models.DateTimeField(_("enqueued at"), db_default=Now())
     # When `on_failure` was inserted, which happens at most once.

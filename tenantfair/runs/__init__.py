@@ -5,6 +5,9 @@ the other functions. With `using=None`, `tenantfair.databases` finds the databas
 """
 
 from tenantfair.core.reasons import Reason
+from tenantfair.runs.batches.actions import cancel_batch, retry_batch
+from tenantfair.runs.batches.creating import enqueue_batch
+from tenantfair.runs.batches.reading import BatchState, BatchView, batch_runs, get_batch
 from tenantfair.runs.bulk import BulkResult, cancel_many, retry_many
 from tenantfair.runs.enqueuing import enqueue, enqueue_many
 from tenantfair.runs.explaining import Explanation, explain, explain_tenant, explain_tenants
@@ -40,6 +43,8 @@ __all__ = [
     "TENANTLESS",
     "UNSET",
     "Abandoned",
+    "BatchState",
+    "BatchView",
     "BulkResult",
     "Completed",
     "Crashed",
@@ -61,21 +66,26 @@ __all__ = [
     "Waiting",
     "Yielded",
     "await_",
+    "batch_runs",
     "cancel",
+    "cancel_batch",
     "cancel_many",
     "checkpoint",
     "enqueue",
+    "enqueue_batch",
     "enqueue_many",
     "explain",
     "explain_tenant",
     "explain_tenants",
     "finish",
     "get",
+    "get_batch",
     "heartbeat",
     "interrupt",
     "prune",
     "remove_tenant",
     "retry",
+    "retry_batch",
     "retry_many",
     "settle",
     "signal",

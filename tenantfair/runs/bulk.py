@@ -25,6 +25,7 @@ from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import AuditEntry, Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import selection, unique_keys
+from tenantfair.runs.batches import marking
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, ids_in_states, in_states
 from tenantfair.tenants import TenantKey, Tenantless
@@ -78,6 +79,9 @@ def cancel_many(
     None means no filter, and at least one filter is required. `before` is a time of enqueuing, or an age.
     Only the runs that match at the start are changed. Each batch is a transaction of its own, unless the
     caller has one open. `progress` gets the result so far at the start and after each batch.
+
+    With `tenant_id` as the only filter, the tenant's open batches of runs are cancelled first, so that no
+    stage and no `on_failure` run follows.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
     return _change_matching(CANCEL, filters, dry_run, progress, actor, using)
@@ -128,7 +132,12 @@ def _change_matching(
             if progress is not None:
                 progress(_total(so_far.values()))
 
-        runs, described = chosen.on(databases.get(alias))
+        database = databases.get(alias)
+        runs, described = chosen.on(database)
+        ends_batches = transition is CANCEL and not (dry_run or described)
+        if ends_batches and not marking.mark_cancelled(database, chosen.scope_key or ""):
+            note(all_locked(transition, runs))
+            return
         so_far[alias] = change_all(
             transition, runs, scope_key=chosen.scope_key, filters=described, dry_run=dry_run, progress=note
         )
@@ -136,6 +145,12 @@ def _change_matching(
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)
     return _total(so_far.values())
+
+
+def all_locked(transition: Transition, runs: QuerySet[Run]) -> BulkResult:
+    """Return the result of an action that could not begin, because its tenant's count stayed locked."""
+    matched = len(ids_in_states(runs, transition.states))
+    return BulkResult(matched=matched, locked=matched)
 
 
 def _total(results: Collection[BulkResult]) -> BulkResult:

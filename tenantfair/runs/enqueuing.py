@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
@@ -15,13 +15,15 @@ from uuid import UUID
 
 from django.db import Error, IntegrityError, transaction
 
-from tenantfair import placement
+from tenantfair import databases, placement
 from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import PartlyEnqueued, RunExists
 from tenantfair.runs import unique_keys
 from tenantfair.runs.arrivals import Arrival
+from tenantfair.runs.batches import marking, reading
+from tenantfair.runs.batches.members import Members, backend_database
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.sql import load
 from tenantfair.tenants import TenantKey, Tenantless
@@ -113,7 +115,9 @@ def _try_insert(database: Database, statement: str, columns: Columns, **params: 
     return Enqueued(columns.run_id, enqueued_at, is_new=True)
 
 
-def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UUID]:
+def enqueue_many(
+    runs: Iterable[NewRun], *, batch_id: UUID | str | None = None, using: str | None = None
+) -> list[UUID]:
     """Create all of `runs` or none of them, and return their ids in the same order.
 
     All are checked before the first is written. `RunExists` names one id that is taken or given twice.
@@ -122,7 +126,12 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
 
     Runs of tenants on several databases are all written before any is committed. The commits follow one
     another. If one fails and runs may exist, its error is also a `PartlyEnqueued`, which names them.
+
+    With `batch_id` the runs join the current stage of that batch, which must be open, or else it raises
+    `BatchClosed`. If the stage ends before the caller's transaction does, the commit fails with 40001.
     """
+    if batch_id is not None:
+        return _add_members(list(runs), reading.valid_id(batch_id), using)
     preparation = Preparation()
     prepared = [(new, preparation.columns(new)) for new in runs]
     ids = [columns.run_id for _, columns in prepared]
@@ -160,6 +169,29 @@ def enqueue_many(runs: Iterable[NewRun], *, using: str | None = None) -> list[UU
         # The cause is the driver's error, as for any database error of Django's: callers read its SQLSTATE.
         raise partly from error.__cause__ or error
     return [taken.get(run_id, run_id) for run_id in ids] if taken else ids
+
+
+def _add_members(runs: list[NewRun], batch_id: UUID, using: str | None) -> list[UUID]:
+    def add(database: Database) -> list[UUID]:
+        with database.read_committed():
+            batch = marking.require_open_until_commit(database, batch_id)
+            members = Members(batch_id, batch.tenant_id, database, is_chosen=using is not None)
+            rows = members.columns(runs, batch.stage)
+            insert_members(database, rows, members.given_ids(runs, rows))
+        return [row.run_id for row in rows]
+
+    def add_on(alias: str) -> list[UUID]:
+        database = databases.get(alias)
+        return database.retried(lambda: add(database))
+
+    return databases.search(add_on, using or (backend_database(runs[0]) if runs else None))
+
+
+def insert_members(database: Database, rows: list[Columns], given_ids: Collection[UUID]) -> None:
+    """Insert prepared members of a batch, as `enqueue_many()` inserts other runs."""
+    if rows:
+        with Arrival(database, rows, given_ids).writing(), _duplicates_as_run_exists():
+            _insert_many(database, rows)
 
 
 def _insert_many(database: Database, rows: list[Columns]) -> dict[UUID, UUID]:

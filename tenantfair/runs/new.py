@@ -164,7 +164,7 @@ class Preparation:
                 key = options.unique_key(*json.loads(args), **json.loads(kwargs))
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
-            self._tenant(new.tenant_id, task),
+            self.tenant(new.tenant_id, task),
             path,
             args,
             kwargs,
@@ -220,7 +220,8 @@ class Preparation:
         self._tasks[id(task)] = defaults
         return defaults
 
-    def _tenant(self, given: object, task: AnyTask) -> str | None:
+    def tenant(self, given: object, task: AnyTask | None = None) -> str | None:
+        """Return the tenant that is given, or else the task's. None is the tenantless scope."""
         wanted = getattr(task, "tenant", None) if given is None else given
         if wanted is TENANTLESS:
             return None

@@ -74,6 +74,7 @@ INSTALLED_BY: Final = {
         "tenantfair_lease_runs.v2",
         "tenantfair_walk.v2",
         "tenantfair_idle.v2",
+        "tenantfair_fold_batches.v1",
         "tenantfair_fold.v3",
         "tenantfair_run_inserted.v3",
         "tenantfair_run_updated.v2",
@@ -84,6 +85,7 @@ INSTALLED_BY: Final = {
         "tenantfair_claimed_run.v1",
         "tenantfair_placement.v1",
         "tenantfair_follow_up.v1",
+        "tenantfair_batch_notes.v1",
     ),
 }
 

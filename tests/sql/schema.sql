@@ -61,6 +61,8 @@ CREATE TABLE tenantfair_batch (
     stages jsonb DEFAULT '[]'::jsonb NOT NULL,
     on_failure jsonb,
     allow_failures boolean DEFAULT false NOT NULL,
+    notifies boolean DEFAULT true NOT NULL,
+    stage_error text,
     enqueued_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     reported_at timestamp with time zone,
     cancelled_at timestamp with time zone,
@@ -151,7 +153,13 @@ END NOT NULL,
     scope_key text COLLATE "C" NOT NULL,
     delta bigint NOT NULL,
     gathers boolean DEFAULT false NOT NULL,
-    due_at timestamp with time zone DEFAULT '-infinity'::timestamp with time zone NOT NULL
+    due_at timestamp with time zone DEFAULT '-infinity'::timestamp with time zone NOT NULL,
+    batch_id uuid,
+    completed bigint,
+    failed bigint,
+    cancelled bigint,
+    cancels boolean,
+    adds_to integer
 ) WITH (autovacuum_analyze_threshold=2147483647, autovacuum_vacuum_cost_delay=0, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_pending_xid ON tenantfair_pending USING btree (xid);
 CREATE CONSTRAINT TRIGGER tenantfair_pending_fold AFTER INSERT ON tenantfair_pending DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (new.opens) EXECUTE FUNCTION tenantfair_pending_fold();
@@ -330,7 +338,7 @@ CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();
 CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 CREATE TRIGGER tenantfair_run_truncated AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_forget_absorbed();
-CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id))) EXECUTE FUNCTION tenantfair_run_updated();
+CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id) OR (new.batch_stage IS DISTINCT FROM old.batch_stage) OR ((old.batch_stage IS NOT NULL) AND ((new.batch_id IS DISTINCT FROM old.batch_id) OR ((new.finished_at IS NOT NULL) AND (new.status <> old.status)))))) EXECUTE FUNCTION tenantfair_run_updated();
 CREATE TRIGGER tenantfair_run_updated_end AFTER UPDATE OF finished_at ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_updated();
 
 CREATE TABLE tenantfair_schedule (
@@ -427,6 +435,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 eecb90f0db94dad9e601f7031dee9fbd
 
+-- FUNCTION tenantfair_advance_batch(p_batch_id uuid)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
+--     body md5 bc01e7219d4972f60d2110ac684dcd13
+
 -- FUNCTION tenantfair_allowance(p_paused boolean,
 --         p_free integer,
 --         p_micros bigint,
@@ -447,6 +461,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 150a99e148ed17d73d4e04223712b0cd
+
+-- FUNCTION tenantfair_cancel_batches(p_scope_key text, p_batch_id uuid)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 c731dff8f7338cf0f5641fc49b69bb65
 
 -- FUNCTION tenantfair_charge_groups(p_picks tenantfair_pick[],
 --         p_served tid[],
@@ -636,7 +656,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 e70e2da48da2a44d51896e637b4cd4c4
+--     body md5 4c8f3dd9c5c30b499cd28742b3c8f985
+
+-- FUNCTION tenantfair_fold_batches(p_notes tenantfair_pending[])
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
+--     body md5 c8c2b3e66d093924ec7e298eadf685c5
 
 -- FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
 --     RETURNS record
@@ -709,6 +735,16 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 e083883721aec1f7db70353bb4769780
+
+-- FUNCTION tenantfair_insert_stage(p_batch tenantfair_batch,
+--         p_stage integer,
+--         p_runs jsonb,
+--         OUT inserted integer,
+--         OUT refusal text)
+--     RETURNS record
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
+--     body md5 3f1855d2c7bcba082cb6afc052c4309e
 
 -- FUNCTION tenantfair_is_full(p_scope text, p_policy tenantfair_policy, p_now timestamp with time zone)
 --     RETURNS boolean
@@ -870,6 +906,20 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 747d09a73e08e10195cfd07d18f80793
 
+-- FUNCTION tenantfair_own_batch_notes(p_batch_id uuid,
+--         OUT unfinished bigint,
+--         OUT completed bigint,
+--         OUT failed bigint,
+--         OUT cancelled bigint,
+--         OUT cancels boolean)
+--     RETURNS record
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 be0095be0950f5865ae384d8bc467b24
+
 -- FUNCTION tenantfair_park(p_positions bigint[],
 --         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
@@ -901,7 +951,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 c6759bb9b930007ce45771a680a8e143
+--     body md5 e7de8ee4f359136789d5e35fbff193c1
 
 -- FUNCTION tenantfair_pick_runs(p_plan tenantfair_plan,
 --         p_demand integer,
@@ -1029,6 +1079,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 ebd117d82cacaf79ebe6ebc6ee6b3747
 
+-- FUNCTION tenantfair_review_batch(p_batch_id uuid, p_adds_to integer)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 8bd09678ed7de42fa710b6786ee744e1
+
 -- FUNCTION tenantfair_ring(p_after bigint, p_until bigint, p_queues text[])
 --     RETURNS TABLE(ring_position bigint)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -1068,13 +1124,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 3ff3323f6c4df2d4976ba2e0368a0765
+--     body md5 c7f81932bce48419e062ce8a880a6c4b
 
 -- FUNCTION tenantfair_run_inserted()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 63d80b1db0679b2e80aa5700495f9e64
+--     body md5 ee0561e076522b47adbd3a0d398429aa
 
 -- FUNCTION tenantfair_run_shape(p_tenant_id text,
 --         p_status text,
@@ -1099,7 +1155,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 3a93df44b65c5487c47039c2f65ca5e2
+--     body md5 bf2ba44de3029de429b993f3103ee65a
 
 -- FUNCTION tenantfair_running(p_scope text, p_request tenantfair_request)
 --     RETURNS integer

@@ -4,7 +4,7 @@
 -- Runs as the owner. Polymorphic functions are called by their schema, and operands have one type: a role that may
 -- create in this schema could otherwise add a better match and have it run as the owner.
 --
--- Lock order: new partitions by scope, then schedule rows by scope. A count below zero is 23514 and
+-- Lock order: new partitions by scope, then schedule rows by scope, then batches. A count below zero is 23514 and
 -- fails the transaction. A claim inside the transaction calls tenantfair_fold() first, so that it sees the
 -- transaction's own work; later writes are folded again.
 --
@@ -37,6 +37,9 @@ DECLARE
     v_open   text[];
     v_done   text[];
     v_note   record;
+    v_taken  tenantfair_pending;
+    v_batch_notes  tenantfair_pending[];
+    v_batch_scopes text[];
     v_count  integer := 0;
     v_now    timestamptz;
     v_marker text;
@@ -62,16 +65,20 @@ BEGIN
     v_marker := set_config(c_fold_opened, '', true);
 
     -- Added up in a loop: for a single enqueue, starting aggregates would take longer than this.
-    FOR v_note IN
-        WITH taken AS (DELETE FROM tenantfair_pending WHERE xid = pg_current_xact_id() RETURNING scope_key, delta, due_at)
+    FOR v_taken IN
+        WITH taken AS (DELETE FROM tenantfair_pending WHERE xid = pg_current_xact_id() RETURNING *)
         SELECT * FROM taken ORDER BY scope_key
     LOOP
-        IF v_note.scope_key IS DISTINCT FROM v_scopes[v_count] THEN
+        IF v_taken.scope_key IS DISTINCT FROM v_scopes[v_count] THEN
             v_count := v_count + 1;
-            v_scopes[v_count] := v_note.scope_key;
+            v_scopes[v_count] := v_taken.scope_key;
         END IF;
-        v_deltas[v_count] := coalesce(v_deltas[v_count], 0) + v_note.delta;
-        v_due[v_count] := least(v_due[v_count], v_note.due_at);
+        v_deltas[v_count] := coalesce(v_deltas[v_count], 0) + v_taken.delta;
+        v_due[v_count] := least(v_due[v_count], v_taken.due_at);
+        IF v_taken.batch_id IS NOT NULL THEN
+            v_batch_notes := pg_catalog.array_append(v_batch_notes, v_taken);
+            v_batch_scopes[v_count] := v_taken.scope_key;
+        END IF;
     END LOOP;
     IF v_count = 0 THEN
         RETURN;
@@ -95,11 +102,12 @@ BEGIN
     v_sums := jsonb_object(v_scopes, v_deltas::text[]);
     v_locked := v_scopes;
     IF 0::bigint = ANY (v_deltas) THEN
-        -- A count that stays is locked only for a member, which may have just joined its group. A tenant's last finish
-        -- nudges only a group that it can see, so that commit and this one must not overlap.
+        -- A count that stays is locked only for a batch, or for a tenant that may have just joined its group. A tenant's
+        -- last finish nudges only a group that it can see, so that commit and this one must not overlap.
         v_locked := ARRAY (
             SELECT note.scope_key FROM unnest(v_scopes, v_deltas) AS note (scope_key, delta)
             WHERE note.delta <> 0::bigint
+                OR note.scope_key = ANY (v_batch_scopes)
                 OR (SELECT group_key FROM tenantfair_partition WHERE scope_key = note.scope_key) IS NOT NULL
         );
     END IF;
@@ -190,6 +198,14 @@ BEGIN
             INSERT INTO tenantfair_nudge (ring_position, scope_key) VALUES (v_note.ring_position, v_note.scope_key);
         END IF;
     END LOOP;
+
+    IF v_batch_notes IS NOT NULL THEN
+        -- step: batches
+        IF tenantfair_fold_batches(v_batch_notes) THEN
+            -- Counts and nudges the runs of the new stages. Their tenants' counts are locked already.
+            PERFORM tenantfair_fold();
+        END IF;
+    END IF;
     -- step: folded
 END
 $tenantfair_fold$;
@@ -205,7 +221,7 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_pending alone', TG_NAME
             USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    IF NEW.delta = 0 THEN
+    IF NEW.delta = 0 AND NEW.batch_id IS NULL THEN
         PERFORM tenantfair_fold();
     ELSE
         INSERT INTO tenantfair_pending (xid, opens, scope_key, delta, due_at)

@@ -1,5 +1,5 @@
--- Notes, once per statement and scope, how many unfinished runs were inserted and when the first is due, and checks
--- the tenant ids. Supersedes the function of this name in tenantfair_run_unfinished.v1, which explains the notes.
+-- Notes, once per statement, scope and batch, how many unfinished runs were inserted and when the first is due, and
+-- checks the tenant ids. tenantfair_run_unfinished.v1 explains the notes.
 
 CREATE OR REPLACE FUNCTION tenantfair_run_inserted()
     RETURNS trigger
@@ -18,7 +18,7 @@ BEGIN
     IF NOT EXISTS (SELECT FROM new_runs OFFSET 1) THEN
         INSERT INTO tenantfair_pending (scope_key, delta, due_at)
         SELECT scope_key, 1, coalesce(wake_at, '-infinity') FROM new_runs
-        WHERE finished_at IS NULL AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
+        WHERE finished_at IS NULL AND batch_stage IS NULL AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
         IF FOUND THEN
             RETURN NULL;
         END IF;
@@ -27,12 +27,13 @@ BEGIN
         SELECT
             scope_key,
             count(*) FILTER (WHERE finished_at IS NULL) AS unfinished,
-            min(coalesce(wake_at, '-infinity')) FILTER (WHERE finished_at IS NULL) AS due_at
+            min(coalesce(wake_at, '-infinity')) FILTER (WHERE finished_at IS NULL) AS due_at,
+            CASE WHEN batch_stage IS NOT NULL THEN batch_id END AS member_of
         FROM new_runs
-        GROUP BY scope_key
+        GROUP BY scope_key, member_of
     ),
     noted AS (
-        INSERT INTO tenantfair_pending (scope_key, delta, due_at)
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id)
         SELECT * FROM inserted WHERE unfinished > 0::bigint AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''))
     )
     SELECT true INTO v_is_misnamed FROM inserted WHERE NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''));

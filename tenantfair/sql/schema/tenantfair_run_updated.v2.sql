@@ -12,13 +12,15 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
             USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    INSERT INTO tenantfair_pending (scope_key, delta, due_at)
+    -- A batch counts a deleted member as cancelled, unless a move has taken it to another database.
+    INSERT INTO tenantfair_pending (scope_key, delta, cancelled, batch_id, due_at)
     SELECT
-        scope_key, - count(*),
+        scope_key, - count(*), count(*),
+        CASE WHEN batch_stage IS NOT NULL AND moving_to IS NULL THEN batch_id END AS member_of,
         CASE WHEN bool_or(tenant_admitted_at IS NOT NULL OR claimed_at IS NOT NULL) THEN '-infinity' ELSE 'infinity' END::timestamptz
     FROM old_runs
     WHERE finished_at IS NULL
-    GROUP BY scope_key;
+    GROUP BY scope_key, member_of;
     RETURN NULL;
 END
 $tenantfair_run_deleted$;
@@ -26,7 +28,8 @@ $tenantfair_run_deleted$;
 -- Called for each row that counts, then for the statement. What is added up is in two transaction-local settings of the
 -- domain, which a rollback to a savepoint takes back together with the rows: the kind and the scope of the last note, as
 -- in `-:acme`, and what came of that kind since. That is noted when another comes or the statement ends; where a host's
--- trigger finishes runs in a statement that does not name finished_at, the fold finds it.
+-- trigger finishes runs in a statement that does not name finished_at, the fold finds it. A member of a batch
+-- gets a note of its own.
 CREATE OR REPLACE FUNCTION tenantfair_run_updated()
     RETURNS trigger
     LANGUAGE plpgsql
@@ -40,6 +43,7 @@ DECLARE
     v_since CONSTANT bigint := nullif(current_setting(c_delta_since, true), '')::bigint;
     v_delta bigint;
     v_kind  text;
+    v_due   timestamptz;
     v_set   text;
 BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
@@ -51,12 +55,27 @@ BEGIN
             RAISE EXCEPTION 'a run never changes its tenant'
                 USING ERRCODE = 'integrity_constraint_violation';
         END IF;
-        v_delta := CASE WHEN NEW.finished_at IS NULL THEN 1 ELSE -1 END;
+        v_delta := (NEW.finished_at IS NULL)::integer - (OLD.finished_at IS NULL)::integer;
         v_kind := CASE
             WHEN coalesce(OLD.tenant_admitted_at, OLD.claimed_at, NEW.tenant_admitted_at, NEW.claimed_at) IS NOT NULL THEN '!:'
             WHEN v_delta > 0 THEN '+:'
             ELSE '-:'
         END;
+        v_due := CASE v_kind WHEN '!:' THEN '-infinity' WHEN '+:' THEN transaction_timestamp() ELSE 'infinity' END;
+        IF coalesce(OLD.batch_stage, NEW.batch_stage) IS NOT NULL THEN
+            IF (NEW.batch_id, NEW.batch_stage) IS DISTINCT FROM (OLD.batch_id, OLD.batch_stage) THEN
+                RAISE EXCEPTION 'a run never changes its batch or its stage'
+                    USING ERRCODE = 'integrity_constraint_violation';
+            END IF;
+            INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, completed, failed, cancelled)
+            VALUES (
+                NEW.scope_key, v_delta, v_due, NEW.batch_id,
+                (NEW.status = 'completed')::integer - (OLD.status = 'completed')::integer,
+                (NEW.status = 'failed')::integer - (OLD.status = 'failed')::integer,
+                (NEW.status = 'cancelled')::integer - (OLD.status = 'cancelled')::integer
+            );
+            RETURN NULL;
+        END IF;
         IF v_kind || NEW.scope_key = v_noted THEN
             v_set := set_config(c_delta_since, (coalesce(v_since, 0) + v_delta)::text, true);
             RETURN NULL;
@@ -73,11 +92,21 @@ BEGIN
     END IF;
     IF TG_LEVEL = 'ROW' THEN
         INSERT INTO tenantfair_pending (scope_key, delta, gathers, due_at)
-        VALUES (
-            NEW.scope_key, v_delta, true,
-            CASE v_kind WHEN '!:' THEN '-infinity' WHEN '+:' THEN transaction_timestamp() ELSE 'infinity' END
-        );
+        VALUES (NEW.scope_key, v_delta, true, v_due);
     END IF;
     RETURN NULL;
 END
 $tenantfair_run_updated$;
+
+-- PostgreSQL parses this condition again for each claim and heartbeat, so it is kept short.
+CREATE OR REPLACE TRIGGER tenantfair_run_updated
+    AFTER UPDATE ON tenantfair_run
+    FOR EACH ROW
+    WHEN (
+        (NEW.finished_at IS NULL) <> (OLD.finished_at IS NULL)
+        OR NEW.tenant_id IS DISTINCT FROM OLD.tenant_id
+        OR NEW.batch_stage IS DISTINCT FROM OLD.batch_stage
+        OR OLD.batch_stage IS NOT NULL
+            AND (NEW.batch_id IS DISTINCT FROM OLD.batch_id OR NEW.finished_at IS NOT NULL AND NEW.status <> OLD.status)
+    )
+    EXECUTE FUNCTION tenantfair_run_updated();

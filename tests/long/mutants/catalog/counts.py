@@ -26,8 +26,8 @@ MUTANTS = (
         "The fold adds up all notes of its transaction.",
         SqlFunction(
             "tenantfair_fold",
-            "coalesce(v_deltas[v_count], 0) + v_note.delta",
-            "greatest(v_deltas[v_count], v_note.delta)",
+            "coalesce(v_deltas[v_count], 0) + v_taken.delta",
+            "greatest(v_deltas[v_count], v_taken.delta)",
         ),
         "sql/test_counter_updates.py::test_statements_of_one_transaction_add_up",
     ),

@@ -1,0 +1,146 @@
+"""Reads batches as `BatchView`s, and their members as `RunView`s."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final, Literal, get_args
+from uuid import UUID
+
+from django.db.models import Case, CharField, Q, QuerySet, Value, When
+
+from tenantfair import databases
+from tenantfair.core import values
+from tenantfair.db import Database, plans
+from tenantfair.exceptions import BatchNotFound, InvalidRun
+from tenantfair.models import Batch, Run
+from tenantfair.quantities import shown
+from tenantfair.runs.reading import RunView, views
+from tenantfair.runs.states import STATE_EXPRESSION, State
+
+BatchState = Literal["open", "completed", "failed", "cancelled"]
+
+# The first condition that holds gives the state.
+BATCH_STATE: Final = Case(
+    When(cancelled_at__isnull=False, then=Value("cancelled")),
+    When(finished_at__isnull=True, then=Value("open")),
+    When(stage_error__isnull=False, then=Value("failed")),
+    When(Q(allow_failures=False) & (Q(failed__gt=0) | Q(cancelled__gt=0)), then=Value("failed")),
+    default=Value("completed"),
+    output_field=CharField(),
+)
+
+_COUNTS: Final = ("unfinished", "completed", "failed", "cancelled")
+_STORED: Final = ("batch_id", "stage", *_COUNTS, "stage_error", "enqueued_at", "finished_at")
+_PAGE_ROWS: Final = 500
+_LAST_STAGE: Final = 2**31 - 1
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BatchView:
+    """A batch at one moment. The counts cover the members of all stages so far, pruned ones too.
+
+    The first members are stage 0. `stage_error` is the SQLSTATE with which the database refused the next one.
+    """
+
+    batch_id: UUID
+    tenant_id: str | None
+    state: BatchState
+    stage: int
+    total: int
+    unfinished: int
+    completed: int
+    failed: int
+    cancelled: int
+    stage_error: str | None
+    enqueued_at: datetime
+    finished_at: datetime | None
+
+
+def valid_id(batch_id: object) -> UUID:
+    """Return a UUID, or parse its text. Raises `InvalidRun` for anything else."""
+    return values.run_id(batch_id, what="a batch id")
+
+
+def get_batch(batch_id: UUID | str, *, using: str | None = None) -> BatchView:
+    """Return the batch as it is now. Raises `BatchNotFound`, or `InvalidRun` if `batch_id` is not a UUID.
+
+    It counts what the caller's open transaction has done, but a stage ends only at the commit.
+    """
+    wanted = valid_id(batch_id)
+    return databases.search(lambda alias: read(databases.get(alias), wanted), using)
+
+
+def read(database: Database, batch_id: UUID) -> BatchView:
+    """Return the batch on one database. Raises `InTransit`, with the view, while a move hands it over."""
+    rows = Batch.objects.using(database.alias).filter(pk=batch_id)
+    if (row := rows.values(*_STORED, "scope_key", "moving_to", state=BATCH_STATE).first()) is None:
+        raise BatchNotFound(batch_id)
+    columns = dict(row)
+    if database.in_transaction:
+        *deltas, is_cancelled = database.one("own_batch_notes", {"batch_id": batch_id})
+        columns |= {name: columns[name] + (delta or 0) for name, delta in zip(_COUNTS, deltas, strict=True)}
+        if columns["unfinished"] > 0 and columns["state"] != "cancelled":
+            columns |= {"state": "open", "finished_at": None}
+        if is_cancelled:
+            columns["state"] = "cancelled"
+    tenant_id, moving_to = columns.pop("scope_key") or None, columns.pop("moving_to")
+    batch = BatchView(tenant_id=tenant_id, total=sum(columns[name] for name in _COUNTS), **columns)
+    if moving_to is not None:
+        raise databases.InTransit(batch_id, batch)
+    return batch
+
+
+def read_settled(database: Database, batch_id: UUID) -> BatchView:
+    """Do what `read()` does, for a caller that cannot use the copy of a batch that is being moved."""
+    try:
+        return read(database, batch_id)
+    except databases.InTransit:
+        raise databases.InTransit(batch_id) from None
+
+
+def locate(batch_id: object, using: str | None) -> tuple[Database, BatchView]:
+    """Return a batch and its database. Raises `BatchNotFound`, or `RunBusy` while a move hands it over."""
+    wanted = valid_id(batch_id)
+
+    def find(alias: str) -> tuple[Database, BatchView]:
+        database = databases.get(alias)
+        return database, read_settled(database, wanted)
+
+    return databases.search(find, using)
+
+
+def batch_runs(
+    batch_id: UUID | str, *, stage: int | None = None, state: State | None = None, using: str | None = None
+) -> Iterator[RunView]:
+    """Return the members of a batch in the order of their enqueue, or those of one stage or in one state.
+
+    They are read 500 at a time. Raises `BatchNotFound`, and `RunBusy` while a move hands the batch over. The
+    iterator raises the same at its end, if it may have missed members for that reason.
+    """
+    condition = Q(batch_stage__isnull=False)
+    if stage is not None:
+        condition = Q(batch_stage=values.count(stage, what="stage", low=0, high=_LAST_STAGE))
+    if state is not None:
+        if state not in get_args(State):
+            raise InvalidRun(f"{shown(state)} is not a state; choose from {', '.join(get_args(State))}")
+        condition &= Q(current=state)
+    database, batch = locate(batch_id, using)
+    runs = Run.objects.using(database.alias).alias(current=STATE_EXPRESSION).filter(condition)
+    return _pages(database, batch.batch_id, runs)
+
+
+def _pages(database: Database, batch_id: UUID, runs: QuerySet[Run]) -> Iterator[RunView]:
+    # With a range of one value, only the batch's own index has this order.
+    runs = runs.filter(batch_id__range=(batch_id, batch_id)).order_by("batch_id", "pk")
+    last = 0
+    while True:
+        with plans.index_scans_only(database.alias), plans.without_sorts(database.alias):
+            ids = list(runs.filter(pk__gt=last).values_list("pk", flat=True)[:_PAGE_ROWS])
+            page = views(runs.filter(pk__gt=last, pk__lte=ids[-1])) if ids else []
+        yield from page
+        if len(ids) < _PAGE_ROWS:
+            break
+        last = ids[-1]
+    read_settled(database, batch_id)

@@ -1,0 +1,1 @@
+SELECT * FROM tenantfair_own_batch_notes(%(batch_id)s::uuid)

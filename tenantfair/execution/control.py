@@ -19,7 +19,7 @@ from tenantfair.execution import locks
 
 
 class TaskInterrupted(BaseException):
-    """Raised inside a task that is past its time limit or has lost its run. Clean up and re-raise it."""
+    """Raised inside a task at its time limit, a cancel or the end of a drain. Clean up and re-raise it."""
 
 
 class CallControl:
@@ -199,9 +199,9 @@ class CallControl:
         return self.thread is not None and not self._is_coroutine
 
     def interrupt(self) -> None:
-        """Raise `TaskInterrupted` in a function's thread when it next runs Python code. Call it only once."""
+        """Raise `TaskInterrupted` in a function's thread when it next runs Python code, at most once."""
         with self._lock:
-            if self.thread is not None and self.is_interruptible:
+            if self.thread is not None and self.is_interruptible and not self._is_interrupted:
                 self._is_interrupted = True
                 _raise_in(self.thread)
 

@@ -45,6 +45,8 @@ class HeldLease:
     has_jobs: Callable[[], bool] = lambda: False
     # Whether the task was waiting for a lock when it was asked to stop.
     was_locked_out: bool = False
+    # Whether the task was interrupted because the worker ends. That costs its run no attempt.
+    is_cut_off: bool = False
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
     harm: Harm | None = None
     concluded: threading.Lock = field(default_factory=threading.Lock)
@@ -124,6 +126,8 @@ class HeldLeases:
         held = self._held.get(lease.claim_token)
         if isinstance(error, TaskTimeout) and held is not None and self.was_held_up(held):
             held.harm = held.harm or "suspected"
+            return True
+        if held is not None and held.is_cut_off and not isinstance(error, TaskTimeout):
             return True
         return self._availability.excuses(lease, began, error)
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
+import time
+from contextlib import suppress
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -11,6 +14,7 @@ from django.db import Error, connection, connections, transaction
 
 from tenantfair.backend import task_options
 from tenantfair.compat import task
+from tenantfair.execution import TaskInterrupted
 from tenantfair.models import Run
 from tests.support.worker_parts import GATES
 
@@ -68,6 +72,51 @@ async def meet_async(name: str) -> int:
     GATES[f"{name} started"].set()
     await sync_to_async(GATES.wait, thread_sensitive=False)(name)
     return await Run.objects.acount()
+
+
+def _work_for_ever(name: str) -> None:
+    GATES[f"{name} started"].set()
+    while True:
+        time.sleep(0.01)
+
+
+def _clean_up(context: Any, name: str) -> None:
+    lease = context.running.lease
+    if Run.objects.filter(claim_token=lease.claim_token).exists():
+        GATES[f"{name} cleaned up as owner"].set()
+
+
+@task(takes_context=True)
+def endless(context: Any, name: str) -> None:
+    try:
+        _work_for_ever(name)
+    finally:
+        _clean_up(context, name)
+
+
+@task(takes_context=True)
+async def endless_async(context: Any, name: str) -> None:
+    try:
+        GATES[f"{name} started"].set()
+        await asyncio.Event().wait()
+    finally:
+        await sync_to_async(_clean_up)(context, name)
+
+
+@task
+def return_when_interrupted(name: str) -> None:
+    with suppress(TaskInterrupted):
+        _work_for_ever(name)
+
+
+@task
+def blocked(name: str) -> None:
+    try:
+        GATES[f"{name} started"].set()
+        GATES.wait(name)
+        GATES[f"{name} went on"].set()
+    finally:
+        GATES[f"{name} left"].set()
 
 
 @task

@@ -39,6 +39,8 @@ _CHECK_SECONDS: Final = 0.2
 _INTERRUPT_SHARE: Final = 1 / 3
 # Time for a retiring process to end, so that a retry does not run beside the attempt that is stuck.
 _SHORTEST_RETRY: Final = timedelta(seconds=1)
+# How long the tasks that are cut off get to run their clean-up.
+_UNWINDING_SECONDS: Final = 0.5
 _FLUSH_SECONDS: Final = 2.0
 _MAIN_STUCK_SECONDS: Final = 10.0
 
@@ -113,7 +115,24 @@ class Timeouts(Service):
 
     def cut_off(self) -> None:
         """Give an outcome to every task that still runs, because the process is about to end."""
-        in_thread(self._abandon, self._leases.unconcluded())
+        in_thread(self._cut_off)
+
+    def _cut_off(self) -> None:
+        """Interrupt the tasks before their runs are given back, so that none goes on beside its next attempt.
+
+        Those that end now store their own outcome, so a task that has returned does not start again.
+        """
+        deadline = time.monotonic() + _UNWINDING_SECONDS
+        while True:
+            for held in self._leases.unconcluded():
+                if held.monitor.control.is_calling and not held.is_cut_off:
+                    held.is_cut_off = True
+                    held.monitor.control.ask()
+                    interrupt(held.monitor.control)
+            if self.are_all_stuck or time.monotonic() > deadline:
+                break
+            time.sleep(_UNWINDING_SECONDS / 25)
+        self._abandon(self._leases.unconcluded())
 
     def _ask(self, held: HeldLease) -> _Stopping:
         held.was_locked_out = held.monitor.control.waits_for_lock

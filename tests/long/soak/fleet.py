@@ -1,6 +1,7 @@
 """The soak's worker commands, each kept running as a process manager would."""
 
 import os
+import re
 import signal
 import threading
 from contextlib import suppress
@@ -12,6 +13,8 @@ from tests.long.soak import record
 # Bounds the waits, so that a soak that hangs ends with a verdict.
 PATIENCE_SECONDS = 120
 COMMANDS = {"lone": ["--concurrency=6"], "supervised": ["--processes=2", "--concurrency=3", "--event-loop"]}
+# What a worker or its watchdog says before the process is replaced.
+_HAS_ENDED = re.compile(r"Worker \S+ (stopped|ends its process)|; ending the process")
 
 
 def children(pid):
@@ -86,4 +89,12 @@ class Fleet:
         self._stage.close()
 
     def _note_exit(self, name, worker):
-        record.write("exit", target=name, pid=worker.pid, code=worker.process.returncode, log=worker.log.name)
+        last_words = worker.said().rpartition(" started on ")[2]
+        record.write(
+            "exit",
+            target=name,
+            pid=worker.pid,
+            code=worker.process.returncode,
+            log=worker.log.name,
+            was_serving=not _HAS_ENDED.search(last_words),
+        )

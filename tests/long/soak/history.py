@@ -111,9 +111,8 @@ class History:
                 return line.pid in (one.pid, *one.ancestors)
             if line.kind == "terminate":  # it can only cut off what runs at the end of the drain
                 exits = self.lines("exit", pid=line.pid)
-                # A task can return after its run was given back, in the last moments of the process.
-                is_late = one.outcome == "returned" and one.ended > line.began + DRAIN_SECONDS
-                return (one.outcome is None or is_late) and any(end.at >= one.started for end in exits)
+                is_interrupted = one.outcome == "raised" and one.ended > line.began + DRAIN_SECONDS
+                return (one.outcome is None or is_interrupted) and any(end.at >= one.started for end in exits)
             return line.at >= one.claimed
 
         return {line.kind for line in self.lines("disturbance") if is_cause(line)}

@@ -48,8 +48,8 @@ def disturbed(kind, began, at, target="lone", pid=1):
     return line("disturbance", at, began=began, kind=kind, target=target, pid=pid)
 
 
-def exited(at, code):
-    return line("exit", at, target="lone", pid=1, code=code, log="")
+def exited(at, code, *, was_serving=True):
+    return line("exit", at, target="lone", pid=1, code=code, log="", was_serving=was_serving)
 
 
 def enqueued(run, task="work", **facts):
@@ -108,8 +108,8 @@ CASES = [
     (
         "a_repeat_has_a_cause",
         disturbed("terminate", 1, 5) + exited(5, 75) + ran("a", 6, 7),
+        ran("a", 0.5, 4.1, outcome="raised"),
         ran("a", 0.5, 4.1),
-        ran("a", 0.5, 3.9),
     ),
     ("a_repeat_has_a_cause", ran("a", 1, 3, outcome="snoozed"), ran("a", 4, 5), ran("a", 2, 5)),
     ("a_repeat_has_a_cause", CUT_OFF, disturbed("crash", 2, 2), disturbed("crash", 2, 2, pid=2)),
@@ -125,6 +125,12 @@ CASES = [
     ("no_call_fails_unexpectedly", [], [], line("error", actor="caps.act_edit", text="deadlock detected")),
     ("a_worker_ends_only_when_told", exited(2, 0), disturbed("terminate", 1, 2), disturbed("stop", 1, 2)),
     ("a_worker_ends_only_when_told", disturbed("terminate", 1, 2), exited(2, 0), exited(2, 1)),
+    (
+        "a_worker_ends_only_when_told",
+        disturbed("terminate", 1, 2),
+        exited(2, -15, was_serving=False),
+        exited(2, -15),
+    ),
     ("a_cap_holds", TWO_AT_ONCE, edit("cap", 2, 1), edit("cap", 1, 1)),
     # A cap that is lowered takes no slot away, and one that is being raised may be in force already.
     ("a_cap_holds", TWO_AT_ONCE, edit("cap", 1, 3, 5), edit("cap", 1, 3)),

@@ -70,9 +70,10 @@ def act_on_the_servers(soak, rng):
 
 
 def rule_a_worker_ends_only_when_told(history):
-    # A process that has just replaced itself holds no runs, and does not handle SIGTERM yet.
-    codes = {"kill": [-signal.SIGKILL], "terminate": [0, 75, -signal.SIGTERM], "crash": [-signal.SIGKILL, 3]}
     for end in history.lines("exit"):
+        # A process that is replacing itself holds no runs, and does not handle SIGTERM yet.
+        terminated = [0, 75] if end.was_serving else [0, 75, -signal.SIGTERM]
+        codes = {"kill": [-signal.SIGKILL], "terminate": terminated, "crash": [-signal.SIGKILL, 3]}
         if not any(
             end.code in codes.get(line.kind, []) for line in history.lines("disturbance", pid=end.pid)
         ):

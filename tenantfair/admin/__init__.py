@@ -1,4 +1,4 @@
-"""The admin's pages: the dashboard, tenants, runs, workers, leases, periodic tasks, the policy, the history.
+"""The admin's pages: the dashboard, tenants, runs, batches, workers, leases, periodic tasks, policy, history.
 
 They are registered with Django's default site. To use another base class, put the mixin in front of it:
 
@@ -16,6 +16,7 @@ partitions and the policy change only through `tenantfair.runs` and `tenantfair.
 
 from django.contrib import admin
 
+from tenantfair.admin.batches import BatchAdmin, BatchAdminMixin
 from tenantfair.admin.dashboard.page import DashboardAdmin, DashboardAdminMixin
 from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
 from tenantfair.admin.leases import LeaseAdmin, LeaseAdminMixin
@@ -24,11 +25,23 @@ from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.runs.page import RunAdmin, RunAdminMixin
 from tenantfair.admin.tenants.page import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.workers import WorkerAdmin, WorkerAdminMixin
-from tenantfair.models import AuditEntry, Dashboard, Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
+from tenantfair.models import (
+    AuditEntry,
+    Batch,
+    Dashboard,
+    Lease,
+    Partition,
+    PeriodicTask,
+    Policy,
+    Run,
+    WorkerStatus,
+)
 
 __all__ = [
     "AuditEntryAdmin",
     "AuditEntryAdminMixin",
+    "BatchAdmin",
+    "BatchAdminMixin",
     "DashboardAdmin",
     "DashboardAdminMixin",
     "LeaseAdmin",
@@ -50,6 +63,7 @@ admin.site.register(AuditEntry, AuditEntryAdmin)
 admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)
 admin.site.register(Run, RunAdmin)
+admin.site.register(Batch, BatchAdmin)
 admin.site.register(WorkerStatus, WorkerAdmin)
 admin.site.register(Lease, LeaseAdmin)
 admin.site.register(PeriodicTask, PeriodicTaskAdmin)

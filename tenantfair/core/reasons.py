@@ -133,3 +133,10 @@ WORDING: Final[Mapping[Reason, Wording]] = {
     ),
     "awaiting_turn": Wording(label=_("awaiting its turn")),
 }
+
+# The sentence about a batch that has ended, by its state.
+BATCH_ENDS: Final[Mapping[str, _StrOrPromise]] = {
+    "completed": _("This batch has completed."),
+    "failed": _("This batch has failed: one of its runs did not complete."),
+    "cancelled": _("This batch was cancelled."),
+}

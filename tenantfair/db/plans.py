@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from django.db import transaction
-from django.db.models import BooleanField, F, Func, Model, QuerySet, Value
+from django.db.models import BooleanField, F, Func, Lookup, Model, QuerySet, Value
 from django.db.models.sql.where import WhereNode
 
 from tenantfair.db.database import Database
@@ -40,6 +40,16 @@ def _switched_off(alias: str, *names: str) -> Iterator[None]:
 def _swap(alias: str, settings: Mapping[str, str]) -> dict[str, str]:
     rows = Database(alias).rows("swap_settings", {"names": list(settings), "values": list(settings.values())})
     return {name: before for name, before, _ in rows}
+
+
+class OneOf(Lookup):
+    """Equality that the planner cannot use to drop the column from ORDER BY, so it needs the index on it."""
+
+    prepare_rhs = False
+
+    def as_sql(self, compiler: Any, connection: Any) -> tuple[str, Any]:
+        column, params = self.process_lhs(compiler, connection)
+        return f"{column} = ANY(ARRAY[%s::text])", (*params, self.rhs)
 
 
 def pk_in(keys: Iterable[int]) -> Func:

@@ -8,6 +8,18 @@ from tenantfair.sql import install, load
 
 LOCKS = load("lock_beside_workers")
 
+BATCH_STATE = models.Case(
+    models.When(cancelled_at__isnull=False, then=models.Value("cancelled")),
+    models.When(finished_at__isnull=True, then=models.Value("open")),
+    models.When(stage_error__isnull=False, then=models.Value("failed")),
+    models.When(
+        models.Q(allow_failures=False) & (models.Q(failed__gt=0) | models.Q(cancelled__gt=0)),
+        then=models.Value("failed"),
+    ),
+    default=models.Value("completed"),
+    output_field=models.CharField(),
+)
+
 
 class Migration(migrations.Migration):
     dependencies = [("tenantfair", "0010_failure_indexes")]
@@ -73,6 +85,14 @@ class Migration(migrations.Migration):
                     models.Index(name="tenantfair_batch_time", fields=["enqueued_at", "batch_id"]),
                     models.Index(
                         name="tenantfair_batch_tenant", fields=["scope_key", "enqueued_at", "batch_id"]
+                    ),
+                    models.Index(BATCH_STATE, "enqueued_at", "batch_id", name="tenantfair_batch_state"),
+                    models.Index(
+                        "scope_key",
+                        BATCH_STATE,
+                        "enqueued_at",
+                        "batch_id",
+                        name="tenantfair_batch_tenant_state",
                     ),
                     models.Index(
                         name="tenantfair_batch_open",

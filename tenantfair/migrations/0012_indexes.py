@@ -36,6 +36,14 @@ class Migration(migrations.Migration):
         ReplaceIndexConcurrently(
             model_name="run",
             index=models.Index(
+                name="tenantfair_run_batch_open",
+                fields=["batch_id", "poisoned_at", "wake_at", "claimed_at"],
+                condition=models.Q(batch_stage__isnull=False, finished_at__isnull=True),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
                 name="tenantfair_run_expiring",
                 fields=["scope_key", "expires_at"],
                 condition=models.Q(

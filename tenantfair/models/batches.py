@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from django.db import models
-from django.db.models import Q, Value
+from django.db.models import Case, CharField, Q, Value, When
 from django.db.models.functions import Now
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.run_ids import new_run_id
+
+# The first condition that holds gives the state.
+BATCH_STATE: Final = Case(
+    When(cancelled_at__isnull=False, then=Value("cancelled")),
+    When(finished_at__isnull=True, then=Value("open")),
+    When(stage_error__isnull=False, then=Value("failed")),
+    When(Q(allow_failures=False) & (Q(failed__gt=0) | Q(cancelled__gt=0)), then=Value("failed")),
+    default=Value("completed"),
+    output_field=CharField(),
+)
 
 
 class Batch(models.Model):
@@ -45,10 +55,14 @@ class Batch(models.Model):
         verbose_name = _("batch")
         verbose_name_plural = _("batches")
         default_permissions = ("view",)
-        # No index has a count, so that an outcome updates the row in place.
+        # No index uses `unfinished` or `completed`, so that a member's completion updates the row in place.
         indexes: ClassVar = [
             models.Index(name="tenantfair_batch_time", fields=["enqueued_at", "batch_id"]),
             models.Index(name="tenantfair_batch_tenant", fields=["scope_key", "enqueued_at", "batch_id"]),
+            models.Index(BATCH_STATE, "enqueued_at", "batch_id", name="tenantfair_batch_state"),
+            models.Index(
+                "scope_key", BATCH_STATE, "enqueued_at", "batch_id", name="tenantfair_batch_tenant_state"
+            ),
             models.Index(
                 name="tenantfair_batch_open", fields=["scope_key"], condition=Q(finished_at__isnull=True)
             ),

@@ -218,6 +218,12 @@ class Run(models.Model):
             models.Index(
                 name="tenantfair_run_batch", fields=["batch_id", "id"], condition=Q(batch_id__isnull=False)
             ),
+            # Its first entry for a batch is the member that `explain()` names.
+            models.Index(
+                name="tenantfair_run_batch_open",
+                fields=["batch_id", "poisoned_at", "wake_at", "claimed_at"],
+                condition=Q(batch_stage__isnull=False, finished_at__isnull=True),
+            ),
             models.Index(
                 name="tenantfair_run_expiring",
                 fields=["scope_key", "expires_at"],

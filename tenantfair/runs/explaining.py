@@ -1,4 +1,4 @@
-"""Explains why a run or a tenant waits.
+"""Explains why a run, a batch or a tenant waits.
 
 The claim's own SQL finds the reason. This module adds what the workers report, and puts it into words.
 """
@@ -21,11 +21,12 @@ from django.utils.translation import ngettext
 from tenantfair import databases, placement
 from tenantfair.core import values
 from tenantfair.core.display import quoted
-from tenantfair.core.reasons import NOT_DUE, WORDING, Reason
-from tenantfair.db import Database
-from tenantfair.exceptions import InvalidTenant, RunNotFound
+from tenantfair.core.reasons import BATCH_ENDS, NOT_DUE, WORDING, Reason
+from tenantfair.db import Database, plans
+from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run
 from tenantfair.runs import isolating
+from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.isolating import IsolationReason
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
@@ -38,12 +39,15 @@ TENANT_LIMIT: Final = 500
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Explanation:
-    """Why a run, or a tenant's longest-waiting run, does not start. A number that does not apply is None."""
+    """Why a run does not start: the one asked for, a batch's member or a tenant's longest-waiting run.
+
+    A number that does not apply is None.
+    """
 
     reason: Reason
-    subject: Literal["run", "tenant"]
+    subject: Literal["run", "batch", "tenant"]
     tenant_id: str | None
-    # These three are None only for a tenant without unfinished runs.
+    # These three are None only for a batch or a tenant without unfinished runs.
     run_id: UUID | None = None
     queue: str | None = None
     status: str | None = None
@@ -76,6 +80,11 @@ class Explanation:
     # Why the run, or each run of the tenant, executes in a process of its own, and the task that caused it.
     isolation: IsolationReason | None = None
     isolated_for: str | None = None
+    # The batch that was asked for, and how many of its members are unfinished.
+    batch_id: UUID | None = None
+    unfinished: int | None = None
+    # The SQLSTATE with which the database refused the batch's next stage.
+    stage_error: str | None = None
 
     @property
     def sentence(self) -> str:
@@ -100,10 +109,19 @@ class Explanation:
 def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
     """Return why the run does not start now. Locks nothing and writes nothing.
 
+    For a batch's id it explains the member that keeps the batch open: a poisoned one, else the one that is
+    due first, else one that runs, else one that waits for a signal.
+
     Raises `RunNotFound`, or `InvalidRun` if `run_id` is not a UUID.
     """
     wanted = values.run_id(run_id)
-    return databases.search(lambda alias: explain_run_at(None, wanted, databases.get(alias)), using)
+
+    def explain_on(alias: str) -> Explanation:
+        with suppress(RunNotFound):
+            return explain_run_at(None, wanted, databases.get(alias))
+        return _explain_batch(wanted, databases.get(alias))
+
+    return databases.search(explain_on, using)
 
 
 def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> Explanation:
@@ -153,6 +171,50 @@ def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) 
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
     return _with_bound(now, _with_isolation(now, explanation, database), capacity, database)
+
+
+def _explain_batch(batch_id: UUID, database: Database) -> Explanation:
+    # The batch is read last, so that one whose last member ends meanwhile counts as finished.
+    why = _explain_member(batch_id, database)
+    is_frozen = False
+    try:
+        batch = batches.read(database, batch_id)
+    except databases.InTransit as frozen:
+        batch, is_frozen = frozen.copy, True
+    except BatchNotFound:
+        raise RunNotFound(batch_id) from None
+    if why is None or not batch.unfinished:
+        reason: Reason = "running" if batch.unfinished or batch.state == "open" else "finished"
+        (why,) = _with_moves([Explanation(reason=reason, subject="run", tenant_id=batch.tenant_id)], database)
+    why = replace(
+        why,
+        subject="batch",
+        batch_id=batch_id,
+        status=batch.state,
+        unfinished=batch.unfinished,
+        stage_error=batch.stage_error,
+    )
+    if is_frozen:
+        raise databases.InTransit(batch_id, why)
+    return why
+
+
+def _explain_member(batch_id: UUID, database: Database) -> Explanation | None:
+    """Explain the member that keeps a batch open; None without one, or if it has just ended."""
+    members = Run.objects.using(database.alias).filter(
+        batch_id=batch_id, batch_stage__isnull=False, finished_at=None
+    )
+    # This is the order of the index tenantfair_run_batch_open, in which NULL comes last.
+    ordered = members.order_by("poisoned_at", "wake_at", "claimed_at").values_list("run_id", flat=True)
+    with plans.index_scans_only(database.alias), plans.without_sorts(database.alias):
+        run_id = ordered.first()
+    try:
+        why = run_id and explain_run_at(None, run_id, database)
+    except databases.InTransit as frozen:
+        why = frozen.copy
+    except RunNotFound:
+        return None
+    return why if why and why.reason != "finished" else None
 
 
 def _scope_key(tenant_id: object) -> str:
@@ -247,15 +309,15 @@ def _with_bound(
 
 
 def _sentences(why: Explanation) -> Iterator[str]:
+    if why.subject == "batch":
+        yield from _batch(why)
+        return
     if why.lease_expired and why.subject == "tenant":
         yield _("The lease of one of its runs expired at %s.") % _time(why.due_at)
     elif why.lease_expired:
         yield _("The run's lease expired at %s.") % _time(why.due_at)
     yield from _reason(why)
-    if why.moved_to is not None:
-        yield _("The tenant has moved to the database %s, and starts no runs here.") % quoted(why.moved_to)
-    elif why.moving_from is not None:
-        yield _("The tenant's move from the database %s has not finished.") % quoted(why.moving_from)
+    yield from _move(why)
     if why.abandons and why.reason == "scheduled":
         yield _("It waits for a worker that has its task and accepts its arguments; see its last error.")
     if why.ahead:
@@ -266,6 +328,33 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("The run has started too often without an outcome, so its next turn poisons it.")
     if why.isolation is not None and why.reason != "poisoned":
         yield from _isolation(why)
+
+
+def _batch(why: Explanation) -> Iterator[str]:
+    if why.status == "failed" and why.stage_error:
+        yield (
+            _("This batch has failed: the database refused its next stage with the error %s.")
+            % why.stage_error
+        )
+        return
+    if why.reason == "finished":
+        yield str(BATCH_ENDS[str(why.status)])
+        return
+    unfinished = why.unfinished or 0
+    text = ngettext("The batch has %s unfinished run.", "The batch has %s unfinished runs.", unfinished)
+    yield text % _number(unfinished)
+    if why.run_id is None:
+        yield from _move(why)
+    else:
+        yield _("It waits for the run %s.") % why.run_id
+        yield from _sentences(replace(why, subject="run"))
+
+
+def _move(why: Explanation) -> Iterator[str]:
+    if why.moved_to is not None:
+        yield _("The tenant has moved to the database %s, and starts no runs here.") % quoted(why.moved_to)
+    elif why.moving_from is not None:
+        yield _("The tenant's move from the database %s has not finished.") % quoted(why.moving_from)
 
 
 def _isolation(why: Explanation) -> Iterator[str]:

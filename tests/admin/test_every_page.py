@@ -16,7 +16,7 @@ from django.utils import timezone, translation
 
 from tenantfair import audit, policy
 from tenantfair.admin.base.links import quoted_id
-from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run, WorkerStatus
 from tenantfair.monitoring import activity
 from tests.support.admin_pages import Page, person
 from tests.support.factories import STATES, policy_in_force, run_in, worker_status
@@ -41,6 +41,8 @@ CHANGERS = {
     "run cancel_matching": "cancel_run",
     "run retry_runs": "retry_run",
     "run retry_matching": "retry_run",
+    "batch cancel_batches": "cancel_run",
+    "batch retry_batches": "retry_run",
     "partition add": "override_cap",
     "partition change": "override_cap",
     "partition reset_overrides": "override_cap",
@@ -103,8 +105,11 @@ class Tenant:
         with audit.acting_as(name):
             policy.put_override(name, 5)
         periodic = PeriodicTask.objects.create(tenant=name, name=name, task=name, every=60, last_error=name)
+        batch = Batch.objects.create(scope_key=name, stages=[[SECRET]], on_failure=SECRET)
+        run_in("poisoned", **texts, batch_id=batch.pk, batch_stage=0)
         connection.cursor().execute("SELECT tenantfair_fold()")
         self.ids = {
+            "batch": batch.pk,
             "run": self.runs["failed"].pk,
             "partition": name,
             "policy": 1,
@@ -147,7 +152,7 @@ def undone():
 def stored():
     return [
         list(model.objects.order_by("pk").values())
-        for model in (Run, Partition, PeriodicTask, WorkerStatus, AuditEntry)
+        for model in (Run, Batch, Partition, PeriodicTask, WorkerStatus, AuditEntry)
     ]
 
 
@@ -275,7 +280,7 @@ def test_limited_staff_learn_nothing_of_another_tenant(acme, worker, settings, l
     ):
         assert client.post(url, {**(fields or {}), "post": "yes"}).status_code == 404, name
         assert fields or client.get(url).status_code == 404, name
-    for model in ("dashboard", "lease", "workerstatus", "auditentry"):
+    for model in ("dashboard", "batch", "lease", "workerstatus", "auditentry"):
         assert b"acme" in client.get(reverse(f"admin:tenantfair_{model}_changelist")).content, model
 
 

@@ -71,7 +71,23 @@ CREATE TABLE tenantfair_batch (
     CONSTRAINT tenantfair_batch_pkey PRIMARY KEY (batch_id)
 ) WITH (fillfactor=50, vacuum_truncate=off);
 CREATE INDEX tenantfair_batch_open ON tenantfair_batch USING btree (scope_key) WHERE (finished_at IS NULL);
+CREATE INDEX tenantfair_batch_state ON tenantfair_batch USING btree ((
+CASE
+    WHEN (cancelled_at IS NOT NULL) THEN 'cancelled'::text
+    WHEN (finished_at IS NULL) THEN 'open'::text
+    WHEN (stage_error IS NOT NULL) THEN 'failed'::text
+    WHEN ((NOT allow_failures) AND ((failed > 0) OR (cancelled > 0))) THEN 'failed'::text
+    ELSE 'completed'::text
+END), enqueued_at, batch_id);
 CREATE INDEX tenantfair_batch_tenant ON tenantfair_batch USING btree (scope_key, enqueued_at, batch_id);
+CREATE INDEX tenantfair_batch_tenant_state ON tenantfair_batch USING btree (scope_key, (
+CASE
+    WHEN (cancelled_at IS NOT NULL) THEN 'cancelled'::text
+    WHEN (finished_at IS NULL) THEN 'open'::text
+    WHEN (stage_error IS NOT NULL) THEN 'failed'::text
+    WHEN ((NOT allow_failures) AND ((failed > 0) OR (cancelled > 0))) THEN 'failed'::text
+    ELSE 'completed'::text
+END), enqueued_at, batch_id);
 CREATE INDEX tenantfair_batch_time ON tenantfair_batch USING btree (enqueued_at, batch_id);
 
 CREATE TABLE tenantfair_cursor (
@@ -312,6 +328,7 @@ CREATE TABLE tenantfair_run (
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
 ) WITH (autovacuum_vacuum_scale_factor=0.01, autovacuum_vacuum_threshold=1000, toast_tuple_target=768);
 CREATE INDEX tenantfair_run_batch ON tenantfair_run USING btree (batch_id, id) WHERE (batch_id IS NOT NULL);
+CREATE INDEX tenantfair_run_batch_open ON tenantfair_run USING btree (batch_id, poisoned_at, wake_at, claimed_at) WHERE ((batch_stage IS NOT NULL) AND (finished_at IS NULL));
 CREATE INDEX tenantfair_run_cancelled ON tenantfair_run USING btree (id) WHERE (status = 'cancelled'::text);
 CREATE INDEX tenantfair_run_claimed ON tenantfair_run USING btree (scope_key, claimed_at, id) INCLUDE (tenant_admitted_at) WHERE (claim_token IS NOT NULL);
 CREATE INDEX tenantfair_run_debounced ON tenantfair_run USING btree (debounce_key, scope_key, task_path) WHERE ((debounce_key IS NOT NULL) AND (finished_at IS NULL));

@@ -75,6 +75,11 @@ def cause_badge(cause: Cause) -> SafeString:
     return badge(cause, WORDING[cause].label)
 
 
+def tenant_cell(scope_key: str) -> SafeString:
+    """Return a scope's name on one line, with the whole name as its title."""
+    return format_html('<span class="tenantfair-scope" title="{0}">{0}</span>', scope_label(scope_key))
+
+
 def highlight(text: object) -> SafeString:
     """Return text that needs the reader's attention."""
     return format_html('<strong class="tenantfair-alert">{}</strong>', text)

@@ -41,7 +41,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunNotFound, StaleVersion
-from tenantfair.models import Partition, Run
+from tenantfair.models import Batch, Partition, Run
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
 
@@ -114,7 +114,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
     ) -> HttpResponse:
         obj = None if context.get("object_id") is None else context["adminform"].form.instance
         context["pause_notes"] = _pause_notes(getattr(obj, "scope_key", None))
-        if isinstance(obj, Run | Partition):
+        if isinstance(obj, Run | Batch | Partition):
             context["explanation"] = _explanation(Access(self.admin_site, request), obj)
         return super().render_change_form(request, context, *args, **kwargs)
 
@@ -279,8 +279,8 @@ def _pause_notes(scope_key: str | None = None) -> list[str]:
     return notes
 
 
-def _explanation(access: Access, obj: Run | Partition) -> Explanation | None:
-    """Return why a run or a tenant waits, as far as the user may know.
+def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | None:
+    """Return why a run, a batch or a tenant waits, as far as the user may know.
 
     Return None if the run has just been deleted, or if the database role lacks a privilege.
     """
@@ -288,6 +288,8 @@ def _explanation(access: Access, obj: Run | Partition) -> Explanation | None:
     with suppress(InvalidTenant, RunNotFound), unless_denied(access.using):
         if isinstance(obj, Run):
             explanation = runs.explain(obj.run_id, using=access.using)
+        elif isinstance(obj, Batch):
+            explanation = runs.explain(obj.batch_id, using=access.using)
         else:
             explanation = runs.explain_tenant(obj.scope_key or None, using=access.using)
     return None if explanation is None else _visible_part(access, explanation)
@@ -298,6 +300,8 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         explanation = replace(explanation, parent=None)
     if not access.is_limited:
         return explanation
+    if explanation.subject == "batch" and not access.unhidden_runs.filter(run_id=explanation.run_id).exists():
+        explanation = replace(explanation, run_id=None)
     if explanation.limited_by == "parent":
         # A group's slots and tokens are used by all its members, of which some may be hidden.
         explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)

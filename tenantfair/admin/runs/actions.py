@@ -123,7 +123,7 @@ def act_on_chosen(
     """Ask for confirmation, then change each chosen run separately."""
     if not is_confirmed(request):
         return _confirm_chosen(page, request, list(queryset), action)
-    _report(page, request, action, **_change_chosen(page, request, list(queryset), action))
+    report(page, request, action, **_change_chosen(page, request, list(queryset), action))
     return None
 
 
@@ -177,8 +177,8 @@ def _change_chosen(
     return counted
 
 
-def _report(
-    page: BoundedAdminMixin[Run],
+def report(
+    page: BoundedAdminMixin[Any],
     request: HttpRequest,
     action: RunAction,
     *,
@@ -306,7 +306,7 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
             limit=RUNS_PER_REQUEST,
             after=progress.after,
         )
-        _report(page, request, action, done=outcome.changed, busy=outcome.locked, taken=outcome.key_taken)
+        report(page, request, action, done=outcome.changed, busy=outcome.locked, taken=outcome.key_taken)
         if not isinstance(outcome, PartialResult):
             if not (outcome.changed or outcome.locked or outcome.key_taken):
                 page.message_user(request, _("No run matches any longer."), messages.INFO)
@@ -349,6 +349,7 @@ def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
         "queue": filters.queue,
         "error": filters.error,
         "worker": filters.worker,
+        "batch": filters.batch_id and str(filters.batch_id),
         "since": filters.since and filters.since.isoformat(),
         "until": filters.until and filters.until.isoformat(),
         "run_id": filters.search,

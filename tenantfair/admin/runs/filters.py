@@ -43,11 +43,12 @@ TASK: Final = "task"
 QUEUE: Final = "queue"
 ERROR: Final = "error"
 WORKER: Final = "worker"
+BATCH: Final = "batch"
 PERIOD: Final = "period"
 SINCE: Final = "since"
 UNTIL: Final = "until"
 SEARCH: Final = "q"
-PARAMETERS: Final = frozenset({STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, PERIOD, SINCE, UNTIL})
+PARAMETERS: Final = frozenset({STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, BATCH, PERIOD, SINCE, UNTIL})
 # The parameter of the link "Older runs".
 OLDER: Final = "id__lt"
 
@@ -86,6 +87,7 @@ class RunFilters:
     queue: str = ""
     error: str = ""
     worker: str = ""
+    batch_id: UUID | None = None
     since: datetime | None = None
     until: datetime | None = None
     search: str = ""
@@ -101,11 +103,12 @@ class RunFilters:
         starts = [_moment(query, SINCE), (now or timezone.now()) - PERIODS[period] if period else None]
         return cls(
             state=state or "",
-            scope_key=_scope_key(query.get(SCOPE, "")),
+            scope_key=parse_scope(query.get(SCOPE, "")),
             task=_text(query, TASK),
             queue=_text(query, QUEUE),
             error=_text(query, ERROR),
             worker=_text(query, WORKER),
+            batch_id=_batch_id(_text(query, BATCH)),
             since=max(filter(None, starts), default=None),
             until=_moment(query, UNTIL),
             search=_text(query, SEARCH),
@@ -130,6 +133,7 @@ class RunFilters:
             QUEUE: self.queue and Q(queue_name=self.queue),
             ERROR: self.error and Q(Exact(ERROR_CLASS, self.error)),
             WORKER: self.worker and Q(claimed_by=self.worker),
+            BATCH: self.batch_id and Q(batch_id=self.batch_id),
             SINCE: self.since and Q(GreaterThanOrEqual(RUN_TIME, self.since)),
             UNTIL: self.until and Q(LessThan(RUN_TIME, self.until)),
             SEARCH: self.search and _has_id(self.search),
@@ -145,6 +149,7 @@ class RunFilters:
             (_("queue"), printable(self.queue)),
             (_("last error"), printable(self.error)),
             (_("worker"), printable(self.worker)),
+            (_("batch"), self.batch_id),
             (_("since"), self.since and exact_time(self.since)),
             (_("until"), self.until and exact_time(self.until)),
             (_("run id"), printable(self.search)),
@@ -168,13 +173,21 @@ def _text(query: QueryDict, name: str) -> str:
     return given
 
 
-def _scope_key(given: str) -> str | None:
+def parse_scope(given: str) -> str | None:
+    """Return the scope key that the tenant filter names, if any. Raises `IncorrectLookupParameters`."""
     if not given:
         return None
     scope_key = to_scope_key(given if given == TENANTLESS_ID else typed_tenant(given))
     if scope_key is None:
         raise IncorrectLookupParameters
     return scope_key
+
+
+def _batch_id(given: str) -> UUID | None:
+    try:
+        return UUID(given) if given else None
+    except ValueError:
+        raise IncorrectLookupParameters from None
 
 
 def _moment(query: QueryDict, name: str) -> datetime | None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Final, cast
 
-from django.db.models import BooleanField, ExpressionWrapper, F, Lookup, Q, QuerySet, TextField, Value
+from django.db.models import BooleanField, ExpressionWrapper, F, Q, QuerySet, TextField, Value
 from django.db.models.expressions import OrderBy
 from django.db.models.fields.json import KeyTextTransform
 from django.db.models.functions import Cast, Right
@@ -24,6 +24,7 @@ from tenantfair.admin.base.counts import count_up_to
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.runs.actions import bulk_tools
 from tenantfair.admin.runs.filters import (
+    BATCH,
     DUE,
     ERROR_CLASS,
     LAST_ERROR,
@@ -36,7 +37,7 @@ from tenantfair.admin.runs.filters import (
     UNTIL,
     RunFilters,
 )
-from tenantfair.db.plans import index_scans_only, without_sorts
+from tenantfair.db.plans import OneOf, index_scans_only, without_sorts
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, TASK_PREFIX, TASK_PREFIX_LENGTH
 from tenantfair.monitoring import Count
@@ -60,16 +61,6 @@ _ORDER_NOTES: Final = {
 _TRACEBACK_END: Final = 2_000
 
 
-class _OneOf(Lookup):
-    """Equality that the planner cannot use to drop the column from ORDER BY, so it needs the index on it."""
-
-    prepare_rhs = False
-
-    def as_sql(self, compiler: Any, connection: Any) -> tuple[str, Any]:
-        column, params = self.process_lhs(compiler, connection)
-        return f"{column} = ANY(ARRAY[%s::text])", (*params, self.rhs)
-
-
 def failed_runs(queryset: QuerySet[Run], filters: RunFilters) -> QuerySet[Run]:
     """Return the failed and poisoned runs in the filters' period, the latest first.
 
@@ -82,9 +73,9 @@ def failed_runs(queryset: QuerySet[Run], filters: RunFilters) -> QuerySet[Run]:
         rows = rows.filter(Q(failed_at__lt=filters.until))
     order = (FAILED_AT.desc(), "-id")
     if filters.scope_key is not None:
-        return rows.filter(_OneOf(F("scope_key"), filters.scope_key)).order_by("-scope_key", *order)
+        return rows.filter(OneOf(F("scope_key"), filters.scope_key)).order_by("-scope_key", *order)
     if filters.task:
-        prefix = _OneOf(TASK_PREFIX, filters.task[:TASK_PREFIX_LENGTH])
+        prefix = OneOf(TASK_PREFIX, filters.task[:TASK_PREFIX_LENGTH])
         return rows.filter(prefix).order_by(TASK_PREFIX.desc(), *order)
     return rows.order_by(*order)
 
@@ -124,6 +115,8 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if not conditions or filters.is_id_search:
         return Selection(rows=queryset.filter(*conditions.values()), continues_by="id")
     state = filters.state
+    if filters.batch_id and (selection := _of_batch(queryset, filters)):
+        return selection
     if state == "claimed" or filters.worker:
         running = _source(queryset, "claimed", filters)
         order = F("last_attempted_at").asc()
@@ -148,6 +141,18 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if state in {"queued", "scheduled", "ready"}:
         return _scan(queryset, [rows], filters, F("wake_at").asc(), _NEXT_FIRST)
     return _scan(queryset, [rows], filters, F("id").desc())
+
+
+def _of_batch(queryset: QuerySet[Run], filters: RunFilters) -> Selection | None:
+    """Select among a batch's newest runs. Return None if it is large and the state has a better index."""
+    # As in `Slice.of()`, a range of one value keeps PostgreSQL from walking the primary key.
+    order = ("-batch_id", "-id")
+    rows = queryset.filter(batch_id__range=(filters.batch_id, filters.batch_id)).order_by(*order)
+    if filters.conditions().keys() == {BATCH}:
+        return Selection(rows=rows, order=order, continues_by="id")
+    if filters.state in {"", "completed"} or count_up_to(rows, WINDOW + 1).is_exact:
+        return _scan(queryset, [rows], filters, F("id").desc())
+    return None
 
 
 def _source(queryset: QuerySet[Run], state: str, filters: RunFilters) -> QuerySet[Run]:

@@ -32,9 +32,9 @@ from tenantfair.admin.base.markup import (
     json_block,
     link,
     moment,
-    scope_label,
     short_id,
     state_badge,
+    tenant_cell,
     with_detail,
 )
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, batched_path
@@ -52,7 +52,7 @@ from tenantfair.admin.runs.actions import (
 from tenantfair.admin.runs.filters import FILTERS, OLDER, PARAMETERS, SCOPE
 from tenantfair.admin.runs.listing import RunChangeList, search_by_id
 from tenantfair.core.display import printable
-from tenantfair.models import Partition, Run
+from tenantfair.models import Batch, Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
 from tenantfair.runs.progress import stored_report
 
@@ -100,6 +100,10 @@ _LONGEST_ON_PAGE: Final = 500
 
 def _excerpt(run: Run, field: str) -> SafeString:
     return json_block(vars(run)[f"{field}_start"], vars(run)[f"{field}_length"])
+
+
+def _those_set(run: Run | None, *fields: str) -> list[str]:
+    return [field for field in fields if getattr(run, field, None)]
 
 
 def _to_the_second(field: str, label: Any = None) -> Callable[[Any, Run], str]:
@@ -180,7 +184,10 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
         if details.get("report") and not self.has_payload_permission(request):
             details["report"]["message"] = ""
         tenant_url = self.link_to(request, Partition, url_name(Partition, "change"), quoted_id(run.scope_key))
-        vars(run).update(details, tenant_url=tenant_url)
+        batch_url = run.batch_id and self.link_to(
+            request, Batch, url_name(Batch, "change"), str(run.batch_id)
+        )
+        vars(run).update(details, tenant_url=tenant_url, batch_url=batch_url)
         return run
 
     def _payload(self, request: HttpRequest) -> tuple[str, ...]:
@@ -202,17 +209,18 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
 
     def get_fieldsets(self, request: HttpRequest, obj: Run | None = None) -> Any:
         errors = "errors_in_full" if self.has_payload_permission(request) else "errors_in_short"
-        tick = ("tick_shown",) if obj is not None and obj.tick else ()
         progress = ("progress",) if obj is not None and vars(obj).get("report") else ()
+        batch = ("batch_link",) if obj is not None and obj.batch_id else ()
+        times = [f"{field}_shown" for field in _those_set(obj, "tick", "expires_at")]
         sections = [
-            (None, {"fields": (*_GENERAL, *progress)}),
-            (_("Times"), {"fields": (*tick, *_TIMES)}),
+            (None, {"fields": (*_GENERAL, *batch, *progress)}),
+            (_("Times"), {"fields": (*times, *_TIMES)}),
             (_("Attempts"), {"fields": (*_ATTEMPTS, errors)}),
         ]
         if payload := self._payload(request):
-            # A unique key is made from the arguments, so it needs the same permission.
-            key = ("unique_key",) if obj is not None and obj.unique_key else ()
-            sections.append((_("Payload"), {"fields": (*key, *(f"{field}_shown" for field in payload))}))
+            # A key is made from the arguments, so it needs the same permission.
+            keys = _those_set(obj, "unique_key", "debounce_key")
+            sections.append((_("Payload"), {"fields": (*keys, *(f"{field}_shown" for field in payload))}))
         return sections
 
     def change_view(
@@ -267,6 +275,7 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
     # Columns and fields
 
     tick_shown = _to_the_second("tick")
+    expires_at_shown = _to_the_second("expires_at")
     enqueued_at_shown = _to_the_second("enqueued_at")
     wake_at_shown = _to_the_second("wake_at")
     tenant_admitted_at_shown = _to_the_second("tenant_admitted_at", gettext_lazy("given a slot at"))
@@ -333,13 +342,16 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
 
     @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Run) -> SafeString:
-        return format_html(
-            '<span class="tenantfair-scope" title="{0}">{0}</span>', scope_label(obj.scope_key)
-        )
+        return tenant_cell(obj.scope_key)
 
     @admin.display(description=gettext_lazy("tenant"))
     def tenant_link(self, obj: Run) -> SafeString:
         return link(self.scope(obj), vars(obj).get("tenant_url", ""))
+
+    @admin.display(description=gettext_lazy("batch"))
+    def batch_link(self, obj: Run) -> SafeString:
+        stage = _("after its failure") if obj.batch_stage is None else _("stage %d") % obj.batch_stage
+        return with_detail(link(code(obj.batch_id), vars(obj).get("batch_url", "")), stage)
 
     @admin.display(description=gettext_lazy("task"))
     def task(self, obj: Run) -> SafeString:

@@ -1,4 +1,4 @@
-"""`manage.py tenantfair_explain`: why a run or a tenant waits."""
+"""`manage.py tenantfair_explain`: why a run, a batch or a tenant waits."""
 
 from __future__ import annotations
 
@@ -29,6 +29,8 @@ from tenantfair.tenants import TENANTLESS_SCOPE
 # The fields in the table. The sentence above it states the others.
 _ROWS = (
     "reason",
+    "batch_id",
+    "unfinished",
     "run_id",
     "tenant_id",
     "queue",
@@ -48,13 +50,13 @@ _ROWS = (
 
 class Command(DomainCommand):
     help = (
-        "Say why a run or a tenant waits, and what would help. Changes nothing. Exit codes: 0, 1 for an"
-        " unknown run, 2 for wrong usage, 78 for settings or a schema that do not fit."
+        "Say why a run, a batch or a tenant waits, and what would help. Changes nothing. Exit codes: 0, 1 for"
+        " an unknown id, 2 for wrong usage, 78 for settings or a schema that do not fit."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         add_common_arguments(parser)
-        parser.add_argument("run_id", nargs="?", metavar="RUN_ID", help="the run to explain")
+        parser.add_argument("run_id", nargs="?", metavar="RUN_ID", help="the run or the batch to explain")
         parser.add_argument("--tenant", metavar="TENANT", help="explain this tenant's longest-waiting run")
         parser.add_argument("--tenantless", action="store_true", help="the same for the tenantless scope")
 
@@ -84,11 +86,11 @@ def _answer(explanation: runs.Explanation) -> Answer:
 
 
 def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
-    """Return the database that has the run, and the explanation."""
+    """Return the database that has the run or the batch, and the explanation."""
 
     def explain_on(alias: str) -> tuple[str, runs.Explanation]:
         # An explanation knows the options only of a task that has been imported.
-        with suppress(UnknownTask):
+        with suppress(UnknownTask, RunNotFound):
             find_task(runs.get(text.strip(), using=checked_alias(alias)).task_path)
         explanation = runs.explain(text.strip(), using=checked_alias(alias))
         if explanation.moved_to is not None and explanation.run_id is not None:
@@ -103,7 +105,9 @@ def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
             f"{printable(str(error))}. For a tenant use --tenant.", returncode=EXIT_USAGE
         ) from error
     except RunNotFound as error:
-        raise CommandError(f"no run has the id {error.run_id}; it may have been pruned") from error
+        raise CommandError(
+            f"no run has the id {error.run_id}, nor a batch; it may have been pruned"
+        ) from error
 
 
 def _table(values: dict[str, Any]) -> str:

@@ -8,28 +8,19 @@ from datetime import datetime
 from typing import Final, Literal, get_args
 from uuid import UUID
 
-from django.db.models import Case, CharField, Q, QuerySet, Value, When
+from django.db.models import Q, QuerySet
 
 from tenantfair import databases
 from tenantfair.core import values
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidRun
 from tenantfair.models import Batch, Run
+from tenantfair.models.batches import BATCH_STATE
 from tenantfair.quantities import shown
 from tenantfair.runs.reading import RunView, views
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
 BatchState = Literal["open", "completed", "failed", "cancelled"]
-
-# The first condition that holds gives the state.
-BATCH_STATE: Final = Case(
-    When(cancelled_at__isnull=False, then=Value("cancelled")),
-    When(finished_at__isnull=True, then=Value("open")),
-    When(stage_error__isnull=False, then=Value("failed")),
-    When(Q(allow_failures=False) & (Q(failed__gt=0) | Q(cancelled__gt=0)), then=Value("failed")),
-    default=Value("completed"),
-    output_field=CharField(),
-)
 
 _COUNTS: Final = ("unfinished", "completed", "failed", "cancelled")
 _STORED: Final = ("batch_id", "stage", *_COUNTS, "stage_error", "enqueued_at", "finished_at")

@@ -1,0 +1,276 @@
+"""The admin for batches, which can be viewed, cancelled and retried. Their later stages are never shown."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, ClassVar, Final
+from uuid import UUID
+
+from django.contrib import admin, messages
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
+from django.db.models import F, QuerySet
+from django.http import HttpRequest, HttpResponse
+from django.utils.html import format_html, format_html_join
+from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from tenantfair import runs
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.links import Links, runs_query
+from tenantfair.admin.base.markup import (
+    STATE_LABELS,
+    badge,
+    code,
+    link,
+    moment,
+    short_id,
+    tenant_cell,
+    with_detail,
+)
+from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed, require_tables
+from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
+from tenantfair.admin.runs.actions import CANCEL, RETRY, RunAction, report
+from tenantfair.admin.runs.filters import SCOPE, STATE, STATE_CHOICES, ScopeFilter, StateFilter, parse_scope
+from tenantfair.db.plans import OneOf, index_scans_only
+from tenantfair.exceptions import BatchClosed, RunBusy, RunNotFound
+from tenantfair.models import Batch, Run
+from tenantfair.models.batches import BATCH_STATE
+
+_STATES: Final = {
+    "open": gettext_lazy("open"),
+    **{state: STATE_LABELS[state] for state in ("completed", "failed", "cancelled")},
+}
+# The lists of its runs that a batch's page links to, besides the one of all.
+_MEMBER_STATES: Final = ("claimed", "due", "scheduled", "waiting", "poisoned", "failed", "cancelled")
+
+
+class _StateFilter(StateFilter):
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        return dict(_STATES)
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+        state = self.query.get(STATE, "")
+        if state not in _STATES:
+            return queryset.none() if state else queryset
+        return queryset.filter(derived__range=(state, state))
+
+
+class _ScopeFilter(ScopeFilter):
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any]) -> QuerySet[Any]:
+        scope_key = parse_scope(self.query.get(SCOPE, ""))
+        return queryset if scope_key is None else queryset.filter(OneOf(F("scope_key"), scope_key))
+
+
+class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
+    """Batches to read, with actions under `cancel_run` and `retry_run`.
+
+    Staff who are limited to some tenants see the batches of those tenants.
+    """
+
+    list_display = ("short_id", "standing", "scope", "progress", "stage_shown", "enqueued")
+    list_filter = (_StateFilter, _ScopeFilter)
+    list_parameters = frozenset({STATE, SCOPE})
+    list_per_page = 50
+    ordering = ("-enqueued_at", "-batch_id")
+    fields = ("whole_id", *list_display[1:], "allow_failures", "members")
+    search_fields = ("batch_id",)
+    search_help_text = gettext_lazy("A whole batch id.")
+    actions = ("cancel_batches", "retry_batches")
+    change_form_template = "tenantfair/admin/run_form.html"
+
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
+
+    def has_cancel_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.cancel_run"))
+
+    def has_retry_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.retry_run"))
+
+    def key_of(self, object_id: str) -> UUID | None:
+        try:
+            return UUID(object_id.strip())
+        except ValueError:
+            return None
+
+    def get_queryset(self, request: HttpRequest) -> QuerySet[Batch]:
+        batches, access = super().get_queryset(request), Access(self.admin_site, request)
+        if access.is_limited:
+            batches = batches.filter(scope_key__in=access.unhidden_tenants.values("pk"))
+        return batches.annotate(derived=BATCH_STATE).defer("stages", "on_failure")
+
+    def get_ordering(self, request: HttpRequest) -> list[Any]:
+        # The filters avoid `=`, so these columns stay in the order, which only the filter's own index has.
+        filtered = {SCOPE: F("scope_key"), STATE: BATCH_STATE}
+        first = [column.desc() for name, column in filtered.items() if request.GET.get(name)]
+        return [*first, *super().get_ordering(request)]
+
+    def get_changelist_instance(self, request: HttpRequest) -> Any:
+        require_tables()
+        with index_scans_only(current_alias()):
+            changelist = super().get_changelist_instance(request)
+            len(changelist.result_list)  # Fetches the rows now, and not in the template.
+        return changelist
+
+    def get_search_results(
+        self, request: HttpRequest, queryset: QuerySet[Batch], search_term: str
+    ) -> tuple[QuerySet[Batch], bool]:
+        return (queryset.filter(pk=self.key_of(search_term)) if search_term else queryset), False
+
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Batch:
+        batch = super().get_object(request, object_id, from_field)
+        vars(batch)["links"] = Links(Access(self.admin_site, request))
+        return batch
+
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
+    ) -> HttpResponse:
+        batch, allowed = context["original"], self.get_actions(request)
+        tools = (("cancel_batches", _("Cancel this batch")), ("retry_batches", _("Retry this batch")))
+        context |= {
+            "tools": [(name, label) for name, label in tools if name in allowed and _fits(name, batch)],
+            "scope_url": vars(batch)["links"].tenant_page(batch.scope_key),
+            "checkbox_name": ACTION_CHECKBOX_NAME,
+            "changelist_url": self.list_url(request),
+        }
+        return super().render_change_form(request, context, *args, **kwargs)
+
+    # Actions
+
+    @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen batches"))
+    def cancel_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
+        """Ask for confirmation, then cancel the chosen batches that are open."""
+        if is_confirmed(request):
+            return self._change(request, queryset, "cancel_batches", runs.cancel_batch, CANCEL)
+        question = _("All unfinished runs of these batches will be cancelled, and no later stage starts.")
+        return self._confirm(request, queryset, "cancel_batches", _("Cancel batches"), question, CANCEL)
+
+    @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen batches"))
+    def retry_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
+        """Ask for confirmation, then retry the failed and poisoned runs of the chosen batches."""
+        if is_confirmed(request):
+            return self._change(request, queryset, "retry_batches", runs.retry_batch, RETRY)
+        question = _("The failed and poisoned runs of these batches will be queued again.")
+        return self._confirm(request, queryset, "retry_batches", _("Retry batches"), question, RETRY)
+
+    def _confirm(
+        self,
+        request: HttpRequest,
+        chosen: QuerySet[Batch],
+        name: str,
+        title: str,
+        question: str,
+        action: RunAction,
+    ) -> HttpResponse:
+        rows = [
+            {
+                "object_id": batch.pk,
+                "cells": [batch.pk, self.standing(batch), self.scope(batch), self.progress(batch)],
+                "left_alone": not _fits(name, batch),
+            }
+            for batch in chosen
+        ]
+        return self.confirmation(
+            request,
+            action=name,
+            title=title,
+            question=question,
+            explanation=action.explanation,
+            possible=any(not row["left_alone"] for row in rows),
+            columns=[_("batch"), _("state"), _("tenant"), _("progress")],
+            rows=rows,
+        )
+
+    def _change(
+        self,
+        request: HttpRequest,
+        chosen: QuerySet[Batch],
+        name: str,
+        operation: Callable[..., runs.BulkResult],
+        action: RunAction,
+    ) -> None:
+        done = busy = 0
+        for batch in (batch for batch in chosen if _fits(name, batch)):
+            try:
+                result = operation(batch.pk, using=current_alias())
+            except RunBusy:
+                text = _("The batch %s is being moved, or is held by another session. Try again.") % batch.pk
+                self.message_user(request, text, messages.WARNING)
+            except (BatchClosed, RunNotFound):
+                continue
+            else:
+                done, busy = done + result.changed, busy + result.locked
+                self.log_change(request, batch, action.log)
+        report(self, request, action, done=done, busy=busy)
+        if not done and not busy:
+            self.message_user(request, _("No run was changed."), messages.INFO)
+
+    # Columns and fields
+
+    @admin.display(description=gettext_lazy("batch"))
+    def short_id(self, obj: Batch) -> SafeString:
+        return short_id(obj.batch_id)
+
+    @admin.display(description=gettext_lazy("batch id"))
+    def whole_id(self, obj: Batch) -> SafeString:
+        return code(obj.batch_id)
+
+    @admin.display(description=gettext_lazy("state"))
+    def standing(self, obj: Batch) -> SafeString:
+        state = badge(vars(obj)["derived"], _STATES[vars(obj)["derived"]])
+        return state if obj.finished_at is None else with_detail(state, moment(obj.finished_at))
+
+    @admin.display(description=gettext_lazy("tenant"))
+    def scope(self, obj: Batch) -> SafeString:
+        return tenant_cell(obj.scope_key)
+
+    @admin.display(description=gettext_lazy("progress"))
+    def progress(self, obj: Batch) -> SafeString:
+        done = obj.completed + obj.failed + obj.cancelled
+        total = done + obj.unfinished
+        words = _("%(done)s of %(total)s ended") % {"done": number(done), "total": number(total)}
+        bar = format_html(
+            '<label class="tenantfair-progress"><progress value="{}" max="{}"></progress> {}</label>',
+            done,
+            total,
+            words,
+        )
+        counts = {"failed": obj.failed, "cancelled": obj.cancelled}
+        detail = ", ".join(f"{number(count)} {_STATES[state]}" for state, count in counts.items() if count)
+        return with_detail(bar, detail)
+
+    @admin.display(description=gettext_lazy("stage"))
+    def stage_shown(self, obj: Batch) -> int:
+        return obj.stage
+
+    @admin.display(description=gettext_lazy("enqueued"))
+    def enqueued(self, obj: Batch) -> SafeString:
+        return moment(obj.enqueued_at)
+
+    @admin.display(description=gettext_lazy("runs"))
+    def members(self, obj: Batch) -> SafeString:
+        links: Links = vars(obj)["links"]
+        # With the tenant, a list of one state reads only that tenant's part of the state's index.
+        urls = {
+            STATE_CHOICES[state]: links.page(
+                Run, query=f"{runs_query(batch=str(obj.pk), tenant=obj.scope_key)}&{STATE}={state}"
+            )
+            for state in _MEMBER_STATES
+        }
+        urls = {_("All"): links.runs(batch=str(obj.pk)), **urls}
+        return format_html_join(" · ", "{}", ((link(label, url),) for label, url in urls.items() if url))
+
+
+class BatchAdmin(BatchAdminMixin, ThemedModelAdmin):
+    """The batches on the default admin site."""
+
+
+def _fits(action_name: str, batch: Batch) -> bool:
+    """Return whether the action may have something to change."""
+    state = vars(batch)["derived"]
+    if action_name == "cancel_batches":
+        return batch.finished_at is None
+    return state in {"open", "failed"}

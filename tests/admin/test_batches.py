@@ -1,0 +1,197 @@
+"""The list of batches, a batch's page, its actions, and the links between batches and runs."""
+
+from itertools import product
+from uuid import uuid4
+
+import pytest
+from django.contrib.admin.models import LogEntry
+from django.db import connection
+from django.db.models.functions import Now
+from django.urls import reverse
+from django.utils import translation
+
+from tenantfair import runs
+from tenantfair.admin.base import counts
+from tenantfair.admin.runs import listing
+from tenantfair.db.plans import index_scans_only
+from tenantfair.models import AuditEntry, Batch, Run
+from tenantfair.runs import NewRun
+from tenantfair.testing import drain
+from tests.support.admin_pages import (
+    EVERYTHING,
+    ask,
+    messages_of,
+    most_rows_read,
+    page_of,
+    person,
+    run_url,
+    runs_url,
+)
+from tests.support.factories import policy_in_force, run_in
+from tests.support.tasks import echo
+
+pytestmark = pytest.mark.django_db
+
+LIST = "/admin/tenantfair/batch/"
+MEMBER = NewRun(task=echo, args=[1])
+FAILED = {"status": "failed", "wake_at": None, "finished_at": Now()}
+POISONED = {"wake_at": None, "poisoned_at": Now(), "poison_reason": "max_claim_attempts_exceeded"}
+
+
+@pytest.fixture
+def staff():
+    policy_in_force(max_active=4)
+    return person(*EVERYTHING, "view_batch")
+
+
+def batch_of(*changes, tenant_id="acme", **options):
+    """Return the id of a batch with one member for each dictionary of columns."""
+    batch_id = runs.enqueue_batch([MEMBER] * len(changes), tenant_id=tenant_id, **options)
+    fold()
+    for run, columns in zip(list(runs.batch_runs(batch_id)), changes, strict=True):
+        Run.objects.filter(run_id=run.run_id).update(**columns)
+    fold()
+    return batch_id
+
+
+def fold():
+    connection.cursor().execute("SELECT tenantfair_fold()")
+
+
+def batch_url(batch_id):
+    return reverse("admin:tenantfair_batch_change", args=[batch_id])
+
+
+def listed(client, url):
+    return [row.pk for row in client.get(url).context["cl"].result_list]
+
+
+def act(client, action, *chosen, url=LIST, **fields):
+    return client.post(url, {"action": action, "_selected_action": chosen, **fields}, follow=True)
+
+
+def test_the_list_filters_by_state_tenant_and_id(staff):
+    completed = batch_of({})
+    drain()
+    failed, cancelled, opened = batch_of(FAILED), batch_of({}), batch_of({}, tenant_id="globex")
+    runs.cancel_batch(cancelled)
+    fold()
+    by_state = {"completed": completed, "failed": failed, "cancelled": cancelled, "open": opened}
+
+    assert set(listed(staff, LIST)) == set(by_state.values())
+    assert {state: listed(staff, f"{LIST}?state={state}") for state in by_state} == {
+        state: [batch_id] for state, batch_id in by_state.items()
+    }
+    assert listed(staff, f"{LIST}?scope=globex") == listed(staff, f"{LIST}?q={opened}") == [opened]
+    assert listed(staff, f"{LIST}?scope=globex&state=failed") == listed(staff, f"{LIST}?q=acme") == []
+
+
+def test_the_list_shows_the_progress_in_the_readers_language(staff):
+    batch_of({}, {}, FAILED)
+
+    assert b'<progress value="1" max="3">' in staff.get(LIST).content
+    assert "open acme 1 of 3 ended 1 failed 0" in page_of(staff.get(LIST)).text
+    with translation.override("de"):
+        assert "offen acme 1 von 3 beendet 1 gescheitert" in page_of(staff.get(LIST)).text
+
+
+def test_a_batchs_page_names_what_keeps_it_open_and_links_to_its_runs(staff):
+    batch_id = batch_of({}, POISONED)
+    queued, poisoned = Run.objects.order_by("pk")
+    run_in("poisoned", tenant_id="acme")
+
+    page = page_of(staff.get(batch_url(batch_id)))
+
+    assert f"It waits for the run {poisoned.run_id}. This run is poisoned" in page.text
+    lists = {link.partition("state=")[2]: listed(staff, link) for link in page.links if "batch=" in link}
+    assert {state: found for state, found in lists.items() if found} == {
+        "": [poisoned.pk, queued.pk],
+        "due": [queued.pk],
+        "poisoned": [poisoned.pk],
+    }
+    assert batch_url(batch_id) in page_of(staff.get(run_url(queued.pk))).links
+
+
+def test_the_runs_of_a_large_batch_are_found_by_their_state(staff, monkeypatch):
+    monkeypatch.setattr(listing, "WINDOW", 3)
+    batch_id = batch_of(FAILED, *[{}] * 5)
+
+    assert listed(staff, runs_url(f"?batch={batch_id}&state=failed")) == [Run.objects.earliest("pk").pk]
+
+
+def test_acting_on_all_runs_of_a_batch_leaves_the_tenants_other_runs_and_batches(staff):
+    batch_id, other = batch_of({}), batch_of({})
+    url = runs_url(f"cancel-matching/?batch={batch_id}&scope=acme")
+
+    staff.post(url, page_of(staff.get(url)).fields)
+
+    assert [run.state for each in (batch_id, other) for run in runs.batch_runs(each)] == [
+        "cancelled",
+        "queued",
+    ]
+    assert runs.get_batch(other).state == "open"
+
+
+def test_a_runs_page_shows_its_expiry_and_with_the_payloads_its_debounce_key(staff):
+    url = run_url(run_in("queued", expires_at="2999-01-01T00:00Z", debounce_key="invoice-7").pk)
+    trusted, plain = (page_of(client.get(url)).text for client in (staff, person("view_run", name="plain")))
+
+    assert "Expires at: 299" in plain
+    assert "Debounce key: invoice-7" in trusted
+    assert "invoice-7" not in plain
+
+
+@pytest.mark.parametrize(
+    ("action", "message", "logged", "state"),
+    [
+        ("cancel_batches", "1 run was cancelled.", "Cancelled.", "cancelled"),
+        ("retry_batches", "1 run was queued again.", "Retried.", "open"),
+    ],
+)
+def test_an_action_asks_first_and_is_recorded(staff, action, message, logged, state):
+    completed = batch_of({})
+    drain()
+    batch_id = batch_of({}, FAILED)
+
+    assert page_of(staff.get(batch_url(batch_id))).fields["action"] == ["cancel_batches", "retry_batches"]
+    assert "action" not in page_of(staff.get(batch_url(completed))).fields
+    assert page_of(act(staff, action, completed, batch_id)).text.count("left alone") == 1
+    assert not LogEntry.objects.exists()
+
+    assert messages_of(act(staff, action, completed, batch_id, post="yes")) == [message]
+    assert [runs.get_batch(each).state for each in (completed, batch_id)] == ["completed", state]
+    assert list(LogEntry.objects.values_list("object_id", "change_message")) == [(str(batch_id), logged)]
+    assert AuditEntry.objects.filter(scope_key="acme").latest("pk").actor == "staff"
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_batch_is_found_and_cancelled_on_its_database(east, admin_client):
+    batch_id = runs.enqueue_batch([MEMBER], tenant_id="emca")
+    on_east = f"{LIST}?database={east}"
+
+    assert admin_client.get(batch_url(batch_id)).status_code == 404
+    assert admin_client.get(f"{LIST}?q={batch_id}")["Location"].endswith(f"database={east}")
+    act(admin_client, "cancel_batches", batch_id, url=on_east, post="yes")
+
+    assert runs.get_batch(batch_id).state == "cancelled"
+    history = admin_client.get(f"{LIST}{batch_id}/history/?database={east}")
+    assert "Cancelled." in page_of(history).text
+
+
+def test_a_list_reads_no_more_rows_than_its_pages_reach(staff, monkeypatch):
+    monkeypatch.setattr(counts, "DEPTH", 60)
+    ends = ({}, {"finished_at": Now()}, {"finished_at": Now(), "failed": 1})
+    for tenant, columns in zip(("acme", "globex", "globex"), ends, strict=True):
+        Batch.objects.bulk_create(Batch(batch_id=uuid4(), scope_key=tenant, **columns) for _ in range(1_000))
+    batch_id = batch_of(*[{}] * 70)
+    Run.objects.bulk_create(Run(tenant_id="acme", task_path="t.t", wake_at=Now()) for _ in range(500))
+    connection.cursor().execute("ANALYZE tenantfair_batch, tenantfair_run")
+    states = ("", "&state=open", "&state=completed", "&state=failed", "&state=cancelled")
+    lists = [f"{LIST}?scope={tenant}{state}" for tenant, state in product(("", "acme", "globex"), states)]
+
+    for url in (*lists, runs_url(f"?batch={batch_id}")):
+        _, statements = ask(staff, url)
+        assert len(statements) <= 23, url
+        with index_scans_only("default"):
+            for statement in (each for each in statements if 'FROM "tenantfair_' in each):
+                assert most_rows_read(statement) <= 61, (url, statement)

@@ -57,6 +57,7 @@ class TenantFairConfig(AppConfig):
         pre_migrate.connect(schema.prepare_unmigrated, sender=self, dispatch_uid="tenantfair.schema")
         post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
         pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")
+        pre_save.connect(_recount_batch, sender=self.get_model("Batch"), dispatch_uid="tenantfair.batch")
 
 
 def _require_psycopg() -> None:
@@ -67,6 +68,13 @@ def _require_psycopg() -> None:
             "tenantfair.E005: psycopg cannot be imported. Install psycopg 3.2 or newer with its libpq, for"
             ' example "psycopg[binary]"; psycopg2 is not enough.'
         ) from error
+
+
+def _recount_batch(sender: Any, instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Leave out the unfinished count of a batch that `loaddata` saves: the triggers count its members."""
+    if raw:
+        stored = sender.objects.using(using).filter(pk=instance.pk).values_list("unfinished", flat=True)
+        instance.unfinished = stored.first() or 0
 
 
 def _rewind_cursor(instance: Any, raw: bool, **_: Any) -> None:

@@ -37,7 +37,7 @@ def test_sides_alternate_and_the_warm_up_is_dropped():
 def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(harness, "PEERS_PYTHON", tmp_path / "missing")
     monkeypatch.setattr(workloads, "CALLS", 2)
-    names = ["capped", "options", "worker", "cancel", "isolation", "shapes"]
+    names = ["capped", "options", "worker", "cancel", "isolation", "batch", "shapes"]
 
     main(["--scale=0.005", *(f"--only={name}" for name in names)])
 
@@ -52,7 +52,7 @@ def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
     assert rows[0][1] == "first grant behind 50 capped tenants, calls"
     assert rows[0][-1] == "≤ 2: met"
     judged_by_the_release = {row[0] for row in rows if row[3].startswith(f"{LAST_RELEASE}: ") and row[-1]}
-    assert judged_by_the_release == set(names[:-1])
+    assert judged_by_the_release == set(names[:-2])
 
 
 def test_coroutines_are_measured_with_their_threads_and_connections():

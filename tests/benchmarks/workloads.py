@@ -183,6 +183,27 @@ def cancel(bench):
     yield ratio(what, new, "one UPDATE", bare, at_most=3)
 
 
+def batch(bench):
+    few, many = 1000, bench.size(100_000, least=1200)
+    plain, *sides = (bench.ours() for _ in range(4))
+    plain.seed("t", 1, few)
+    for client, members, left in zip(sides, (few, many, many), (few, many, few), strict=True):
+        client.seed_batch(members, left)
+    for client in (plain, *sides):
+        client.prepare()
+    # The 31 rounds finish 992 runs, so no side reaches its next stage.
+    alone, small, first, last = bench.alternate(
+        *(partial(each.time_finishes, 32) for each in (plain, *sides))
+    )
+    for what, large in (("first", first), ("last", last)):
+        yield ratio(f"finish one of the {what} of {many:,} members", large, f"of {few:,}", small, at_most=1.3)
+    yield ratio(f"finish one of {few:,} members", small, "a run outside a batch", alone)
+    some = min(5000, many)
+    peaks = zip(("enqueue", "read"), plain.batch_memory(some), plain.batch_memory(many), strict=True)
+    for what, less, more in peaks:
+        yield ratio(f"memory to {what} {many:,} members", [more], f"{some:,}", [less], "MB", at_most=1.3)
+
+
 def clients(bench):
     def together(claimers):
         for client in claimers:
@@ -241,4 +262,6 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
-WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, worker, idle, isolation)}
+WORKLOADS = {
+    each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, batch, worker, idle, isolation)
+}

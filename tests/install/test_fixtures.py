@@ -12,8 +12,10 @@ from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
 from django.db import connection
 
-from tenantfair import doctor, policy
+from tenantfair import doctor, policy, runs
 from tenantfair.models import Partition, Run, Schedule
+from tenantfair.testing import drain
+from tests.runs.batches.support import batch_of, facts, row
 from tests.support.factories import STATES, claim, policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -173,3 +175,16 @@ def test_flush_empties_the_tables_that_are_not_models() -> None:
     assert filled() == [True] * 3
     call_command("flush", interactive=False, verbosity=0)
     assert filled() == [False] * 3
+
+
+@pytest.mark.parametrize("models", [("Run", "Batch"), ("Batch", "Run")])
+def test_an_open_batch_goes_on_after_it_was_loaded_even_twice(tmp_path: Path, models: tuple[str]) -> None:
+    batch = batch_of("a", "b", allow_failures=True)
+    runs.cancel(row("a").run_id)
+    path = dump_and_flush(tmp_path / "dump.json", *(f"tenantfair.{model}" for model in models))
+
+    for _ in range(2):
+        call_command("loaddata", path, verbosity=0)
+        assert facts(batch) == ("open", 0, 1, 0, 0, 1)
+
+    assert [outcome.lease.args for outcome in drain()] == [["b"], ["next"]]

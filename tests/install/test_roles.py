@@ -1,13 +1,14 @@
 """Roles that were granted their rights under 0.1.0 keep working, and a worker names the rights it lacks."""
 
 import pytest
-from django.db import connection, connections
+from django.db import ProgrammingError, connection, connections
 
 from tenantfair import claim, doctor, policy, runs
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.testing import drain
 from tenantfair.worker import Worker, preflight
+from tests.runs.batches.support import batch_of, named
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.tasks import add
 
@@ -80,6 +81,23 @@ def test_roles_keep_working_after_the_upgrade(released):
     execute(released, "SET ROLE tf_web")
     assert runs.get(kept, using=released).result == 2
     assert runs.status(kept, tenant_id="acme", using=released).has_ended
+
+
+def test_batches_need_no_other_right_than_the_released_roles_have(released):
+    execute(released, RELEASED_GRANTS + "GRANT SELECT, INSERT ON tenantfair_run TO tf_doctor")
+    migrate(released)
+
+    # This role may only enqueue and read.
+    execute(released, "SET ROLE tf_doctor")
+    kept, cancelled = (batch_of("a", using=released) for _ in range(2))
+    runs.enqueue_many([named("b")], batch_id=kept, using=released)
+    with pytest.raises(ProgrammingError, match="permission denied"):
+        runs.cancel_batch(kept, using=released)
+    execute(released, "SET ROLE tf_web")
+    runs.cancel_batch(cancelled, using=released)
+    execute(released, "SET ROLE tf_worker")
+
+    assert [outcome.lease.args for outcome in drain(using=released)] == [["a"], ["b"], ["next"]]
 
 
 def test_the_owner_keeps_working_when_another_role_has_migrated(released):

@@ -6,9 +6,11 @@ import pytest
 from django.db import connections
 
 from tenantfair import runs, schema
+from tenantfair.models import Run
 from tests.install.sites import around_each_commit, running_site
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
+from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
@@ -170,10 +172,14 @@ def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(
     assert new("grave_findings") == []
 
 
-def test_a_released_worker_that_is_running_goes_on_after_the_upgrade(old, aliases):
+def test_a_released_worker_that_is_running_goes_on_after_the_upgrade_also_with_batches(old, new, aliases):
     old("start_worker")
     assert old("run_on_that_worker") == 2
 
     migrate_both(aliases)
 
     assert old("run_on_that_worker") == 2
+    stages = new("enqueue_batch")
+    completed = Run.objects.using(aliases["default"]).filter(status="completed")
+    until(completed.filter(run_id=stages[-1]).exists, "the last stage has run")
+    assert old("results", stages) == [1, 2, 3]

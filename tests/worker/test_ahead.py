@@ -212,6 +212,20 @@ class TestWorker:
         assert code.result() == EXIT_DRAINED
         assert sum(counted) == (1 if reason == "drain" else 6)
 
+    def test_a_stage_waits_for_the_members_that_were_claimed_ahead(self, gate):
+        *members, stage = (runs.NewRun(task=worker_tasks.meet, args=[f"{gate} {n}"]) for n in range(4))
+        batch = runs.enqueue_batch(members, then=[stage], tenant_id="a")
+
+        with running(worker := Worker(concurrency=1, listen=False, interval=NEVER)):
+            self.until_waiting(worker, 2)
+            GATES[f"{gate} 0"].set()
+            until(lambda: runs.get_batch(batch).completed == 1, "the first member completes")
+            assert runs.get_batch(batch).stage == 0
+            self.open_all(gate)
+            until(lambda: runs.get_batch(batch).state == "completed", "the batch completes")
+
+        assert [len(run.worker_ids) for run in runs.batch_runs(batch)] == [1] * 4
+
     def test_a_waiting_lease_gets_the_place_of_an_abandoned_thread(self, gate, settings):
         settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 0.1}
         policy_in_force()

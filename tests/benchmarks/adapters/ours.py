@@ -8,6 +8,7 @@ import os
 import random
 import threading
 import time
+import tracemalloc
 from itertools import cycle
 from statistics import mean
 
@@ -211,6 +212,28 @@ def time_enqueues(repeats):
 
 def time_finishes(repeats):
     return mean(timed(_finish, [lease])[0] for lease in _timed_fill(repeats, repeats)[1])
+
+
+def seed_batch(members, left):
+    """Enqueue a batch with one later stage, and complete all but `left` of its members."""
+    new = runs.NewRun(task=noop)
+    batch = runs.enqueue_batch((new for _ in range(members)), then=[new], tenant_id="t0")
+    first = Run.objects.filter(batch_id=batch).order_by("pk").values("pk")[: members - left]
+    Run.objects.filter(pk__in=first).update(status="completed", wake_at=None, finished_at=Now())
+
+
+def batch_memory(members):
+    """Return the most megabytes in use while a batch is enqueued from a generator, and while it is read."""
+    tracemalloc.start()
+    try:
+        batch = runs.enqueue_batch((runs.NewRun(task=noop, args=[n]) for n in range(members)), tenant_id="t0")
+        writing = tracemalloc.get_traced_memory()[1]
+        tracemalloc.reset_peak()
+        if sum(1 for _ in runs.batch_runs(batch)) != members:
+            raise RuntimeError("not every member was read")
+        return writing / 1e6, tracemalloc.get_traced_memory()[1] / 1e6
+    finally:
+        tracemalloc.stop()
 
 
 def time_cancel(number, is_bare):

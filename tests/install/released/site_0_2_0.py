@@ -12,6 +12,7 @@ import threading
 import time
 from dataclasses import asdict, is_dataclass
 from datetime import timedelta
+from uuid import uuid4
 
 import serving
 
@@ -378,6 +379,14 @@ def serve_requests():
     assert runs.cancel(enqueue(f"new {result.id}")).state == "cancelled"
     policy.configure(f"new {result.id}", weight=2)
     return [result.id, copied, keyed]
+
+
+def enqueue_batch():
+    """Return the ids of the runs of three stages. Only the working tree can call this."""
+    ids = [str(uuid4()) for _ in range(3)]
+    first, *later = (runs.NewRun(task=add, args=[n], run_id=ids[n], queue_name="mail") for n in range(3))
+    runs.enqueue_batch([first], then=later, tenant_id="batched")
+    return ids
 
 
 def start_worker():

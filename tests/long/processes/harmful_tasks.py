@@ -9,10 +9,12 @@ import signal
 import subprocess
 import threading
 import time
+from functools import partial
 from pathlib import Path
 
 from django.db import connection
 
+from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.worker import ahead
@@ -123,6 +125,21 @@ def apart_with_subprocess(context, path, gate):
         context.checkpoint("begun")
         tasks.pass_gate(gate)
         return {"tenant": context.tenant_id, "next": tasks.quick.enqueue().id}
+
+
+@task_options(isolated=True)
+@task(takes_context=True)
+def apart_in_batch(context, role="first"):
+    """Start a batch, add a member to it, or count its completed members."""
+    new = partial(runs.NewRun, task=apart_in_batch, tenant_id=context.tenant_id)
+    with ledger.execution(context):
+        if role == "first":
+            runs.enqueue_batch([new(args=["adds"])], then=[new(args=["counts"])])
+        elif role == "adds":
+            runs.enqueue_many([new(args=["added"])], batch_id=context.batch_id)
+        elif role == "counts":
+            return len(list(runs.batch_runs(context.batch_id, state="completed")))
+        return None
 
 
 @task_options(isolated=True)

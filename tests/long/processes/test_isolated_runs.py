@@ -68,6 +68,18 @@ def test_an_isolated_run_has_its_tenant_checkpoints_and_result_and_leaves_no_pro
     until_gone(processes)
 
 
+def test_isolated_runs_start_a_batch_add_to_it_and_read_it(stage):
+    stage.start_worker()
+    stage.enqueue("harmful_tasks.apart_in_batch")
+
+    (last,) = until(lambda: stage.query("SELECT run_id FROM tenantfair_run WHERE batch_stage = 1"), "stage 1")
+
+    run_id = str(last["run_id"])
+    stage.until_completed(run_id)
+    assert stage.run(run_id)["result"] == 2
+    assert children(stage, run_id) != [None]
+
+
 def test_the_time_limit_stops_any_isolated_task_and_harms_no_process(make_stage):
     stage = make_stage(STOP_GRACE=600, DEFAULT_MAX_ACTIVE_RUNS=4)
     worker = stage.start_worker()

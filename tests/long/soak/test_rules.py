@@ -82,6 +82,8 @@ REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
 CUT_OFF = ran("a", 1, None) + ran("a", 5, 6)
 GROUP = edit("cap", 1, 0, subject="default-group") + edit("parent", "default-group", 0)
 KEY = {"key": 1}
+STAGED = {"task": "staged", "facts": {"name": "b", "after": {"a": "returned"}}}
+STAGE = ran("b", 3, 4, **STAGED)
 
 # The rule, the lines that both histories have, those of the sound one, and those of the forged one.
 CASES = [
@@ -235,6 +237,10 @@ CASES = [
         line("retry", 3, began=2, tenant=TENANT),
         line("retry", 7, began=6, tenant=TENANT),
     ),
+    ("a_stage_follows_the_members_before_it", STAGE, ran("a", 1, 2), ran("a", 1, 4)),
+    ("a_stage_follows_the_members_before_it", STAGE, ran("a", 1, 2), ran("a", 1, 2, outcome="raised")),
+    ("a_stage_is_inserted_once", STAGE, ran("b", 5, 6, **STAGED), ran("c", 5, 6, **STAGED)),
+    ("a_batch_completes_or_reports_a_failure_but_not_both", STAGE, [], line("not to run", run="b")),
     ("an_id_is_used_once", [], [], line("id used again", run="a", tenant=TENANT)),
     ("a_tick_fires_once", ticked(ROW, 2), ticked(ROW, 2) + ticked(ROW, 3, "next"), ticked(ROW, 2, "second")),
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but=()), fanned_out(but="east-2")),

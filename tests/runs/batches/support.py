@@ -35,6 +35,11 @@ def own_batch(context):
     return context.batch_id and str(context.batch_id)
 
 
+@task(takes_context=True)
+async def own_batch_async(context):
+    return str(context.batch_id)
+
+
 def named(name, **options):
     """Return a run whose first argument names it."""
     return NewRun(task=echo, args=[name], **options)

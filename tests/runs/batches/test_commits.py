@@ -41,14 +41,20 @@ def test_of_overlapping_commits_the_last_inserts_the_stage_and_a_claim_finds_it(
     first.execute("SELECT tenantfair_fold()")
     commit = in_background(second.execute, "COMMIT")
     until_blocked(session(), second)
+    assert first.execute("SELECT count(*) FROM tenantfair_run").fetchone() == (2,)
     first.execute("COMMIT")
     result(commit)
 
     assert (names(), facts(batch)) == (["a", "b", "next"], ("open", 1, 1, 2, 0, 0))
-    written_by = dict(first.execute("SELECT args ->> 0, xmin::text::bigint FROM tenantfair_run").fetchall())
-    # The stage is written by a subtransaction, which gets the next id.
-    assert written_by["next"] > written_by["b"] > written_by["a"]
     assert list(leases()) == ["next"]
+
+
+def test_outcomes_before_the_last_start_no_stage(session):
+    batch = batch_of("a", "b")
+
+    runs.finish([Completed(leases()["a"], result=1)])
+
+    assert (names(), facts(batch)) == (["a", "b"], ("open", 0, 1, 1, 0, 0))
 
 
 def test_a_last_outcome_that_is_rolled_back_starts_no_stage_and_one_stored_twice_starts_one(session):

@@ -27,6 +27,7 @@ from tests.runs.batches.support import (
     row,
     spread,
 )
+from tests.support.factories import LONG_AGO
 from tests.support.tasks import add, echo
 
 pytestmark = pytest.mark.django_db
@@ -189,6 +190,16 @@ def test_a_later_stage_keeps_its_options_and_counts_its_delay_from_its_insertion
     assert (b.run_id, b.priority, b.retry_limit, b.trace_context) == (run_id, 7, 9, trace)
     assert b.wake_at - delay == b.enqueued_at > row("a").finished_at
     assert row("c").wake_at == moment
+
+
+def test_a_later_stage_expires_after_its_own_due_time_and_then_fails_the_batch():
+    hour = timedelta(hours=1)
+    batch = batch_of("a", then=[[named("b", run_after=hour, expires=60), named("c", expires=LONG_AGO)]])
+
+    assert ran() == ["a"]
+    assert row("b").expires_at - row("b").wake_at == timedelta(seconds=60)
+    assert ran(now=2 * hour) == ["b", "report"]
+    assert facts(batch) == ("failed", 1, 0, 2, 0, 1)
 
 
 def test_a_later_run_whose_id_has_been_taken_gets_another():

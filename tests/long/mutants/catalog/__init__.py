@@ -2,6 +2,7 @@
 
 from tests.long.mutants.catalog import (
     admission,
+    batches,
     bulk,
     counts,
     explain,
@@ -16,6 +17,19 @@ from tests.long.mutants.catalog import (
 
 MUTANTS = tuple(
     mutant
-    for area in (admission, turns, parking, options, counts, explain, runs, bulk, leases, moving, worker)
+    for area in (
+        admission,
+        turns,
+        parking,
+        options,
+        counts,
+        explain,
+        runs,
+        bulk,
+        batches,
+        leases,
+        moving,
+        worker,
+    )
     for mutant in area.MUTANTS
 )

@@ -44,7 +44,6 @@ from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_c
 from tenantfair.execution.tracing import traced
 from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about
-from tenantfair.runs.progress import current_attempt
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import set_run_tenant
@@ -225,8 +224,7 @@ class _Execution:
         """Set up the run's tenant in the empty context. Then call the task, or else count `failure`."""
         tenant_id = self.attempt.lease.tenant_id
         set_run_tenant(tenant_id)
-        current_attempt.set((self.attempt.lease.claim_token, self.attempt.monitor.meter))
-        with ExitStack() as stack:
+        with self.attempt.monitor.meter.current(self.attempt.lease.claim_token), ExitStack() as stack:
             if caches is not None:
                 caches.install()
                 stack.callback(caches.close)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, ParamSpec, TypeVar
 from uuid import UUID
 
 from django.db.models import OuterRef, Subquery
@@ -16,7 +18,10 @@ from tenantfair.core.errors import safe_error_text
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Progress
 
-LONGEST_MESSAGE: Final = 200
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_LONGEST_MESSAGE: Final = 200
 _LARGEST: Final = 2**63 - 1
 
 
@@ -33,10 +38,41 @@ class Meter:
     """Holds the latest report of an attempt. It needs no lock, because a report is replaced whole."""
 
     latest: Report | None = None
+    # Set while the attempt lasts. Threads and copies of its context may last longer.
+    claim_token: UUID | None = None
+
+    @contextmanager
+    def current(self, claim_token: UUID) -> Iterator[None]:
+        """Make this the `current_meter()` during the block, which has a `contextvars` context of its own."""
+        self.claim_token = claim_token
+        _current.set(self)
+        try:
+            yield
+        finally:
+            self.claim_token = None
 
 
-# The claim token and the meter of the attempt in whose context the code runs.
-current_attempt: Final[ContextVar[tuple[UUID, Meter] | None]] = ContextVar("tenantfair_attempt", default=None)
+_current: Final[ContextVar[Meter | None]] = ContextVar("tenantfair_meter", default=None)
+
+
+def current_meter() -> Meter | None:
+    """Return the meter of the attempt for which the caller works, or None outside a task."""
+    meter = _current.get()
+    return meter if meter is not None and meter.claim_token is not None else None
+
+
+def with_current_meter(function: Callable[P, T]) -> Callable[P, T]:
+    """Return a function that has the caller's `current_meter()` in whichever thread it is called."""
+    meter = _current.get()
+
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        before = _current.set(meter)
+        try:
+            return function(*args, **kwargs)
+        finally:
+            _current.reset(before)
+
+    return function if meter is None else call
 
 
 def checked(done: object, total: object, message: object) -> Report:
@@ -46,7 +82,7 @@ def checked(done: object, total: object, message: object) -> Report:
     return Report(
         values.count(done, what="done", low=0, high=_LARGEST),
         None if total is None else values.count(total, what="total", low=0, high=_LARGEST),
-        safe_error_text(str(message)[:LONGEST_MESSAGE]),
+        safe_error_text(str(message)[:_LONGEST_MESSAGE]),
     )
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
-from typing import Final, Literal
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from asgiref.sync import sync_to_async
@@ -17,10 +17,12 @@ from django.db import connections
 from tenantfair import databases
 from tenantfair.core import values
 from tenantfair.db import Database
-from tenantfair.exceptions import RunNotFound, WaitRefused, WaitTimeout
+from tenantfair.exceptions import BatchNotFound, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.jitter import jittered
-from tenantfair.models import Batch, Run
+from tenantfair.models import Run
 from tenantfair.runs import progress
+from tenantfair.runs.batches.reading import BatchState
+from tenantfair.runs.batches.reading import read as read_batch
 from tenantfair.runs.states import STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless, validate_tenant
 
@@ -37,7 +39,7 @@ class Status:
     """
 
     id: UUID
-    state: State | Literal["open"]
+    state: State | BatchState
     done: int = 0
     total: int | None = None
     message: str = field(default="", repr=False)
@@ -85,7 +87,7 @@ class _Waiter:
         self._pause = _FIRST_PAUSE
         # The database on which it was last found.
         self._alias: str | None = None
-        if progress.current_attempt.get() is not None:
+        if progress.current_meter() is not None:
             raise WaitRefused(
                 "a task that waits keeps its slot, which the other run may need;"
                 " enqueue what follows as a later stage of a batch, or snooze"
@@ -140,37 +142,41 @@ def _require_view_of_end(database: Database) -> None:
         raise WaitRefused("the open transaction is not at READ COMMITTED, so it would never see the end")
 
 
-def _read(wanted: UUID, alias: str, **filters: str) -> Status:
+def _read(wanted: UUID, alias: str, scope_key: str | None = None) -> Status:
     """Return the status on one database, or raise what `databases.search()` expects."""
-    alias = databases.get(alias).alias
-    found, moving_to = _of_run(wanted, alias, filters) or _of_batch(wanted, alias, filters)
-    if moving_to is not None:
-        raise databases.InTransit(wanted, found)
-    return found
-
-
-def _of_run(wanted: UUID, alias: str, filters: dict[str, str]) -> tuple[Status, str | None] | None:
-    rows = Run.objects.using(alias).filter(run_id=wanted, **filters)
-    for state, token, moving_to, report in rows.values_list(
-        STATE_EXPRESSION, "claim_token", "moving_to", progress.stored_report()
-    ):
-        own_token, meter = progress.current_attempt.get() or (None, progress.Meter())
-        # A task sees its own report at once. In `testing.drain()`, no worker stores it.
-        latest = meter.latest._asdict() if meter.latest and token == own_token else report
-        return Status(id=wanted, state=state, **latest or {}), moving_to
-    return None
-
-
-def _of_batch(wanted: UUID, alias: str, filters: dict[str, str]) -> tuple[Status, str | None]:
-    batch = Batch.objects.using(alias).filter(pk=wanted, **filters).defer("stages", "on_failure").first()
-    if batch is None:
+    database = databases.get(alias)
+    found = _find_run(database, wanted) or _find_batch(database, wanted)
+    if found is None or scope_key not in {None, found.scope_key}:
         raise RunNotFound(wanted)
-    state: State | Literal["open"] = "completed"
-    if batch.finished_at is None:
-        state = "open"
-    elif batch.cancelled_at is not None:
-        state = "cancelled"
-    elif batch.failed + batch.cancelled and not batch.allow_failures:
-        state = "failed"
-    done = batch.completed + batch.failed + batch.cancelled
-    return Status(id=wanted, state=state, done=done, total=done + batch.unfinished), batch.moving_to
+    if found.is_moving:
+        raise databases.InTransit(wanted, found.status)
+    return found.status
+
+
+class _Found(NamedTuple):
+    status: Status
+    scope_key: str
+    is_moving: bool
+
+
+def _find_run(database: Database, run_id: UUID) -> _Found | None:
+    columns = ("scope_key", "claim_token", "moving_to", STATE_EXPRESSION, progress.stored_report())
+    row = Run.objects.using(database.alias).filter(run_id=run_id).values_list(*columns).first()
+    if row is None:
+        return None
+    scope_key, claim_token, moving_to, state, report = row
+    # A task sees its own report at once. In `testing.drain()`, no worker stores it.
+    if (meter := progress.current_meter()) and meter.latest and meter.claim_token == claim_token:
+        report = meter.latest._asdict()
+    return _Found(Status(id=run_id, state=state, **report or {}), scope_key, moving_to is not None)
+
+
+def _find_batch(database: Database, batch_id: UUID) -> _Found | None:
+    try:
+        batch, is_moving = read_batch(database, batch_id), False
+    except databases.InTransit as error:
+        batch, is_moving = error.copy, True
+    except BatchNotFound:
+        return None
+    found = Status(id=batch_id, state=batch.state, done=batch.total - batch.unfinished, total=batch.total)
+    return _Found(found, batch.tenant_id or TENANTLESS_SCOPE, is_moving)

@@ -100,13 +100,25 @@ def test_bad_arguments_are_refused():
         runs.wait(uuid4(), timeout=60)
 
 
-def test_a_batch_shows_its_finished_members():
-    batch = Batch.objects.create(scope_key="acme", unfinished=4, completed=3, failed=2, cancelled=1)
-    status = runs.status(batch.pk, tenant_id="acme")
-    assert (status, status.has_ended) == (Status(id=batch.pk, state="open", done=6, total=10), False)
+@committed
+def test_a_batch_shows_its_finished_members_and_ends_with_its_last_stage(clock):
+    new = runs.NewRun(task=nothing, tenant_id="acme")
+    batch_id = runs.enqueue_batch([new] * 3, then=[new], allow_failures=True)
+    runs.cancel(Run.objects.first().run_id)
+    assert runs.status(batch_id, tenant_id="acme") == Status(id=batch_id, state="open", done=1, total=3)
 
-    Batch.objects.update(unfinished=0, failed=6, finished_at=timezone.now())
-    assert runs.wait(batch.pk, timeout=0) == Status(id=batch.pk, state="failed", done=10, total=10)
+    clock.steps = [testing.drain]
+    assert runs.wait(batch_id, timeout=60) == Status(id=batch_id, state="completed", done=4, total=4)
+
+
+def test_a_batch_that_is_being_moved_is_read_from_its_newer_copy(east):
+    batch = Batch.objects.create(scope_key="acme", unfinished=2, moving_to=east)
+    assert runs.status(batch.pk, tenant_id="acme").total == 2
+    with pytest.raises(RunNotFound):
+        runs.status(batch.pk, tenant_id="globex")
+
+    Batch.objects.using(east).create(pk=batch.pk, scope_key="acme", unfinished=1, completed=1)
+    assert runs.status(batch.pk, tenant_id="acme").done == 1
 
 
 @pytest.mark.parametrize(
@@ -176,7 +188,7 @@ def test_a_run_that_is_pruned_between_two_polls_is_not_found(clock):
         lambda old: enqueue(unique_key="k"),
         lambda old: runs.signal(old, 1).run_id,
         lambda old: Run.objects.select_for_update().get().run_id,
-        lambda old: Batch.objects.create(scope_key="acme", unfinished=1).pk,
+        lambda old: runs.enqueue_batch([runs.NewRun(task=nothing, tenant_id="acme")]),
     ],
     ids=["enqueue", "savepoint", "absorbed", "signal", "lock", "batch"],
 )

@@ -13,10 +13,13 @@ from tenantfair import runs
 from tenantfair.models import Policy, Progress, Run
 from tenantfair.runs.progress import checked
 from tenantfair.worker import Worker, progress
+from tenantfair.worker.isolated import attempt
+from tenantfair.worker.isolated.child import Request, Started
+from tenantfair.worker.isolated.launcher import Fork
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services import reporter
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
-from tests.support.factories import claimed_lease, policy_in_force, worker_status
+from tests.support.factories import claimed_lease, policy_in_force, run_in, worker_status
 from tests.support.worker_parts import GATES, hold, run_until_idle, running, until, worker_context
 from tests.worker import worker_tasks
 
@@ -87,6 +90,16 @@ def test_others_see_the_progress_until_the_outcome(task, event_loop, settings, m
         until(lambda: not Progress.objects.exists(), "the row is deleted")
 
 
+def test_the_threads_of_a_task_cannot_wait_while_its_attempt_lasts():
+    ended, name = str(run_in("completed").run_id), str(uuid4())
+    run_id = runs.enqueue(worker_tasks.wait_in_threads, args=[ended, name], tenant_id="acme", retry_limit=0)
+    with running(worker()):
+        assert runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS).state == "completed"
+        assert GATES[f"{name} refused in a job"].is_set()
+        GATES[name].set()
+        GATES.wait(f"{name} allowed afterwards")
+
+
 def test_the_fifo_engine_shows_progress_too(settings):
     settings.TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "legacy"}
     Policy.objects.update(admission_mode="legacy")
@@ -103,6 +116,29 @@ def test_progress_is_stored_on_the_database_of_its_run(east, django_db_blocker):
         assert not Progress.objects.exists()
         complete(run_id, gate)
     assert not Progress.objects.using(east).exists()
+
+
+def test_a_child_that_never_stops_reporting_is_told_of_its_loss_and_killed(monkeypatch):
+    # The worker then looks after the child only when a message comes.
+    monkeypatch.setattr(attempt, "_CHECK_SECONDS", 3600)
+    monkeypatch.setattr(attempt, "KILL_SECONDS", 0)
+    monkeypatch.setattr(attempt, "kill_group", (killed := []).append)
+    monkeypatch.setattr(attempt, "_EXIT_SECONDS", 0)
+    context, fork = worker_context(), Fork(launcher=None)
+    held, child = hold(context, claimed_lease()), fork.other_ends[0]
+    fork.close_other_ends = lambda: None
+    held.monitor.lost.set()
+    following = in_django_thread(attempt.IsolatedAttempt(held, context, fork).run)
+
+    with child, fork.other_ends[1]:
+        child.send(Started(pid=2**30))
+        child.recv()
+        child.send(checked(1, 2, ""))
+        until(child.poll, "the worker passes the loss on")
+        assert (child.recv(), held.monitor.meter.latest) == (Request.LOSE, (1, 2, ""))
+        child.send(checked(2, 2, ""))
+        following.result(LONGEST_WAIT_SECONDS)
+    assert killed == [2**30]
 
 
 def test_one_statement_writes_only_what_has_changed():

@@ -6,14 +6,17 @@ import asyncio
 import os
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.db import Error, connection, connections, transaction
 
+from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
+from tenantfair.exceptions import WaitRefused
 from tenantfair.execution import TaskInterrupted
 from tenantfair.models import Run
 from tests.support.worker_parts import GATES
@@ -52,6 +55,29 @@ async def report_in_coroutine(context: Any, name: str) -> None:
 def report_in_thread(context: Any, name: str) -> None:
     threading.Thread(target=context.progress, args=[3, 10], kwargs={"message": "booking"}).start()
     GATES.wait(name)
+
+
+@task
+def wait_in_threads(run_id: str, name: str) -> None:
+    """Wait in a pool's job and in a thread, and in that thread again after `NAME`."""
+
+    def attempt(when: str) -> None:
+        try:
+            runs.wait(run_id, timeout=0)
+        except WaitRefused:
+            GATES[f"{name} refused {when}"].set()
+        else:
+            GATES[f"{name} allowed {when}"].set()
+
+    def outlive() -> None:
+        attempt("in a thread")
+        GATES.wait(name)
+        attempt("afterwards")
+
+    with ThreadPoolExecutor() as pool:
+        pool.submit(attempt, "in a job")
+    threading.Thread(target=outlive).start()
+    GATES.wait(f"{name} refused in a thread")
 
 
 @task

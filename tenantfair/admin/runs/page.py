@@ -52,6 +52,7 @@ from tenantfair.admin.runs.actions import (
 from tenantfair.admin.runs.filters import FILTERS, OLDER, PARAMETERS, SCOPE
 from tenantfair.admin.runs.listing import RunChangeList, search_by_id
 from tenantfair.core.display import printable
+from tenantfair.db import Database
 from tenantfair.models import Batch, Partition, Run
 from tenantfair.runs import STATE_EXPRESSION
 from tenantfair.runs.progress import stored_report
@@ -177,7 +178,8 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
             text = Cast(field, TextField())
             excerpts |= {f"{field}_start": Left(text, LONGEST_TEXT), f"{field}_length": Length(text)}
         row = Run.objects.using(run._state.db).filter(pk=run.pk)
-        progress = {"report": stored_report()} if run.claimed_at else {}
+        shows_progress = run.claimed_at and Database(row.db).value("may_read_progress")
+        progress = {"report": stored_report()} if shows_progress else {}
         details = row.values("errors", "worker_ids", **excerpts, **progress).first()
         if details is None:
             raise Http404

@@ -23,6 +23,7 @@ from tenantfair import process_table
 from tenantfair.execution import connections
 from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
+from tenantfair.runs.progress import with_current_meter
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10
@@ -31,7 +32,7 @@ _ENV_POSITION: Final = 10
 def _start_thread(start: Callable[..., None], thread: threading.Thread) -> None:
     owner = owners.current()
     if owner is not None and thread.ident is None and not thread.name.startswith("tenantfair-"):
-        vars(thread)["run"] = partial(_run_thread, owner, thread.run)
+        vars(thread)["run"] = partial(_run_thread, owner, with_current_meter(thread.run))
     start(thread)
 
 
@@ -49,7 +50,7 @@ def _run_thread(owner: Owner, run: Callable[[], None]) -> None:
 def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, **kwargs: Any) -> Any:
     # Other interpreters, which a subclass may use, take only what can be pickled.
     if type(pool).__module__ != "concurrent.futures.interpreter":
-        job = partial(_run_job, Helper(owners.current()), job)
+        job = partial(_run_job, Helper(owners.current()), with_current_meter(job))
     return submit(pool, job, *args, **kwargs)
 
 

@@ -435,3 +435,14 @@ def test_a_running_run_shows_its_progress_and_the_message_as_a_payload(reader: C
     assert "b&gt;row" not in without
     assert "&lt;b&gt;row" in with_payload
     assert str(run.claim_token) not in with_payload
+
+
+def test_a_role_that_may_not_read_progress_sees_the_rest_of_a_running_run(reader: Client) -> None:
+    run = run_in("claimed")
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "CREATE ROLE older_web; GRANT ALL ON ALL TABLES IN SCHEMA public TO older_web;"
+            " REVOKE ALL ON tenantfair_progress FROM older_web; SET LOCAL ROLE older_web"
+        )
+        assert reader.get(run_url(run.pk)).status_code == 200
+        cursor.execute("RESET ROLE")

@@ -203,3 +203,12 @@ def tick(context):
 
 def quiet_tenants():
     return QUIET
+
+
+@task_options(isolated=True)
+@task(takes_context=True)
+def apart_reporting(context):
+    with ledger.execution(context):
+        for done in range(9000):
+            context.progress(done)
+            time.sleep(0.01)

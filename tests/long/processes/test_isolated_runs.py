@@ -353,3 +353,15 @@ def test_an_interrupted_task_does_not_keep_the_lock_of_a_log_handler(make_stage)
     assert error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
     stage.until_completed(*stage.enqueue("quick", tenant="other"))
     assert "watchdog" not in worker.said()
+
+
+def test_an_isolated_run_reports_its_progress(stage):
+    def reported():
+        return [row["done"] for row in stage.query("SELECT done FROM tenantfair_progress")]
+
+    stage.start_worker()
+    (run_id,) = stage.enqueue("harmful_tasks.apart_reporting")
+
+    assert children(stage, run_id) != [None]
+    first = until(reported, "a report arrives")
+    until(lambda: reported() > first, "another arrives")

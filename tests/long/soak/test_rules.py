@@ -60,6 +60,10 @@ def left(state, error=None):
     return line("left", run="a", tenant=TENANT, task="work", state=state, error=error)
 
 
+def shown(label, began, state="claimed"):
+    return line("status", 7, began=began, run="a", state=state, label=label)
+
+
 def ticked(schedules, when, name=""):
     """Return the executions of one tick, for each source and tenant."""
     return [
@@ -84,6 +88,7 @@ GROUP = edit("cap", 1, 0, subject="default-group") + edit("parent", "default-gro
 KEY = {"key": 1}
 STAGED = {"task": "staged", "facts": {"name": "b", "after": {"a": "returned"}}}
 STAGE = ran("b", 3, 4, **STAGED)
+LABELLED = ran("a", 1, 2, facts={"label": "first"}) + ran("a", 5, 8, facts={"label": "second"})
 
 # The rule, the lines that both histories have, those of the sound one, and those of the forged one.
 CASES = [
@@ -122,6 +127,21 @@ CASES = [
         ran("a", 5, 6, attempt=2),
     ),
     ("an_isolated_run_is_alone", ran("a", 1, 3, "apart"), ran("b", 2, 3, pid=2), ran("b", 2, 3)),
+    ("progress_is_that_of_the_running_attempt", LABELLED, shown("second", 6), shown("first", 6)),
+    ("progress_is_that_of_the_running_attempt", LABELLED, shown("first", 4), shown("foreign", 4)),
+    (
+        "progress_is_that_of_the_running_attempt",
+        LABELLED,
+        shown("", 3, "queued"),
+        shown("first", 3, "queued"),
+    ),
+    ("a_status_is_for_its_tenant", [], [], line("found by a stranger", run="a")),
+    (
+        "a_wait_ends_after_its_run",
+        line("waited", 3, run="a", state="completed"),
+        ran("a", 1, 2),
+        ran("a", 1, 4),
+    ),
     ("everything_drains", [], left("failed"), left("waiting")),
     ("the_doctor_finds_nothing", [], [], line("finding", database="east", id="debt", examples=[])),
     ("no_call_fails_unexpectedly", [], [], line("error", actor="caps.act_edit", text="deadlock detected")),

@@ -18,6 +18,12 @@ MUTANTS = (
         "worker/services/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
     ),
     Mutant(
+        "progress-sweep",
+        "A sweep deletes the progress of an attempt whose run was taken over.",
+        SqlStatement("progress_sweep", "run.claim_token IS NOT DISTINCT FROM progress.claim_token", "true"),
+        "worker/test_progress.py::test_a_sweep_deletes_the_rows_of_ended_attempts_and_waits_for_no_lock",
+    ),
+    Mutant(
         "outage-renews",
         "A lease that expired during an outage is not taken over at its end.",
         PythonFunction(

@@ -152,10 +152,10 @@ class TenantFairBackend(BaseTaskBackend):
     def enqueue(self, task: Task[P, R], args: Iterable[Any], kwargs: Mapping[str, Any]) -> TaskResult[P, R]:
         """Create a run of `task`; others see it if and only if the caller's transaction commits.
 
-        Raises `InvalidTask` for a missing or bad tenant, or a task that no worker could find, and `TypeError`
-        or `InvalidPayload` for arguments that cannot be stored or do not fit. Nothing is written then.
-        `task_enqueued` is sent at once, in the caller's transaction. If the task's unique key is taken, the
-        result is that of the run which has it, and no signal is sent.
+        Raises `InvalidTask` for a missing or bad tenant, or a task that no worker could find, `TypeError`
+        or `InvalidPayload` for arguments that cannot be stored or do not fit, and `BacklogFull` at the
+        tenant's quota. Nothing is written then. `task_enqueued` is sent at once, in the caller's transaction.
+        If the task's unique key is taken, the result is that of the run which has it, and no signal is sent.
         """
         from tenantfair import runs
         from tenantfair.execution import change

@@ -66,6 +66,7 @@ class Settings:
     share: Share = "starts"
     default_rate: str | None = None
     default_burst: int | None = None
+    default_max_backlog: int | None = None
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
     # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
     periodic: dict[str, Any] = field(default_factory=dict, hash=False)
@@ -296,6 +297,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DEFAULT_MAX_ACTIVE_RUNS": partial(_integer, 1, MAX_CAP),
     "DEFAULT_RATE": _rate,
     "DEFAULT_BURST": partial(_integer, 1, MAX_BURST),
+    "DEFAULT_MAX_BACKLOG": partial(_integer, 1, MAX_CAP),
     "QUEUE_CAPS": _queue_caps,
     "CONCURRENCY": partial(_integer, 1, 1000),
     "LEASE_SECONDS": _lease,

@@ -11,7 +11,7 @@ TenantFairError
 ├── InvalidPayload (ValueError) a value that JSON or PostgreSQL cannot hold
 ├── InvalidRun (ValueError)     any other argument that cannot describe a run
 ├── InvalidCap (ValueError)     a cap that is not an integer in 1..2147483647
-├── InvalidOption (ValueError)  a weight, rate, burst, parent or queue name that cannot be set
+├── InvalidOption (ValueError)  a weight, rate, burst, parent, quota or queue name that cannot be set
 │   └── TenantMoved             the tenant's limits are on another database
 ├── InvalidScanBudget (ValueError)
 ├── InvalidVersion (ValueError) an expected_version that is not an integer in 0..2**63-1
@@ -32,6 +32,7 @@ TenantFairError
 │   └── BatchNotFound           no batch has this id
 ├── BatchClosed                 the batch has ended or was cancelled; nothing was written
 ├── RunExists                   a run with this id is already there; nothing was written
+├── BacklogFull                 an enqueue would take its tenant above its quota; nothing was written
 ├── UniqueKeyTaken              a failed run cannot be retried while another run has its unique key
 ├── UniqueKeyBusy               an enqueue gave up waiting for a key; also Django's OperationalError
 ├── RunBusy                     another session holds the run's row, or its tenant's count
@@ -47,6 +48,7 @@ from uuid import UUID
 from django.db import OperationalError
 
 __all__ = [
+    "BacklogFull",
     "BatchClosed",
     "BatchNotFound",
     "ClaimUnavailable",
@@ -338,6 +340,22 @@ class RunExists(TenantFairError):
     def __init__(self, run_id: UUID) -> None:
         self.run_id = run_id
         super().__init__(str(run_id))
+
+
+class BacklogFull(TenantFairError):
+    """An enqueue would give `tenant_id` more than `max_backlog` unfinished runs; nothing was written.
+
+    The caller's transaction stays usable. `tenant_id` is None for the tenantless scope. The message leaves
+    it out, because messages reach logs.
+    """
+
+    def __init__(self, tenant_id: str | None, max_backlog: int) -> None:
+        self.tenant_id = tenant_id
+        self.max_backlog = max_backlog
+        super().__init__(f"the enqueue would give its tenant more than {max_backlog} unfinished runs")
+
+    def __reduce__(self) -> tuple[type[BacklogFull], tuple[str | None, int]]:
+        return type(self), (self.tenant_id, self.max_backlog)
 
 
 class UniqueKeyTaken(TenantFairError):

@@ -67,7 +67,7 @@ TRIGGERS: Final = {
 # The objects that the SQL files add to those of the models.
 _OTHER_COLUMNS: Final = {
     "tenantfair_pending": (
-        *("xid", "opens", "scope_key", "delta", "gathers", "due_at"),
+        *("xid", "opens", "scope_key", "delta", "gathers", "due_at", "place", "total"),
         *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to"),
     ),
     "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run"),

@@ -22,6 +22,7 @@ from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import AuditEntry, Partition, Policy
+from tenantfair.policy import UNLIMITED
 
 ON_TENANT_PAGE: Final = 10
 
@@ -141,10 +142,12 @@ def _label(entry: AuditEntry, name: str) -> str:
 
 
 def _change(entry: AuditEntry, name: str) -> str:
-    return " → ".join(_value(side[name]) for side in (entry.before, entry.after) if name in side)
+    return " → ".join(_value(name, side[name]) for side in (entry.before, entry.after) if name in side)
 
 
-def _value(value: object) -> str:
+def _value(name: str, value: object) -> str:
+    if name == "max_backlog" and value == UNLIMITED:
+        return _("unlimited")
     if value is None:
         return _("not set")
     if isinstance(value, bool):

@@ -94,7 +94,7 @@ KINDS: Final = {
         Kind(
             "partition_shape",
             Severity.GRAVE,
-            "A partition holds an invalid cap, weight, rate, burst, parent or version.",
+            "A partition holds an invalid cap, weight, rate, burst, parent, backlog quota or version.",
             "Set the value again with `tenantfair.policy`, and restore the constraint if it is missing.",
         ),
         Kind(

@@ -9,11 +9,14 @@ from datetime import datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
 
+from tenantfair.conf import get_settings
 from tenantfair.core.display import is_visible, printable, quoted, scope_label, width
 from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
-from tenantfair.policy.options import SCHEDULING, Option
+from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Option
 
-OPTION_HEADER: Final = tuple(option.name.upper() for option in SCHEDULING)
+# The quota comes last, so that the other columns keep their places.
+_COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind == "quota")
+OPTION_HEADER: Final = tuple(option.name.upper().replace("_", " ") for option in _COLUMNS)
 
 
 def as_json(value: Any) -> str:
@@ -55,7 +58,7 @@ def counted(number: int, noun: str = "run") -> str:
 
 def option_cells(options: TenantOptions | Inspection) -> list[object]:
     """Return the cells under `OPTION_HEADER`; None for an option that is not set."""
-    return [_option_cell(option, getattr(options, option.name)) for option in SCHEDULING]
+    return [_option_cell(option, getattr(options, option.name)) for option in _COLUMNS]
 
 
 def _option_cell(option: Option, value: Any) -> object:
@@ -63,6 +66,8 @@ def _option_cell(option: Option, value: Any) -> object:
         return None
     if option.kind == "switch":
         return "yes"
+    if option.kind == "quota" and value == UNLIMITED:
+        return UNLIMITED_TEXT
     return scope_label(value) if option.kind == "tenant" else value
 
 
@@ -75,12 +80,14 @@ def table_of_used(header: Sequence[str], rows: Sequence[Sequence[object]], *, al
 def domain_lines(default: DefaultPolicy) -> list[str]:
     """Return a line for each option of the whole domain that is in use."""
     caps = ", ".join(f"{quoted(queue)} {cap}" for queue, cap in sorted(default.queue_caps.items()))
+    quota = get_settings().default_max_backlog
     lines = [
         (default.paused, "the domain is paused: nothing starts"),
         (default.paused_queues, f"paused queues: {', '.join(map(quoted, default.paused_queues))}"),
         (default.share == "slots", "share: slots"),
         (default.rate, f"default rate: {default.rate}"),
         (default.burst, f"default burst: {default.burst}"),
+        (quota, f"default max backlog: {quota}"),
         (default.lease_recovery == "manual", "lease recovery: manual"),
         (caps, f"queue caps: {caps}"),
     ]

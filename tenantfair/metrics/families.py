@@ -115,12 +115,16 @@ FAMILIES: Final = (
     Family(
         name="tenantfair_periodic_ticks_total",
         help="Ticks of periodic tasks that were fired or skipped here, and attempts that failed.",
-        labels={"result": ("fired", "absorbed", "blocked", "skipped", "failed")},
+        labels={"result": ("fired", "absorbed", "blocked", "full", "skipped", "failed")},
     ),
     Family(
         name="tenantfair_periodic_runs_total",
         help="Runs that ticks have enqueued here, and those that they have left out.",
-        labels={"result": ("new", "absorbed", "blocked", "dropped")},
+        labels={"result": ("new", "absorbed", "blocked", "full", "dropped")},
+    ),
+    Family(
+        name="tenantfair_backlog_refusals_total",
+        help="Enqueues that were refused here, because a tenant's backlog was full.",
     ),
     Family(
         name="tenantfair_expired_runs_total", help="Runs cancelled here because they did not start in time."

@@ -31,6 +31,12 @@ class Migration(migrations.Migration):
         migrations.RunSQL(
             install("tenantfair_recheck.v1"), "ALTER TABLE tenantfair_alarm DROP COLUMN recheck_since;"
         ),
+        migrations.RunSQL(
+            install("tenantfair_running_total.v1"), install("tenantfair_running_total.v1.reverse")
+        ),
+        migrations.AddField(
+            "partition", "max_backlog", models.IntegerField(null=True, verbose_name="backlog quota")
+        ),
         migrations.AddField("run", "tick", models.DateTimeField(null=True, verbose_name="tick")),
         migrations.AddField("run", "expires_at", models.DateTimeField(null=True, verbose_name="expires at")),
         migrations.AddField("run", "batch_id", models.UUIDField(null=True, verbose_name="batch")),

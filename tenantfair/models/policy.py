@@ -108,6 +108,7 @@ class Partition(models.Model):
     rate = models.TextField(_("rate"), null=True)  # noqa: DJ001 - null inherits the default
     rate_micros = models.BigIntegerField(_("microseconds per token"), null=True)
     burst = models.IntegerField(_("burst"), null=True)
+    max_backlog = models.IntegerField(_("backlog quota"), null=True)
     paused = models.BooleanField(_("paused"), db_default=False)
     # The parent's scope key; a parent has its own, and a tenant outside any group has none.
     group_key = models.TextField(_("group"), null=True, db_collation="C")  # noqa: DJ001

@@ -135,7 +135,8 @@ def _last_copied(route: Route, source: Partition, target: Partition) -> dict[str
     """Return the limits that both sides last had in common."""
     for row in (target, source):
         if row.moving_from is not None and "copied" in state_of(row):
-            return dict(state_of(row)["copied"])
+            # A move that an earlier release began has not copied the options that came later.
+            return _NO_LIMITS | dict(state_of(row)["copied"])
     return _NO_LIMITS if target.moved_to is None else _limits(target)
 
 

@@ -329,5 +329,8 @@ def _change(due: _Due, now: datetime) -> _Change:
     if outcome.error is not None:
         delay = _RETRY_UNREACHABLE if databases.is_unreachable(outcome.error) else _RETRY
         return _Change(pk, now + delay, safe_error_text(summary(outcome.error), _ERROR_BYTES))
-    error = f"the poisoned run {outcome.holder} has the unique key" if outcome.result == "blocked" else ""
+    error = {
+        "blocked": f"the poisoned run {outcome.holder} has the unique key",
+        "full": "the tick was skipped, because the tenant's backlog was full",
+    }.get(outcome.result, "")
     return _Change(pk, due.following, error, open_from=due.following, last_tick_at=due.tick)

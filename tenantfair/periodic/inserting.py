@@ -20,6 +20,7 @@ from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import RunBusy
 from tenantfair.models import Run
 from tenantfair.runs import unique_keys
+from tenantfair.runs.backlog import Backlogs
 from tenantfair.runs.new import Columns
 from tenantfair.sql import statement
 
@@ -35,10 +36,11 @@ class Outcome(NamedTuple):
     """What became of one run.
 
     It is `absorbed` if the run `holder` has its unique key, and `blocked` if that run is poisoned. It is
-    `busy` after a lock timeout and `failed` after any other `error`; both can be tried again.
+    `full` if its tenant's backlog quota keeps it out. It is `busy` after a lock timeout and `failed` after
+    any other `error`; only these two are tried again.
     """
 
-    result: Literal["new", "absorbed", "blocked", "busy", "failed"]
+    result: Literal["new", "absorbed", "blocked", "full", "busy", "failed"]
     holder: UUID | None = None
     error: Exception | None = None
 
@@ -91,6 +93,8 @@ def insert_some(
     outcomes = dict(settled or {})
     if left := [run for run in runs if run.run_id not in outcomes]:
         database.execute("periodic_lock_runs")
+        outcomes |= dict.fromkeys(_above_quota(database, left), Outcome("full"))
+        left = [run for run in left if run.run_id not in outcomes]
     size, until = len(left), math.inf
     while left and time.monotonic() < until:
         attempt = sorted(left[:size], key=order)
@@ -107,6 +111,25 @@ def insert_some(
         if found:
             until = min(until, time.monotonic() + _LONGEST_HOLD)
     return [outcomes[run.run_id] for run in takewhile(lambda run: run.run_id in outcomes, runs)]
+
+
+def _above_quota(database: Database, runs: Sequence[Columns]) -> set[UUID]:
+    """Return the ids of the runs that their tenants have no room for. One that is absorbed needs none.
+
+    No other database is asked about a tenant that is moving, because all ticks would wait for its answer.
+    """
+    backlogs = Backlogs.read(database, runs)
+    if not backlogs.excess(runs):
+        return set()
+    keys = {run.run_id: unique_keys.key_of(run) for run in runs if run.unique_key}
+    taken = unique_keys.find_runs(database, list(keys.values()))
+    # Of several runs with one key, the first stands for all.
+    first: dict[object, Columns] = {}
+    for run in runs:
+        if keys.get(run.run_id) not in taken:
+            first.setdefault(keys.get(run.run_id, run.run_id), run)
+    excess = {keys.get(run_id, run_id) for run_id in backlogs.excess(list(first.values()))}
+    return {run.run_id for run in runs if keys.get(run.run_id, run.run_id) in excess}
 
 
 def _insert_all(database: Database, runs: Sequence[Columns]) -> list[Outcome]:

@@ -126,7 +126,7 @@ class Ticker:
     def _report_tick(self, name: str, tick: datetime, counts: Counter[str]) -> None:
         """Report a tick that has ended, with the number of runs of each result."""
         result = next(
-            (each for each in ("blocked", "absorbed") if counts[each] and not counts["new"]), "fired"
+            (each for each in ("blocked", "full", "absorbed") if counts[each] and not counts["new"]), "fired"
         )
         metrics.increment("tenantfair_periodic_ticks_total", result=result)
         message = "Periodic task %s fired its tick of %s: %d runs"
@@ -135,6 +135,9 @@ class Ticker:
             message += ", and %d left out because their unique key is taken"
             numbers.append(taken)
         self.log.info("periodic_fired", message, name, tick, *numbers, periodic=name)
+        if counts["full"]:
+            message = "Periodic task %s skipped its tick of %s for %d tenants whose backlog is full"
+            self.log.warning("periodic_backlog_full", message, name, tick, counts["full"], periodic=name)
 
     def _report_skip(self, name: str, tick: datetime) -> None:
         metrics.increment("tenantfair_periodic_ticks_total", result="skipped")

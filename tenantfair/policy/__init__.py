@@ -19,10 +19,11 @@ from tenantfair.policy.domain import (
     resume_queue,
 )
 from tenantfair.policy.inspection import Inspection, inspect, inspect_many, list_scopes
-from tenantfair.policy.options import TenantOptions
+from tenantfair.policy.options import UNLIMITED, TenantOptions
 from tenantfair.policy.tenants import Override, configure, pause, put_override, reset_override, resume
 
 __all__ = [
+    "UNLIMITED",
     "DefaultPolicy",
     "Inspection",
     "Override",

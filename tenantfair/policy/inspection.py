@@ -12,14 +12,14 @@ from typing import Any, Final, Literal
 from django.db.models import Q
 
 from tenantfair import databases, placement
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf import MAX_CAP, get_settings
 from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.domain import Mode
-from tenantfair.policy.options import CONFIGURED
+from tenantfair.policy.options import CONFIGURED, UNLIMITED
 from tenantfair.quantities import is_integer, shown
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
@@ -41,6 +41,8 @@ class Inspection:
     names the limit that keeps all its due work from starting, be it the scope's, its parent's, a queue's or
     the domain's; `held_until` is when a rate next lets a run start. `parked` says that the scope has
     unfinished runs and none can start now. For a parent, these three describe the whole group.
+
+    `max_backlog` is the quota in force for `unfinished`, or None if there is none.
     """
 
     scope_key: str
@@ -67,6 +69,12 @@ class Inspection:
     held_by: Limit | None = None
     held_until: datetime | None = None
     parked: bool = False
+    max_backlog: int | None = None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the scope has reached its backlog quota, so that enqueues are refused."""
+        return self.max_backlog is not None and self.unfinished >= self.max_backlog
 
 
 def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspection:
@@ -137,4 +145,5 @@ def _read(database: Database, scope_keys: list[str], count_limit: int | None = N
 def _decode(row: dict[str, Any]) -> Inspection:
     del row["initialized"]
     source: Literal["override", "default"] = "override" if row.pop("overridden") else "default"
-    return Inspection(source=source, **row)
+    quota = row.pop("max_backlog") or get_settings().default_max_backlog
+    return Inspection(source=source, max_backlog=None if quota == UNLIMITED else quota, **row)

@@ -23,26 +23,34 @@ if TYPE_CHECKING:
     from django.utils.functional import _StrOrPromise
 
 MAX_WEIGHT: Final = 256
+# The `max_backlog` of a tenant that is exempt from the default, and how people write it.
+UNLIMITED: Final = MAX_CAP
+UNLIMITED_TEXT: Final = "unlimited"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Option:
     """One option of a tenant.
 
-    `name` is its attribute in `TenantOptions` and `Inspection`, its flag and its form field. `column` is its
+    `name` is its attribute in `TenantOptions` and `Inspection`, and its form field. `column` is its
     field in `Partition`, which holds `default` while the option is not set.
     """
 
     name: str
     column: str
-    kind: Literal["integer", "rate", "tenant", "switch"]
+    kind: Literal["integer", "quota", "rate", "tenant", "switch"]
     default: int | None = None
-    # An integer is in 1..maximum.
+    # An integer or a quota is in 1..maximum.
     maximum: int = 0
     # The admin's words are translated; those of the command line are not.
     label: _StrOrPromise = ""
     help_text: _StrOrPromise = ""
     flag_help: str = ""
+
+    @property
+    def flag(self) -> str:
+        """Its name on the command line."""
+        return self.name.replace("_", "-")
 
     @property
     def is_set(self) -> Q:
@@ -57,7 +65,7 @@ class Option:
             return rate_columns(value)
         if value is None:
             return {self.column: self.default}
-        if self.kind == "integer" and not is_integer(value, 1, self.maximum):
+        if self.kind in {"integer", "quota"} and not is_integer(value, 1, self.maximum):
             raise InvalidOption(
                 self.name, f"a {self.name} is an integer in 1..{self.maximum}, not {shown(value)}"
             )
@@ -103,6 +111,15 @@ CONFIGURABLE: Final = (
         help_text=_("Tenants with one parent share its turn, and its cap, rate and pause."),
         flag_help="share this tenant's turn, cap, rate and pause",
     ),
+    Option(
+        name="max_backlog",
+        column="max_backlog",
+        kind="quota",
+        maximum=UNLIMITED,
+        label=_("Backlog quota"),
+        help_text=_("The most unfinished runs, or “unlimited”. Leave it empty to inherit the default."),
+        flag_help=f"refuse enqueues above this many unfinished runs; '{UNLIMITED_TEXT}' exempts the scope",
+    ),
 )
 # Written by `pause()` and `resume()`.
 PAUSED: Final = Option(
@@ -130,7 +147,7 @@ NO_LIMITS: Final = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TenantOptions:
-    """The options of one scope. A `cap`, `rate` or `burst` of None inherits the domain's."""
+    """The options of one scope. A `cap`, `rate`, `burst` or `max_backlog` of None inherits the default."""
 
     scope_key: str
     cap: int | None
@@ -140,6 +157,7 @@ class TenantOptions:
     burst: int | None
     parent: str | None
     paused: bool
+    max_backlog: int | None = None
 
 
 def options_of(partition: Partition) -> TenantOptions:

@@ -103,17 +103,20 @@ def configure(
     rate: str | _Unchanged | None = UNCHANGED,
     burst: int | _Unchanged | None = UNCHANGED,
     parent: TenantKey | _Unchanged | None = UNCHANGED,
+    max_backlog: int | _Unchanged | None = UNCHANGED,
     expected_version: int | None = None,
     using: str | None = None,
 ) -> TenantOptions:
     """Set the options that are given, reset those given as None, and return all the tenant's options.
 
     The options apply to runs that are queued already. The tenant and its parent need not have had a run.
+    `max_backlog` refuses only later enqueues; `UNLIMITED` exempts the tenant from the default.
+
     Raises `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`, and
     `InactiveEngine` with the legacy engine. After an error nothing has changed.
     """
     scope_key = validate_scope(tenant_id)
-    given = {"weight": weight, "rate": rate, "burst": burst}
+    given = {"weight": weight, "rate": rate, "burst": burst, "max_backlog": max_backlog}
     columns: dict[str, Any] = {}
     for option in CONFIGURABLE:
         # The parent is not a plain column: `_regroup()` writes it.

@@ -20,7 +20,7 @@ from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import PartlyEnqueued, RunExists
-from tenantfair.runs import unique_keys
+from tenantfair.runs import backlog, unique_keys
 from tenantfair.runs.arrivals import Arrival
 from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database
@@ -56,8 +56,8 @@ def enqueue(
 
     It takes part in the caller's transaction: others see it if and only if that commits. Without `using` it
     goes to the database of the task's backend, or else of the tenant. Raises `InvalidTenant`,
-    `InvalidPayload`, `InvalidRun` or `UnknownDatabase` before anything is written, and `RunExists` when
-    `run_id` is taken; the caller's transaction stays usable in every case.
+    `InvalidPayload`, `InvalidRun` or `UnknownDatabase` before anything is written, `RunExists` when `run_id`
+    is taken, and `BacklogFull` at the tenant's quota; the caller's transaction stays usable in every case.
 
     While an unfinished run of this tenant and task has `unique_key`, its id is returned and no run is
     created. If that run starts between this call and the caller's commit, another follows it. If an open
@@ -102,13 +102,20 @@ def _insert_one(database: Database, columns: Columns) -> Enqueued:
     if columns.unique_key is not None:
         with _duplicates_as_run_exists():
             return unique_keys.insert(database, [columns])[0]
-    if (enqueued := _try_insert(database, "enqueue_run", columns)) is None:
+    if enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=columns.tenant_id or ""):
+        return enqueued
+    # A taken id comes first: a caller that repeats an enqueue must learn that its run exists.
+    if database.value("used_run_id", {"run_ids": [columns.run_id]}):
+        raise RunExists(columns.run_id)
+    backlog.Backlogs.read(database, [columns]).across_moves().add([columns])
+    if (enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=None)) is None:
         raise RunExists(columns.run_id)
     return enqueued
 
 
-def _try_insert(database: Database, statement: str, columns: Columns, **params: bool) -> Enqueued | None:
+def _try_insert(database: Database, statement: str, columns: Columns, **params: object) -> Enqueued | None:
     """Insert a run without a key. Return None if the statement has left it out."""
+    params |= backlog.default_param()
     if (enqueued_at := database.value(statement, columns._asdict() | params)) is None:
         return None
     wakeups.request(database.alias, due=[columns.run_after or columns.delay])
@@ -120,7 +127,8 @@ def enqueue_many(
 ) -> list[UUID]:
     """Create all of `runs` or none of them, and return their ids in the same order.
 
-    All are checked before the first is written. `RunExists` names one id that is taken or given twice.
+    All are checked before the first is written. `RunExists` names one id that is taken or given twice,
+    and `BacklogFull` one tenant whose runs do not all fit its quota.
     Without `using`, it raises `InvalidRun` unless the tasks' backends name one database. A run whose unique
     key is taken, even by an earlier one of `runs`, gets the id of the run that has the key.
 
@@ -220,9 +228,10 @@ def _duplicates_as_run_exists() -> Iterator[None]:
 
 
 def _copy(database: Database, rows: Sequence[Columns]) -> None:
-    """Insert `rows` in their order. The database's clock is read once for all of them."""
+    """Insert `rows` in their order, or raise `BacklogFull`. The database's clock is read once for all."""
     connection = database.connection
-    now = database.now().replace(tzinfo=None)
+    found, now = database.one("read_backlogs", backlog.params(rows))
+    backlog.Backlogs(found).across_moves().add(rows)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _COPY_ROWS):
             with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:

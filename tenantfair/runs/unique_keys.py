@@ -12,7 +12,7 @@ from django.db import IntegrityError, OperationalError, transaction
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import RunBusy, UniqueKeyBusy
-from tenantfair.runs import follow_ups
+from tenantfair.runs import backlog, follow_ups
 from tenantfair.runs.new import Columns, Enqueued
 
 _INDEX: Final = "tenantfair_run_unique_key"
@@ -38,7 +38,8 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     """Insert the rows whose keys are free, and return the new or the existing run of each row.
 
     Of several rows with one key, the first is inserted. After an error nothing is inserted, and the caller's
-    transaction stays usable. Raises `UniqueKeyBusy` if another transaction holds a key for too long.
+    transaction stays usable. Raises `BacklogFull`, or `UniqueKeyBusy` if another transaction holds a key for
+    too long.
     """
     first: dict[Key | UUID, Columns] = {}
     for row in rows:
@@ -95,11 +96,14 @@ def _insert_all(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enq
     runs: dict[Key | UUID, Enqueued] = {}
     with transaction.atomic(using=database.alias):
         bound = {"milliseconds": round(get_settings().unique_key_timeout * 1000)}
-        lock_timeout = database.value("bound_key_wait", bound)
+        lock_timeout, found, _ = database.one("bound_key_wait", bound | backlog.params(rows))
+        backlogs = backlog.Backlogs(found).across_moves()
         now = database.now() if len(rows) > _STATEMENT_ROWS else None
         for start in range(0, len(rows), _STATEMENT_ROWS):
             some = rows[start : start + _STATEMENT_ROWS]
             runs |= _insert_or_find(database, some, now)
+            # Only the insert shows which runs are absorbed, and those need no room.
+            backlogs.add(row for row in some if runs[_identity(row)].is_new)
             follow_ups.record(database, [row for row in some if not runs[_identity(row)].is_new])
         database.execute("set_lock_timeout", [lock_timeout])
         due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}

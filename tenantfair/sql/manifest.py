@@ -84,6 +84,8 @@ INSTALLED_BY: Final = {
         "tenantfair_audit.v2",
         "tenantfair_claimed_run.v1",
         "tenantfair_placement.v1",
+        "tenantfair_after.v1",
+        "tenantfair_backlog.v1",
         "tenantfair_follow_up.v1",
         "tenantfair_batch_notes.v1",
     ),

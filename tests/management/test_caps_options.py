@@ -30,8 +30,27 @@ def test_configure_sets_and_resets_options_before_the_first_worker():
     out, _ = run("configure acme --reset rate --reset burst --expected-version 1 --format json")
     assert json.loads(out) == {
         **{"scope_key": "acme", "cap": None, "version": 2, "paused": False},
-        **{"weight": 3, "rate": None, "burst": None, "parent": "org"},
+        **{"weight": 3, "rate": None, "burst": None, "parent": "org", "max_backlog": None},
     }
+
+
+def test_a_backlog_quota_is_set_shown_and_reset(settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "DEFAULT_MAX_BACKLOG": 50}
+    run("configure acme --max-backlog 7")
+    run("configure big --max-backlog unlimited")
+    assert [" ".join(line.split()) for line in run("list")[0].splitlines()] == [
+        "SCOPE CAP VERSION MAX BACKLOG",
+        "(default) 10 1 -",
+        "acme - 1 7",
+        "big - 1 unlimited",
+        "default max backlog: 50",
+    ]
+    assert "MAX BACKLOG" not in run("configure acme --reset max-backlog")[0]
+    scopes = json.loads(run("--scope acme --format json", "tenantfair_inspect")[0])["scopes"]
+    assert scopes[0]["max_backlog"] == 50
+    for wrong in ("0", "many"):
+        with pytest.raises(CommandError):
+            run(f"configure acme --max-backlog {wrong}")
 
 
 def test_a_scope_a_queue_and_the_domain_are_paused_listed_and_resumed():

@@ -29,7 +29,7 @@ def test_a_new_partition_has_the_defaults_of_the_table():
 
 @pytest.mark.parametrize("option", CONFIGURABLE, ids=lambda option: option.name)
 def test_each_option_is_stored_listed_and_reset(initialised, option):
-    value = {"integer": option.maximum, "rate": "5/m", "tenant": "org"}[option.kind]
+    value = {"integer": option.maximum, "quota": 5, "rate": "5/m", "tenant": "org"}[option.kind]
     acme = Partition.objects.filter(CONFIGURED, scope_key="acme")
 
     assert getattr(policy.configure("acme", **{option.name: value}), option.name) == value

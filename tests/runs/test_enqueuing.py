@@ -169,9 +169,9 @@ def test_each_insert_names_every_prepared_column(name: str) -> None:
 def test_many_runs_are_few_statements() -> None:
     with CaptureQueriesContext(connection) as captured:
         runs.enqueue_many(NewRun(task=add, tenant_id="acme") for _ in range(6000))
-    assert [query["sql"].split()[0] for query in captured if "tenantfair" not in query["sql"]] == [
+    assert [query["sql"].split()[0] for query in captured if "COPY" not in query["sql"]] == [
         "SAVEPOINT",
-        "SELECT",  # the database's clock
+        "SELECT",  # the database's clock and the backlogs
         "RELEASE",
     ]
     assert len([query for query in captured if "COPY tenantfair_run" in query["sql"]]) == 2

@@ -139,6 +139,7 @@ CREATE TABLE tenantfair_partition (
     moving_from text,
     own_pause boolean,
     move_state jsonb,
+    max_backlog integer,
     isolation jsonb,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
@@ -152,9 +153,9 @@ CREATE INDEX tenantfair_partition_moved ON tenantfair_partition USING btree (sco
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);
 CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (scope_key) WHERE paused;
 CREATE INDEX tenantfair_partition_turns ON tenantfair_partition USING btree (group_key, jsonb_path_query_first(queue_turns, '$.*?(!(@ < $.*))'::jsonpath)) WHERE (queue_turns IS NOT NULL);
-CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'own_pause', 'group_key');
-CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key');
-CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
+CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'own_pause', 'group_key', 'max_backlog');
+CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key', 'max_backlog');
+CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
 CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
@@ -170,6 +171,8 @@ END NOT NULL,
     delta bigint NOT NULL,
     gathers boolean DEFAULT false NOT NULL,
     due_at timestamp with time zone DEFAULT '-infinity'::timestamp with time zone NOT NULL,
+    place bigint DEFAULT nextval('tenantfair_pending_place'::regclass),
+    total bigint,
     batch_id uuid,
     completed bigint,
     failed bigint,
@@ -177,7 +180,7 @@ END NOT NULL,
     cancels boolean,
     adds_to integer
 ) WITH (autovacuum_analyze_threshold=2147483647, autovacuum_vacuum_cost_delay=0, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
-CREATE INDEX tenantfair_pending_xid ON tenantfair_pending USING btree (xid);
+CREATE INDEX tenantfair_pending_xid ON tenantfair_pending USING btree (xid, scope_key, place);
 CREATE CONSTRAINT TRIGGER tenantfair_pending_fold AFTER INSERT ON tenantfair_pending DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (new.opens) EXECUTE FUNCTION tenantfair_pending_fold();
 COMMENT ON TABLE tenantfair_pending IS 'deltas of open transactions, folded into tenantfair_schedule at commit';
 
@@ -407,6 +410,8 @@ CREATE TABLE tenantfair_workerstatus (
 
 CREATE SEQUENCE tenantfair_absorbed_id_seq AS bigint START 1 INCREMENT 1;
 
+CREATE SEQUENCE tenantfair_pending_place AS bigint START 1 INCREMENT 1;
+
 CREATE SEQUENCE tenantfair_periodictask_id_seq AS bigint START 1 INCREMENT 1;
 
 CREATE SEQUENCE tenantfair_run_id_seq AS bigint START 1 INCREMENT 1;
@@ -458,6 +463,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 bc01e7219d4972f60d2110ac684dcd13
 
+-- FUNCTION tenantfair_after(p_delay interval)
+--     RETURNS timestamp with time zone
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, STRICT, SECURITY INVOKER
+--     body md5 53fd9e8227cf862b207531e6c0f6b96f
+
 -- FUNCTION tenantfair_allowance(p_paused boolean,
 --         p_free integer,
 --         p_micros bigint,
@@ -473,6 +483,19 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
 --     body md5 7fa77beea7517a0d25ddbd7b6c09c778
+
+-- FUNCTION tenantfair_backlogs(p_scope_keys text[], p_default integer)
+--     RETURNS TABLE(scope text,
+--         quota integer,
+--         unfinished bigint,
+--         other text,
+--         has_left boolean)
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 9567c0bb90814270f25be7ab5a455d42
 
 -- FUNCTION tenantfair_caller_may(p_table regclass, p_rights text)
 --     RETURNS boolean
@@ -734,6 +757,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 5af0a595c2e43193ef8b3f5cc4745e45
 
+-- FUNCTION tenantfair_has_room(p_scope_key text, p_default integer)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 946f86a2acfd4ea6ec0a9ce87301d00f
+
 -- FUNCTION tenantfair_holders(p_parent text)
 --     RETURNS TABLE(scope_key text)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -937,6 +967,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 be0095be0950f5865ae384d8bc467b24
 
+-- FUNCTION tenantfair_own_delta(p_scope_key text)
+--     RETURNS bigint
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 1cadf2906be2b092fbb7d928383a61cd
+
 -- FUNCTION tenantfair_park(p_positions bigint[],
 --         p_policy tenantfair_policy,
 --         p_now timestamp with time zone,
@@ -950,7 +985,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
---     body md5 97ee0fb611920b1a98541144f1c4f719
+--     body md5 68855c2ba6da18f167182f0015d10597
 
 -- FUNCTION tenantfair_partition_held()
 --     RETURNS trigger

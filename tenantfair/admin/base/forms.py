@@ -18,7 +18,7 @@ from tenantfair.admin.base.theme import checkbox, text_area, text_input
 from tenantfair.core.display import printable
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
 from tenantfair.policy.domain import MAX_VERSION, require_scheduler
-from tenantfair.policy.options import CAP
+from tenantfair.policy.options import CAP, UNLIMITED, UNLIMITED_TEXT
 from tenantfair.quantities import parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
@@ -44,6 +44,21 @@ class WholeNumberField(forms.IntegerField):
         if match := re.fullmatch(number, text):
             return int(re.sub(r"[^0-9-]", "", match[1]))
         raise ValidationError(self.error_messages["invalid"], code="invalid")
+
+
+class QuotaField(WholeNumberField):
+    """A backlog quota: a whole number, or the word for `UNLIMITED`."""
+
+    def __init__(self, **kwargs: Any) -> None:
+        super().__init__(**kwargs)
+        del self.widget.attrs["inputmode"]
+
+    def prepare_value(self, value: Any) -> Any:
+        return _("unlimited") if value == UNLIMITED else value
+
+    def to_python(self, value: Any) -> int | None:
+        is_word = str(value).strip().lower() in {UNLIMITED_TEXT, _("unlimited")}
+        return UNLIMITED if is_word else super().to_python(value)
 
 
 class TenantField(forms.CharField):

@@ -15,6 +15,7 @@ from django.utils.translation import gettext_lazy
 from tenantfair import policy
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import (
+    QuotaField,
     RateField,
     TenantField,
     WholeNumberField,
@@ -57,6 +58,8 @@ def _option_field(option: Option) -> forms.Field:
     match option.kind:
         case "integer":
             return WholeNumberField(required=False, min_value=1, max_value=option.maximum, **texts)
+        case "quota":
+            return QuotaField(required=False, min_value=1, max_value=option.maximum, **texts)
         case "rate":
             return RateField(required=False, **texts)
         case "tenant":

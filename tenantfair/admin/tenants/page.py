@@ -337,7 +337,7 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
         if add:
             return change_text(None, form.instance)
         options = ", ".join(
-            f"{name.capitalize()}: {form.initial[name]} -> {form.cleaned_data[name]}"
+            f"{name.capitalize().replace('_', ' ')}: {form.initial[name]} -> {form.cleaned_data[name]}"
             for name in form.changed_options
         )
         if "max_active" in form.changed_data:
@@ -426,9 +426,11 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
     @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Partition) -> SafeString:
         label = format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
-        if not inspection_of(obj).paused:
-            return label
-        return format_html("{} {}", label, highlight(_("paused")))
+        inspection = inspection_of(obj)
+        for applies, text in ((inspection.paused, _("paused")), (inspection.is_full, _("backlog full"))):
+            if applies:
+                label = format_html("{} {}", label, highlight(text))
+        return label
 
     @admin.display(description=gettext_lazy("cap"))
     def cap(self, obj: Partition) -> SafeString:
@@ -490,12 +492,13 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
 
     @admin.display(description=gettext_lazy("options in force"))
     def scheduling(self, obj: Partition) -> str:
-        """Return the weight, rate and group. The parent is not named: this user may not see it."""
+        """Return the weight, rate, quota and group. The parent is not named: this user may not see it."""
         inspection = inspection_of(obj)
         rate = {"rate": inspection.rate, "burst": inspection.burst}
         parts = [
             (inspection.weight > 1 and inspection.parent is None, _("weight %d") % inspection.weight),
             (inspection.rate, _("%(rate)s, burst %(burst)s") % rate),
+            (inspection.max_backlog, _("backlog quota %s") % number(inspection.max_backlog or 0)),
             (inspection.is_parent, _("parent")),
             (inspection.parent, _("member of a group")),
         ]
@@ -530,6 +533,12 @@ def _summary(access: Access, tenant: Partition) -> dict[str, Any]:
         Tile(_("running"), number(inspection.admitted_claimed), links.runs(tenant=key, state="running"), cap),
         Tile(_("waiting"), number(backlog), links.runs(tenant=key, state="waiting"), waited),
     ]
+    if inspection.max_backlog is not None:
+        notes = [_("backlog quota %s") % number(inspection.max_backlog)]
+        notes += [_("enqueues are refused")] if inspection.is_full else []
+        tiles.append(
+            Tile(_("unfinished"), number(inspection.unfinished), "", notes, is_bad=inspection.is_full)
+        )
     failed = Count(0)
     if access.may_view(Run):
         failed = count_failures(access, key)

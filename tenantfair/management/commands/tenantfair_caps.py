@@ -37,21 +37,21 @@ from tenantfair.management.output import OPTION_HEADER, as_table, domain_lines, 
 from tenantfair.management.values import integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override, TenantOptions
-from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, options_of
+from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, UNLIMITED, UNLIMITED_TEXT, options_of
 from tenantfair.policy.similar import is_known
 
-_OPTION_NAMES: Final = tuple(option.name for option in CONFIGURABLE)
+_FLAGS: Final = {option.name: option.flag for option in CONFIGURABLE}
 # By the kind of an option.
-_METAVARS: Final = {"integer": "N", "rate": "RATE", "tenant": "TENANT"}
+_METAVARS: Final = {"integer": "N", "quota": "N", "rate": "RATE", "tenant": "TENANT"}
 OVERRIDE_HEADER: Final = ("SCOPE", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
 
 class Command(DomainCommand):
     help = (
-        "Show or change caps, weights, rates, groups and pauses. Each change is compare-and-set with"
-        " --expected-version. Exit codes: 0, 1 for a stale version or an unknown tenant to reset or resume,"
-        " 2 for wrong usage, 78 for settings or a schema that do not fit."
+        "Show or change caps, weights, rates, groups, backlog quotas and pauses. Each change is"
+        " compare-and-set with --expected-version. Exit codes: 0, 1 for a stale version or an unknown"
+        " tenant to reset or resume, 2 for wrong usage, 78 for settings or a schema that do not fit."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -226,12 +226,12 @@ def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
 
 def _changes(options: dict[str, Any]) -> dict[str, Any]:
     """Return the arguments for `policy.configure` that the command line gives."""
-    given = {name: options[name] for name in _OPTION_NAMES if options[name] is not None}
-    resets = dict.fromkeys(options["reset"] or ())
-    if both := sorted(given.keys() & resets):
+    given = {name: options[name] for name in _FLAGS if options[name] is not None}
+    resets = {name: None for name, flag in _FLAGS.items() if flag in (options["reset"] or ())}
+    if both := sorted(_FLAGS[name] for name in given.keys() & resets):
         raise CommandError(f"--{both[0]} and --reset {both[0]} contradict each other", returncode=EXIT_USAGE)
     if not given and not resets:
-        flags = ", ".join(f"--{name}" for name in _OPTION_NAMES)
+        flags = ", ".join(f"--{flag}" for flag in _FLAGS.values())
         raise CommandError(f"give {flags} or --reset", returncode=EXIT_USAGE)
     for option in CONFIGURABLE:
         if option.kind == "tenant" and option.name in given:
@@ -280,7 +280,9 @@ def _override_answer(entry: Override) -> Answer:
 
 def _options_answer(entry: TenantOptions) -> Answer:
     row = [*_override_row(entry), *option_cells(entry)]
-    return Answer(as_table((*OVERRIDE_HEADER, *OPTION_HEADER), [row]), asdict(entry))
+    return Answer(
+        table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), [row], always=len(row) - 1), asdict(entry)
+    )
 
 
 def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
@@ -346,7 +348,7 @@ def _add_actions(parser: CommandParser) -> None:
     _add_option_arguments(
         actions.add_parser(
             "configure",
-            help="set one scope's weight, rate, burst or parent",
+            help="set one scope's weight, rate, burst, parent or backlog quota",
             usage="%(prog)s (SCOPE | --tenantless) [options]",
         )
     )
@@ -366,17 +368,22 @@ def _add_actions(parser: CommandParser) -> None:
 def _add_option_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
     for option in CONFIGURABLE:
-        read = integer() if option.kind == "integer" else str
+        read = {"integer": integer(), "quota": _quota}.get(option.kind, str)
         parser.add_argument(
-            f"--{option.name}", type=read, metavar=_METAVARS[option.kind], help=option.flag_help
+            f"--{option.flag}", type=read, metavar=_METAVARS[option.kind], help=option.flag_help
         )
     parser.add_argument(
         "--reset",
         action="append",
-        choices=_OPTION_NAMES,
+        type=lambda name: _FLAGS.get(name, name),
+        choices=list(_FLAGS.values()),
         help="reset this option; may be given more than once",
     )
     _add_write_arguments(parser, scoped=True)
+
+
+def _quota(text: str) -> int:
+    return UNLIMITED if text == UNLIMITED_TEXT else integer()(text)
 
 
 def _add_pause_arguments(parser: ArgumentParser) -> None:

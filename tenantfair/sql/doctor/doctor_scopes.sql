@@ -25,6 +25,7 @@ scopes AS (
         part.rate,
         part.burst,
         part.group_key,
+        part.max_backlog,
         part.weight BETWEEN 1 AND 256
             AND tenantfair_rate_is_well_formed(part.rate, part.rate_micros, part.burst)
             AND part.group_key IS NOT DISTINCT FROM parent.group_key AS has_valid_options,
@@ -95,13 +96,15 @@ broken AS (
             (
                 'partition_shape',
                 0,
-                scopes.max_active < 1 OR least(scopes.partition_version, scopes.admission_epoch) < 0
+                least(scopes.max_active, scopes.max_backlog) < 1
+                OR least(scopes.partition_version, scopes.admission_epoch) < 0
                 OR NOT scopes.has_valid_options,
                 scopes.label || ' has cap ' || coalesce(scopes.max_active::text, 'null')
                 || ', weight ' || scopes.weight
                 || ', rate ' || coalesce(scopes.rate, 'null')
                 || ', burst ' || coalesce(scopes.burst::text, 'null')
                 || ', parent ' || quote_nullable(nullif(scopes.group_key, scopes.scope_key))
+                || coalesce(', backlog quota ' || scopes.max_backlog, '')
                 || ', version ' || scopes.partition_version
                 || ', epoch ' || scopes.admission_epoch
             ),

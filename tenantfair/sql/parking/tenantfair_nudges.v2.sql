@@ -54,6 +54,10 @@ BEGIN
         RAISE EXCEPTION 'a weight is 1..256, a burst is 1..100000, and a rate comes with its microseconds per token'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_partition_options', TABLE = 'tenantfair_partition';
     END IF;
+    IF NEW.max_backlog < 1 THEN
+        RAISE EXCEPTION 'a backlog quota is at least 1'
+            USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_partition_options', TABLE = 'tenantfair_partition';
+    END IF;
     INSERT INTO tenantfair_nudge (ring_position, scope_key)
     SELECT turn.ring_position, changed.scope_key
     FROM (SELECT NEW.scope_key UNION SELECT OLD.group_key) AS changed (scope_key)
@@ -83,7 +87,7 @@ AS $tenantfair_rate_is_well_formed$
 $tenantfair_rate_is_well_formed$;
 
 CREATE OR REPLACE TRIGGER tenantfair_partition_changed
-    AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key
+    AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog
     ON tenantfair_partition
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_partition_changed();

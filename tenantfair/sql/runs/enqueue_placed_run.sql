@@ -21,31 +21,25 @@ INSERT INTO tenantfair_run (
     trace_context
 )
 SELECT
-    coalesce(
-        %(run_after)s::timestamptz,
-        -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
-        (statement_timestamp() AT TIME ZONE 'UTC' + coalesce(%(delay)s::interval, interval '0')) AT TIME ZONE 'UTC'
-    ),
+    coalesce(%(run_after)s, tenantfair_after(%(delay)s), statement_timestamp()),
     statement_timestamp(),
     statement_timestamp(),
-    %(run_id)s::uuid,
-    %(tenant_id)s::text,
-    %(task_path)s::text,
-    %(args)s::jsonb,
-    %(kwargs)s::jsonb,
-    %(queue_name)s::text,
-    %(backend)s::text,
-    %(retry_limit)s::smallint,
-    %(priority)s::smallint,
-    %(tick)s::timestamptz,
-    coalesce(
-        %(expires_at)s::timestamptz,
-        (statement_timestamp() AT TIME ZONE 'UTC' + %(expires_in)s::interval) AT TIME ZONE 'UTC'
-    ),
-    %(trace_context)s::text
+    %(run_id)s,
+    %(tenant_id)s,
+    %(task_path)s,
+    %(args)s,
+    %(kwargs)s,
+    %(queue_name)s,
+    %(backend)s,
+    %(retry_limit)s,
+    %(priority)s,
+    %(tick)s,
+    coalesce(%(expires_at)s, tenantfair_after(%(expires_in)s)),
+    %(trace_context)s
 WHERE EXISTS (
     SELECT FROM tenantfair_placement(ARRAY[%(tenant_id)s::text])
     WHERE NOT %(is_id_given)s::boolean OR (num_nonnulls(moved_to, moving_from, held_on) = 0 AND received = '{}')
 )
+    AND tenantfair_has_room(%(tenant_id)s, %(default_quota)s)
 ON CONFLICT (run_id) DO NOTHING
 RETURNING enqueued_at

@@ -1,5 +1,6 @@
--- Inserts one run and returns when it was enqueued. The database's clock is read once. A duplicate id returns no row
--- instead of raising, so that the caller's transaction stays usable.
+-- Inserts one run and returns when it was enqueued. The database's clock is read once. A duplicate id or a backlog
+-- that may be full returns no row instead of raising, so that the caller's transaction stays usable.
+-- `unchecked_scope` is the run's scope, or null once the caller has found room for it.
 
 INSERT INTO tenantfair_run (
     wake_at,
@@ -18,29 +19,22 @@ INSERT INTO tenantfair_run (
     expires_at,
     trace_context
 )
-VALUES (
-    coalesce(
-        %(run_after)s::timestamptz,
-        -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
-        (statement_timestamp() AT TIME ZONE 'UTC' + coalesce(%(delay)s::interval, interval '0')) AT TIME ZONE 'UTC'
-    ),
+SELECT
+    coalesce(%(run_after)s, tenantfair_after(%(delay)s), statement_timestamp()),
     statement_timestamp(),
     statement_timestamp(),
-    %(run_id)s::uuid,
-    %(tenant_id)s::text,
-    %(task_path)s::text,
-    %(args)s::jsonb,
-    %(kwargs)s::jsonb,
-    %(queue_name)s::text,
-    %(backend)s::text,
-    %(retry_limit)s::smallint,
-    %(priority)s::smallint,
-    %(tick)s::timestamptz,
-    coalesce(
-        %(expires_at)s::timestamptz,
-        (statement_timestamp() AT TIME ZONE 'UTC' + %(expires_in)s::interval) AT TIME ZONE 'UTC'
-    ),
-    %(trace_context)s::text
-)
+    %(run_id)s,
+    %(tenant_id)s,
+    %(task_path)s,
+    %(args)s,
+    %(kwargs)s,
+    %(queue_name)s,
+    %(backend)s,
+    %(retry_limit)s,
+    %(priority)s,
+    %(tick)s,
+    coalesce(%(expires_at)s, tenantfair_after(%(expires_in)s)),
+    %(trace_context)s
+WHERE tenantfair_has_room(%(unchecked_scope)s, %(default_quota)s)
 ON CONFLICT (run_id) DO NOTHING
 RETURNING enqueued_at

@@ -72,6 +72,22 @@ def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
     assert policy.list_scopes(10) == []
 
 
+def test_the_page_sets_a_backlog_quota_and_shows_that_it_is_reached(staff):
+    Run.objects.create(tenant_id="acme", task_path="t.t", wake_at=timezone.now())
+    for version, (typed, quota) in enumerate([("2", 2), ("1", 1), ("Unlimited", policy.UNLIMITED)], 1):
+        assert staff.post(ACME, form(max_backlog=typed, expected_version=version)).status_code == 302
+        assert Partition.objects.get().max_backlog == quota
+        page = staff.get(ACME)
+        assert page_of(page).fields["max_backlog"] == [typed.lower()]
+        assert ("enqueues are refused" in page.text) == (quota == 1)
+        assert ("backlog full" in staff.get(partitions_url()).text) == (quota == 1)
+    auditor = person(*EVERYTHING, "view_auditentry", name="auditor")
+    assert "backlog quota: 1 → unlimited" in auditor.get(ACME).text
+    assert staff.post(ACME, form(max_backlog="0", expected_version=4)).status_code == 200
+    staff.post(ACME, form(max_backlog="", expected_version=4))
+    assert Partition.objects.get().max_backlog is None
+
+
 @pytest.mark.parametrize(
     ("parent", "warnings"),
     [("org", []), ("Org", ['The parent "Org" starts a new group. Did you mean "org"?'])],

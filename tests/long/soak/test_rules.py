@@ -261,6 +261,13 @@ CASES = [
     ("a_stage_follows_the_members_before_it", STAGE, ran("a", 1, 2), ran("a", 1, 2, outcome="raised")),
     ("a_stage_is_inserted_once", STAGE, ran("b", 5, 6, **STAGED), ran("c", 5, 6, **STAGED)),
     ("a_batch_completes_or_reports_a_failure_but_not_both", STAGE, [], line("not to run", run="b")),
+    (
+        "a_quota_holds",
+        [each for run in "abc" for each in line("enqueued", run=run, tenant="east-limited") + ran(run, 2, 3)]
+        + ran("d", 5, 6),
+        line("enqueued", 4, run="d", tenant="east-limited"),
+        line("enqueued", 1, run="d", tenant="east-limited"),
+    ),
     ("an_id_is_used_once", [], [], line("id used again", run="a", tenant=TENANT)),
     ("a_tick_fires_once", ticked(ROW, 2), ticked(ROW, 2) + ticked(ROW, 3, "next"), ticked(ROW, 2, "second")),
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but=()), fanned_out(but="east-2")),

@@ -1,0 +1,101 @@
+"""Keeps each tenant's unfinished runs within its quota, `max_backlog`.
+
+A backlog is the tenant's count plus the transaction's own writes. It is read without a lock, so transactions
+that overlap can pass the quota together. It comes with a statement that the enqueue sends anyway, which takes
+`params()`. What the database inserts or revives by itself, and what a move brings, never passes through here.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Self
+from uuid import UUID
+
+from tenantfair import databases, metrics
+from tenantfair.conf import get_settings
+from tenantfair.db import Database
+from tenantfair.exceptions import BacklogFull
+from tenantfair.runs.new import Columns
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """A row of `tenantfair_backlogs()`."""
+
+    scope: str
+    quota: int
+    unfinished: int
+    other: str | None
+    has_left: bool | None
+
+
+def default_param() -> dict[str, int | None]:
+    """Return the parameter of every statement that reads a backlog."""
+    return {"default_quota": get_settings().default_max_backlog}
+
+
+def params(rows: Iterable[Columns]) -> dict[str, Any]:
+    """Return the parameters of a statement that reads the backlogs of the tenants of `rows`."""
+    return {"scope_keys": list({row.tenant_id or "" for row in rows}), **default_param()}
+
+
+class Backlogs:
+    """The backlogs of those tenants of an enqueue that have a quota, from a statement's JSON."""
+
+    def __init__(self, found: str | None) -> None:
+        self._by_scope = {row["scope"]: _Backlog(**row) for row in json.loads(found or "[]")}
+
+    @classmethod
+    def read(cls, database: Database, rows: Iterable[Columns]) -> Self:
+        """Read the backlogs of the tenants of `rows` by a statement of their own."""
+        return cls(database.value("read_backlogs", params(rows)))
+
+    def across_moves(self) -> Self:
+        """Add the runs that moving and moved tenants have on their other database, if that answers.
+
+        The quota is that of the database which a tenant has moved to, because it is edited there.
+        """
+        by_alias: dict[str, list[str]] = {}
+        for scope, here in self._by_scope.items():
+            if here.other and here.other in databases.aliases():
+                by_alias.setdefault(here.other, []).append(scope)
+        for alias, scopes in by_alias.items():
+            read = partial(Database(alias).one, "read_backlogs", {"scope_keys": scopes, **default_param()})
+            if (answer := databases.ask(alias, read)) is None:
+                continue
+            others = Backlogs(answer[0])._by_scope
+            for scope in scopes:
+                here, there = self._by_scope[scope], others.get(scope)
+                if there is not None:
+                    here.unfinished += there.unfinished
+                    here.quota = there.quota if here.has_left else here.quota
+                elif here.has_left:
+                    del self._by_scope[scope]
+        return self
+
+    def add(self, rows: Iterable[Columns]) -> None:
+        """Count `rows` in, or raise `BacklogFull` for the first tenant whose rows do not all fit."""
+        if not self._by_scope:
+            return
+        for scope, number in Counter(row.tenant_id or "" for row in rows).items():
+            if (backlog := self._by_scope.get(scope)) is None:
+                continue
+            if backlog.unfinished + number > backlog.quota:
+                metrics.increment("tenantfair_backlog_refusals_total")
+                raise BacklogFull(scope or None, backlog.quota)
+            backlog.unfinished += number
+
+    def excess(self, rows: Sequence[Columns]) -> set[UUID]:
+        """Return the ids of those `rows` that do not fit if each tenant's are taken in their order."""
+        room = {scope: backlog.quota - backlog.unfinished for scope, backlog in self._by_scope.items()}
+        left_out = set()
+        for row in rows:
+            if (scope := row.tenant_id or "") in room:
+                room[scope] -= 1
+                if room[scope] < 0:
+                    left_out.add(row.run_id)
+        return left_out

@@ -1,0 +1,88 @@
+-- Reads the backlogs of tenants that have a quota. Nothing here locks a row that another transaction can see.
+--
+-- `p_default` is the quota of a tenant without its own, or null. A quota of 2147483647 is none. The entry points run as
+-- the owner, so a role that may only enqueue needs no rights on the partitions and the counts.
+
+-- Returns what this transaction has added to a scope's count since its last fold. It reads back to the last note that
+-- has a total and gives the newest one its own, so a transaction that asks after each enqueue reads each note once.
+CREATE OR REPLACE FUNCTION tenantfair_own_delta(p_scope_key text)
+    RETURNS bigint
+    LANGUAGE plpgsql
+AS $tenantfair_own_delta$
+DECLARE
+    c_xid CONSTANT xid8 := pg_current_xact_id_if_assigned();
+    v_note   record;
+    v_newest bigint;
+    v_total  bigint := 0;
+BEGIN
+    IF c_xid IS NULL THEN
+        RETURN 0;
+    END IF;
+    FOR v_note IN
+        SELECT place, delta, total FROM tenantfair_pending WHERE xid = c_xid AND scope_key = p_scope_key ORDER BY place DESC
+    LOOP
+        v_total := v_total + coalesce(v_note.total, v_note.delta);
+        EXIT WHEN v_note.total IS NOT NULL;
+        v_newest := coalesce(v_newest, v_note.place);
+    END LOOP;
+    IF v_newest IS NOT NULL THEN
+        UPDATE tenantfair_pending SET total = v_total WHERE xid = c_xid AND scope_key = p_scope_key AND place = v_newest;
+    END IF;
+    RETURN v_total;
+END
+$tenantfair_own_delta$;
+
+-- Returns a row for each of the scopes that has a quota. `unfinished` includes this transaction's own writes. `other` is
+-- the other database of a tenant that is moving, or that `has_left` this one.
+CREATE OR REPLACE FUNCTION tenantfair_backlogs(p_scope_keys text[], p_default integer)
+    RETURNS TABLE (scope text, quota integer, unfinished bigint, other text, has_left boolean)
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+    SET plan_cache_mode = force_generic_plan
+    SET enable_seqscan = off
+    SET enable_bitmapscan = off
+AS $tenantfair_backlogs$
+BEGIN
+    IF NOT (
+        tenantfair_caller_may('tenantfair_run'::regclass, 'INSERT'::text)
+        OR tenantfair_caller_may('tenantfair_partition'::regclass, 'SELECT'::text)
+    ) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    FOREACH scope IN ARRAY p_scope_keys LOOP
+        SELECT max_backlog, coalesce(moved_to, moving_from, move_state ->> 'held_on'::text), moved_to IS NOT NULL
+        INTO quota, other, has_left
+        FROM tenantfair_partition
+        WHERE scope_key = scope;
+        quota := nullif(coalesce(quota, p_default), 2147483647);
+        CONTINUE WHEN quota IS NULL;
+        SELECT unfinished_count INTO unfinished FROM tenantfair_schedule WHERE scope_key = scope;
+        unfinished := coalesce(unfinished, 0) + tenantfair_own_delta(scope);
+        RETURN NEXT;
+    END LOOP;
+END
+$tenantfair_backlogs$;
+
+-- Returns whether this database alone shows that one more run fits. Every single enqueue calls it, so without a quota
+-- it does one lookup and no more. A scope of null always has room.
+CREATE OR REPLACE FUNCTION tenantfair_has_room(p_scope_key text, p_default integer)
+    RETURNS boolean
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+    SET enable_seqscan = off
+AS $tenantfair_has_room$
+BEGIN
+    IF p_default IS NULL OR p_scope_key IS NULL THEN
+        PERFORM FROM tenantfair_partition WHERE scope_key = p_scope_key AND max_backlog IS NOT NULL;
+        IF NOT FOUND THEN
+            RETURN true;
+        END IF;
+    END IF;
+    RETURN NOT EXISTS (
+        SELECT FROM tenantfair_backlogs(ARRAY[p_scope_key], p_default)
+        WHERE unfinished >= quota::bigint OR other IS NOT NULL
+    );
+END
+$tenantfair_has_room$;

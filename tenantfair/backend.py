@@ -77,6 +77,7 @@ _STATUS = {
     "cancelled": TaskResultStatus.FAILED,
     "poisoned": TaskResultStatus.FAILED,
 }
+_SUPERSEDED = "tenantfair.exceptions.RunSuperseded"
 # The django-tenants tenant that the connection had when the running task started.
 _schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", default=None)
 
@@ -316,10 +317,13 @@ class TenantFairBackend(BaseTaskBackend):
 def _result(task: AnyTask, view: RunView) -> AnyTaskResult:
     from tenantfair.execution import change, task_errors
 
+    errors = task_errors(view.errors)
+    # Another run does the work, so this is no failure.
+    is_superseded = any(error.exception_class_path == _SUPERSEDED for error in errors)
     result = TaskResult(
         task=copy_task(task, queue_name=view.queue_name, priority=view.priority),
         id=str(view.run_id),
-        status=_STATUS.get(view.state, TaskResultStatus.READY),
+        status=_STATUS.get("completed" if is_superseded else view.state, TaskResultStatus.READY),
         enqueued_at=view.enqueued_at,
         started_at=view.started_at,
         finished_at=view.finished_at or view.poisoned_at,
@@ -327,7 +331,7 @@ def _result(task: AnyTask, view: RunView) -> AnyTaskResult:
         args=view.args,
         kwargs=view.kwargs,
         backend=view.backend,
-        errors=task_errors(view.errors),
+        errors=[] if is_superseded else errors,
         worker_ids=list(view.worker_ids),
     )
     if result.status == TaskResultStatus.SUCCESSFUL:

@@ -27,6 +27,7 @@ TenantFairError
 ├── WaitRefused                 a wait in a task, or in a transaction that could hide the end or hold it up
 ├── WaitTimeout (TimeoutError)  a run or a batch has not ended within a wait's timeout
 ├── RunExpired                  stored, never raised: a run was cancelled because it did not start in time
+├── RunSuperseded               stored, never raised: another run does the work of a debounced run
 ├── WorkerNotFound              no live worker has this id
 ├── RunNotFound                 no run has this id
 │   └── BatchNotFound           no batch has this id
@@ -73,6 +74,7 @@ __all__ = [
     "RunNotActive",
     "RunNotFound",
     "RunPoisoned",
+    "RunSuperseded",
     "SchemaMismatch",
     "StaleClaim",
     "StaleVersion",
@@ -296,6 +298,10 @@ class WaitTimeout(TenantFairError, TimeoutError):
 
 class RunExpired(TenantFairError):
     """A run was cancelled because it did not start in time. Stored as the run's error, never raised."""
+
+
+class RunSuperseded(TenantFairError):
+    """A debounced run was cancelled because another one took its key first. Stored, never raised."""
 
 
 class WorkerNotFound(TenantFairError, LookupError):

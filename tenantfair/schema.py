@@ -40,6 +40,7 @@ FUNCTIONS: Final = {
 
 # The triggers by table and name, each with its timing.
 TRIGGERS: Final = {
+    "tenantfair_absorbed.tenantfair_debounce": "deferred",
     "tenantfair_partition.tenantfair_partition_audit": "",
     "tenantfair_partition.tenantfair_partition_audit_insert": "",
     "tenantfair_partition.tenantfair_partition_changed": "",
@@ -70,7 +71,7 @@ _OTHER_COLUMNS: Final = {
         *("xid", "opens", "scope_key", "delta", "gathers", "due_at", "place", "total"),
         *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to"),
     ),
-    "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run"),
+    "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run", "keyless_run"),
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
     "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited", "recheck_since"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),

@@ -44,6 +44,7 @@ class TenantTask(AnyTask):
     unique_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
     isolated: bool | None = field(default=None, repr=False)
     expires: Seconds | None = field(default=None, repr=False)
+    debounce: Seconds | None = field(default=None, repr=False)
     options: TaskOptions = field(init=False, repr=False)
     # The fields that are options. In a class from `_extended()`, others of these names may be the project's.
     _option_names: ClassVar[tuple[str, ...]] = OPTION_NAMES
@@ -52,6 +53,8 @@ class TenantTask(AnyTask):
     def __post_init__(self) -> None:
         given = {name: getattr(self, name) for name in self._option_names}
         object.__setattr__(self, "options", _validated(given))
+        if self.options.debounce is not None and self.options.unique_key is None:
+            raise InvalidTask("debounce needs unique_key, which says which enqueues share a call")
         super().__post_init__()
 
     def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
@@ -102,6 +105,7 @@ def task_options(
     unique_key: Callable[..., UniqueKey | None] | None = None,
     isolated: bool | None = None,
     expires: Seconds | None = None,
+    debounce: Seconds | None = None,
 ) -> Callable[[T], T]:
     """Return a decorator that sets options on a task. It goes above `@task`.
 
@@ -113,6 +117,7 @@ def task_options(
     - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
     - `isolated`: whether each attempt runs alone in a process of its own.
     - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
+    - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
 
     Durations are seconds or timedeltas. `InvalidTask` names an option that cannot work.
     """
@@ -124,6 +129,7 @@ def task_options(
         "unique_key": unique_key,
         "isolated": isolated,
         "expires": expires,
+        "debounce": debounce,
     }
     _validated(given)
 

@@ -38,6 +38,7 @@ class TaskOptions:
     unique_key: Callable[..., UniqueKey | None] | None = None
     isolated: bool = False
     expires: float | None = None
+    debounce: float | None = None
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
@@ -133,6 +134,7 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "unique_key": lambda value: _function(value, "unique_key"),
     "isolated": _isolated,
     "expires": validate_expires,
+    "debounce": lambda value: _seconds(value, "debounce"),
 }
 
 

@@ -71,8 +71,10 @@ class Arrival:
 
         A run there could start before the caller commits, and miss its data. So in a transaction, as when
         that database is down, the new run is written, and the move lets it start before or after the other.
+        The same goes for a debounced run, because the other may be running.
         """
-        rows = [row for row in self._rows if row.unique_key is not None and self._is_moving(_tenant(row))]
+        keyed = (row for row in self._rows if row.unique_key and not row.debounce_key)
+        rows = [row for row in keyed if self._is_moving(_tenant(row))]
         if not rows or self._database.in_transaction:
             return {}
         holders: dict[unique_keys.Key, Enqueued] = {}

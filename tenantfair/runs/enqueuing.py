@@ -62,6 +62,7 @@ def enqueue(
     While an unfinished run of this tenant and task has `unique_key`, its id is returned and no run is
     created. If that run starts between this call and the caller's commit, another follows it. If an open
     transaction has written it, the call waits, and raises `UniqueKeyBusy` after `UNIQUE_KEY_TIMEOUT`.
+    The enqueue of a debounced task never waits, and is followed by another run even if that one is running.
 
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
     """

@@ -20,7 +20,7 @@ _NOT_KEPT: Final = frozenset({"run_id", *_TIMES})
 
 
 def record(database: Database, rows: Sequence[Columns]) -> None:
-    """Record, in the caller's transaction, that other runs have absorbed the enqueues of `rows`."""
+    """Record, in the caller's transaction, enqueues that were absorbed or are debounced."""
     if rows:
         times = {name: [getattr(row, name) for row in rows] for name in _TIMES}
         database.execute("absorb_enqueues", {"run": [_as_json(row) for row in rows], **times})
@@ -33,6 +33,9 @@ def create_all(database: Database) -> int:
 
 def create_in_batches(database: Database) -> Iterator[int]:
     """Do what `create_all()` does; yield how many runs each transaction has created."""
+    if database.in_transaction:
+        # As in a test. The keys of its own debounced runs must not look free.
+        database.execute("take_keys")
     passed = 0 if database.value("has_absorbed") else None
     while passed is not None:
         before = passed

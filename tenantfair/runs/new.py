@@ -104,6 +104,7 @@ class Columns(NamedTuple):
     # A time, or a duration from the database's clock, as `run_after` and `delay`.
     expires_at: datetime | None = None
     expires_in: timedelta | None = None
+    # The unique key again, if the run is debounced.
     debounce_key: str | None = None
     # Only COPY writes these two.
     batch_id: UUID | None = None
@@ -153,7 +154,7 @@ class Preparation:
         if new.priority is not None:
             priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
-        key, expires = new.unique_key, new.expires
+        key, expires, is_debounced = new.unique_key, new.expires, False
         due = values.due(after, what="run_after")
         if options is not None:
             expires = options.expires if expires is None else expires
@@ -162,6 +163,9 @@ class Preparation:
                 _require_fit(options.unique_key, len(new.args), new.kwargs, "the task's unique_key function")
                 # The function gets the decoded JSON, as the task will, whichever API enqueues the run.
                 key = options.unique_key(*json.loads(args), **json.loads(kwargs))
+            if key is not None and options.debounce is not None:
+                is_debounced, due = True, _later(due, options.debounce, "debounce")
+        key = None if key is None else _unique_key(key)
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
             self.tenant(new.tenant_id, task),
@@ -173,10 +177,11 @@ class Preparation:
             limit,
             priority,
             *due,
-            None if key is None else _unique_key(key),
+            key,
             otel.current_context(),
             None,
             *_expiry(expires, due),
+            key if is_debounced else None,
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:

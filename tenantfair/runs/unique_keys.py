@@ -1,4 +1,7 @@
-"""Inserts runs that have unique keys. A unique index on the unfinished runs enforces them (decision 0037)."""
+"""Inserts runs that have unique keys. A unique index on the unfinished runs enforces them (decision 0037).
+
+A debounced run is inserted without its key, which it takes at the commit (decision 0051).
+"""
 
 from __future__ import annotations
 
@@ -41,11 +44,8 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     transaction stays usable. Raises `BacklogFull`, or `UniqueKeyBusy` if another transaction holds a key for
     too long.
     """
-    first: dict[Key | UUID, Columns] = {}
-    for row in rows:
-        first.setdefault(_identity(row), row)
     try:
-        runs = database.retried(lambda: _insert_without_deadlock(database, list(first.values())))
+        runs = database.retried(lambda: _insert_without_deadlock(database, _first_of_each_key(rows)))
     except OperationalError as error:
         if (reason := _ENDED_WAITS.get(sqlstates.sqlstate(error) or "")) is None:
             raise
@@ -57,9 +57,12 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
 def insert_unless_taken(database: Database, rows: Sequence[Columns]) -> list[UUID]:
     """Insert the rows whose keys are free, and return the id of the new or the existing run of each row.
 
-    This is for ticks, which have written nothing that the existing run could miss. It bounds no wait.
+    This is for ticks, which have written nothing that the existing run could miss. So only those of
+    debounced tasks are followed up. It bounds no wait.
     """
-    runs = _insert_or_find(database, list(rows), None)
+    first = _first_of_each_key(rows)
+    runs = _insert_or_find(database, first, None)
+    follow_ups.record(database, [row for row in first if row.debounce_key])
     run_ids = [runs[_identity(row)].run_id for row in rows]
     due = {row.run_after for row, run_id in zip(rows, run_ids, strict=True) if row.run_id == run_id}
     wakeups.request(database.alias, due=due)
@@ -104,7 +107,9 @@ def _insert_all(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enq
             runs |= _insert_or_find(database, some, now)
             # Only the insert shows which runs are absorbed, and those need no room.
             backlogs.add(row for row in some if runs[_identity(row)].is_new)
-            follow_ups.record(database, [row for row in some if not runs[_identity(row)].is_new])
+            follow_ups.record(
+                database, [row for row in some if row.debounce_key or not runs[_identity(row)].is_new]
+            )
         database.execute("set_lock_timeout", [lock_timeout])
         due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}
         wakeups.request(database.alias, due=due)
@@ -115,8 +120,12 @@ def _insert_or_find(
     database: Database, rows: list[Columns], now: datetime | None
 ) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
+    runs.update(find_runs(database, [key_of(row) for row in rows if row.debounce_key]).items())
+    if not (rows := [row for row in rows if _identity(row) not in runs]):
+        return runs
     for _ in range(_MOST_ROUNDS):
-        params = {**_arrays(rows), "now": now}
+        keys = [None if row.debounce_key else row.unique_key for row in rows]
+        params = {**_arrays(rows), "unique_key": keys, "now": now}
         inserted: dict[UUID, datetime] = dict(database.rows("enqueue_keyed_runs", params))
         for row in rows:
             if row.run_id in inserted:
@@ -131,6 +140,13 @@ def _insert_or_find(
 def key_of(row: Columns) -> Key:
     """Return the key of a new run that has one."""
     return Key(row.unique_key or "", row.tenant_id or "", row.task_path)
+
+
+def _first_of_each_key(rows: Sequence[Columns]) -> list[Columns]:
+    first: dict[Key | UUID, Columns] = {}
+    for row in rows:
+        first.setdefault(_identity(row), row)
+    return list(first.values())
 
 
 def _identity(row: Columns) -> Key | UUID:

@@ -88,6 +88,7 @@ INSTALLED_BY: Final = {
         "tenantfair_backlog.v1",
         "tenantfair_follow_up.v1",
         "tenantfair_batch_notes.v1",
+        "tenantfair_debounce.v1",
     ),
 }
 

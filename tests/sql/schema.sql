@@ -7,9 +7,11 @@ CREATE TABLE tenantfair_absorbed (
     unique_key text COLLATE "C" NOT NULL,
     task_path text NOT NULL,
     run jsonb NOT NULL,
+    keyless_run bigint,
     CONSTRAINT tenantfair_absorbed_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE UNIQUE INDEX tenantfair_absorbed_key ON tenantfair_absorbed USING btree (scope_key, unique_key, task_path, xid);
+CREATE CONSTRAINT TRIGGER tenantfair_debounce AFTER INSERT OR UPDATE ON tenantfair_absorbed DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN ((new.keyless_run IS NOT NULL)) EXECUTE FUNCTION tenantfair_debounce();
 COMMENT ON TABLE tenantfair_absorbed IS 'enqueues with a taken unique key that no start has seen yet';
 
 CREATE TABLE tenantfair_activitybucket (
@@ -425,7 +427,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 704db7172ea8770452467b80c5537daa
+--     body md5 2a535657bc92b81660193295a0f69d58
 
 -- FUNCTION tenantfair_actor()
 --     RETURNS text
@@ -600,6 +602,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, IMMUTABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 bd508cc15d5cd924a3d09622d678cb2c
 
+-- FUNCTION tenantfair_debounce()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET plan_cache_mode=force_generic_plan
+--     SET search_path=<schema>, pg_temp
+--     body md5 e2f6af726f880f8d27a58f9b62b4584b
+
 -- FUNCTION tenantfair_drop_nudges(p_after bigint)
 --     RETURNS void
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -712,7 +723,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET lock_timeout=1ms
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 1a0bfec428f0efc4d82645b713f3c11f
+--     body md5 e19eb61a8bb7fa8bddcdd442287efe61
 
 -- FUNCTION tenantfair_forget_absorbed()
 --     RETURNS trigger
@@ -792,6 +803,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
 --     body md5 3f1855d2c7bcba082cb6afc052c4309e
+
+-- FUNCTION tenantfair_is_covered(p_absorbed bigint)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 81006230af768a4a6b3b505c42519dc1
 
 -- FUNCTION tenantfair_is_full(p_scope text, p_policy tenantfair_policy, p_now timestamp with time zone)
 --     RETURNS boolean
@@ -1278,6 +1294,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
 --     body md5 65e80065f61289f2f955a75484e4dc1b
+
+-- FUNCTION tenantfair_take_key(p_run bigint)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET lock_timeout=50ms
+--     body md5 e8853b6c57ca819f54126c2749245a1f
 
 -- FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
 --         p_partition tid,

@@ -18,7 +18,7 @@ AS $tenantfair_starts_afresh$
     SELECT p_wake_at IS NOT NULL AND p_state IS NULL
 $tenantfair_starts_afresh$;
 
--- Records absorbed enqueues, except those whose key belongs to a run that is under way.
+-- Records debounced enqueues, and absorbed ones unless their key belongs to a run that is under way.
 CREATE OR REPLACE FUNCTION tenantfair_absorb(p_runs jsonb)
     RETURNS void
     LANGUAGE plpgsql
@@ -35,11 +35,19 @@ BEGIN
     IF NOT has_table_privilege(c_caller, 'tenantfair_run'::regclass::oid, 'INSERT'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
-    INSERT INTO tenantfair_absorbed (scope_key, unique_key, task_path, run)
-    SELECT coalesce(given.tenant_id, ''), given.unique_key, given.task_path, element.run
+    INSERT INTO tenantfair_absorbed AS earlier (scope_key, unique_key, task_path, run, keyless_run)
+    SELECT coalesce(given.tenant_id, ''), given.unique_key, given.task_path, element.run, (
+        SELECT own.id FROM tenantfair_run AS own
+        WHERE own.debounce_key = given.debounce_key
+            AND own.scope_key = coalesce(given.tenant_id, '')
+            AND own.task_path = given.task_path
+            AND own.finished_at IS NULL
+            AND own.unique_key IS NULL
+        LIMIT 1
+    )
     FROM jsonb_array_elements(p_runs) AS element (run)
-    CROSS JOIN jsonb_to_record(element.run) AS given (tenant_id text, unique_key text, task_path text)
-    WHERE (
+    CROSS JOIN jsonb_to_record(element.run) AS given (tenant_id text, unique_key text, debounce_key text, task_path text)
+    WHERE given.debounce_key IS NOT NULL OR (
         SELECT tenantfair_starts_afresh(holder.wake_at, holder.state) OR (holder.started_at >= holder.expires_at) IS TRUE
         FROM tenantfair_run AS holder
         WHERE holder.unique_key = given.unique_key
@@ -47,7 +55,9 @@ BEGIN
             AND holder.task_path = given.task_path
             AND holder.finished_at IS NULL
     ) IS NOT FALSE
-    ON CONFLICT DO NOTHING;
+    ON CONFLICT (scope_key, unique_key, task_path, xid) DO UPDATE
+    SET run = excluded.run, keyless_run = excluded.keyless_run
+    WHERE excluded.keyless_run IS DISTINCT FROM earlier.keyless_run;
 END
 $tenantfair_absorb$;
 
@@ -116,6 +126,22 @@ AS $tenantfair_has_absorbed$
     SELECT max(id) IS NOT NULL FROM tenantfair_absorbed
 $tenantfair_has_absorbed$;
 
+-- Whether another row of the key makes this one needless. Of the rows that expire last, the first is kept.
+CREATE OR REPLACE FUNCTION tenantfair_is_covered(p_absorbed bigint)
+    RETURNS boolean
+    LANGUAGE plpgsql
+AS $tenantfair_is_covered$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM tenantfair_absorbed AS own
+        JOIN tenantfair_absorbed AS other USING (scope_key, unique_key, task_path)
+        WHERE own.id = p_absorbed
+            AND (coalesce(other.run ->> 'expires_at', 'infinity')::timestamptz, own.id)
+                > (coalesce(own.run ->> 'expires_at', 'infinity')::timestamptz, other.id)
+    );
+END
+$tenantfair_is_covered$;
+
 -- Makes a run that has not started expire no sooner than p_expires_at (null: never). False if it cannot be done now.
 CREATE OR REPLACE FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamptz)
     RETURNS boolean
@@ -134,7 +160,8 @@ END
 $tenantfair_put_off_expiry$;
 
 -- Goes through the next enqueues after the id p_after. One whose key is free becomes a run, and one whose key's run is
--- still to start is deleted. Returns the last id that it has passed, or null at the end, and the number of new runs.
+-- still to start is deleted. Of those that wait for a run under way, one stays. Returns the last id that it has passed,
+-- or null at the end, and the number of new runs.
 --
 -- A call inserts runs of one tenant only, so that a locked count fails no other tenant's commit.
 CREATE OR REPLACE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
@@ -176,7 +203,7 @@ BEGIN
     LOOP
         EXIT WHEN v_next.will_be_seen IS NULL AND v_next.scope_key <> v_scope;
         passed := v_next.id;
-        CONTINUE WHEN NOT v_next.will_be_seen;
+        CONTINUE WHEN v_next.will_be_seen IS FALSE AND NOT tenantfair_is_covered(v_next.id);
         BEGIN
             SELECT run INTO v_run FROM tenantfair_absorbed WHERE id = v_next.id FOR UPDATE SKIP LOCKED;
             CONTINUE WHEN NOT FOUND;
@@ -190,7 +217,9 @@ BEGIN
                 CONTINUE WHEN v_count = 0;
                 created := created + 1;
                 v_scope := v_next.scope_key;
-            ELSIF v_next.expires_at < coalesce((v_run ->> 'expires_at')::timestamptz, 'infinity') THEN
+            ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz
+                AND NOT tenantfair_is_covered(v_next.id)
+            THEN
                 CONTINUE WHEN NOT tenantfair_put_off_expiry(v_next.holder, (v_run ->> 'expires_at')::timestamptz);
             END IF;
             DELETE FROM tenantfair_absorbed WHERE id = v_next.id;

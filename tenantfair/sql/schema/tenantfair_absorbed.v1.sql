@@ -4,12 +4,14 @@
 -- functions that run as the owner use the table, so no role needs a right on it.
 
 CREATE TABLE tenantfair_absorbed (
-    id         bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
-    xid        xid8 NOT NULL DEFAULT pg_current_xact_id(),
-    scope_key  text COLLATE "C" NOT NULL,
-    unique_key text COLLATE "C" NOT NULL,
-    task_path  text NOT NULL,
-    run        jsonb NOT NULL
+    id          bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    xid         xid8 NOT NULL DEFAULT pg_current_xact_id(),
+    scope_key   text COLLATE "C" NOT NULL,
+    unique_key  text COLLATE "C" NOT NULL,
+    task_path   text NOT NULL,
+    run         jsonb NOT NULL,
+    -- The transaction's own debounced run, which is to take the key at the commit (tenantfair_debounce).
+    keyless_run bigint
 )
 WITH (
     autovacuum_vacuum_threshold = 1000,

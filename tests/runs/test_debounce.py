@@ -130,6 +130,17 @@ def test_of_two_runs_for_a_free_key_the_later_commit_is_superseded_and_no_failur
     assert not doctor.examine("default").findings
 
 
+def test_a_role_needs_only_the_right_to_enqueue():
+    DATABASE.raw("CREATE ROLE tf_debounces; GRANT SELECT, INSERT ON tenantfair_run TO tf_debounces")
+    try:
+        DATABASE.raw("SET ROLE tf_debounces")
+        with request(lambda: enqueue("second"), first="SET LOCAL ROLE tf_debounces"):
+            enqueue("first")
+    finally:
+        DATABASE.raw("RESET ROLE; DROP OWNED BY tf_debounces; DROP ROLE tf_debounces")
+    assert called() == ["first"]
+
+
 def test_an_enqueue_does_not_wait_for_a_locked_run():
     first = enqueue(0)
     with connect() as other, other.transaction():

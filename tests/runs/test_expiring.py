@@ -298,6 +298,15 @@ def test_a_frozen_run_expires_on_the_target_of_its_move(east):
     assert has_expired(run_id)
 
 
+@pytest.mark.parametrize("finder", [work, drain])
+def test_an_expired_member_counts_as_cancelled(finder):
+    member, report = NewRun(task=notify, expires=PAST), NewRun(task=notify, args=["report"], expires=HOUR)
+    batch_id = runs.enqueue_batch([member], then=[NewRun(task=fresh)], on_failure=report, tenant_id="acme")
+    finder()
+    batch = runs.get_batch(batch_id)
+    assert (batch.state, batch.cancelled, CALLS) == ("failed", 1, ["report"])
+
+
 # With a unique key
 
 

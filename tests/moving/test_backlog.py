@@ -1,7 +1,8 @@
 """A backlog quota holds on many databases and during a move, and never stops a move."""
 
 import pytest
-from django.db import transaction
+from django.db import connection, transaction
+from django.db.backends.postgresql.base import ServerBindingCursor
 
 from tenantfair import policy, runs
 from tenantfair.exceptions import BacklogFull
@@ -29,6 +30,16 @@ def test_a_refusal_on_one_database_leaves_nothing_on_any(full):
     assert ids_on("default") + ids_on(EAST, "east") == ids
     with pytest.raises(BacklogFull):
         runs.enqueue(echo, tenant_id=full)
+
+
+def test_a_known_tenant_enqueues_with_server_side_binding(settings, monkeypatch):
+    settings.TENANTFAIR |= {"DEFAULT_MAX_BACKLOG": 2}
+    enqueue()
+    with monkeypatch.context() as patch:
+        patch.setattr(connection.connection, "cursor_factory", ServerBindingCursor)
+        enqueue(expires=5)
+        with pytest.raises(BacklogFull):
+            enqueue()
 
 
 def test_a_move_brings_the_quota_and_all_runs_above_it():

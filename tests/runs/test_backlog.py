@@ -3,16 +3,18 @@
 import pickle
 import uuid
 from contextlib import suppress
+from datetime import timedelta
 
 import pytest
 from django.db import IntegrityError, connection, transaction
+from django.db.backends.postgresql.base import ServerBindingCursor
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import metrics, policy, runs, testing
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import task
 from tenantfair.exceptions import BacklogFull, InactiveEngine, InvalidOption, RunExists
-from tenantfair.models import AuditEntry, Partition, Run
+from tenantfair.models import AuditEntry, Batch, Partition, Run
 from tenantfair.runs import NewRun
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import FINISHED, STATES, policy_in_force, run_in
@@ -252,6 +254,59 @@ def test_a_repeated_enqueue_learns_that_its_run_exists(settings, key):
         runs.enqueue(echo, tenant_id="acme", run_id=run_id, unique_key=key)
 
 
+@pytest.mark.parametrize("as_stage", [False, True])
+def test_a_batch_above_the_quota_leaves_nothing_although_its_first_chunk_fitted(
+    settings, monkeypatch, as_stage
+):
+    monkeypatch.setattr("tenantfair.runs.batches.creating._CHUNK_ROWS", 2)
+    default_quota(settings, 4)
+    members, then = ([], [many(5)]) if as_stage else (many(5), [many(1)])
+    with pytest.raises(BacklogFull):
+        runs.enqueue_batch(members, then=then)
+    assert (Run.objects.count(), Batch.objects.count(), room()) == (0, 0, 4)
+
+    batch_id = runs.enqueue_batch(many(3))
+    with pytest.raises(BacklogFull):
+        runs.enqueue_many(many(2), batch_id=batch_id)
+    runs.enqueue_many(many(1), batch_id=batch_id)
+    assert runs.get_batch(batch_id).total == 4
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize(("member", "followers"), [(echo, 3), (spawn, 1)], ids=["stage", "on_failure"])
+def test_what_follows_in_a_batch_is_inserted_at_the_quota(settings, member, followers):
+    default_quota(settings, 3)
+    runs.enqueue_many(many(2, run_after=timedelta(days=1)))
+    runs.enqueue_batch([NewRun(task=member, tenant_id="acme")], then=[many(3)], on_failure=many(1)[0])
+    policy.configure("acme", max_backlog=1)
+    testing.drain()
+    assert Run.objects.filter(status="completed").exclude(batch_stage=0).count() == followers
+
+
+@pytest.mark.django_db(transaction=True)
+def test_the_follow_up_of_an_absorbed_enqueue_is_exempt(settings):
+    default_quota(settings, 2)
+    runs.enqueue(echo, tenant_id="acme", unique_key="key")
+    runs.enqueue(echo, tenant_id="acme", run_after=timedelta(days=1))
+    policy.configure("acme", max_backlog=1)
+    with transaction.atomic():
+        runs.enqueue(echo, tenant_id="acme", unique_key="key")
+        in_django_thread(testing.drain).result(LONGEST_WAIT_SECONDS)
+    testing.drain()
+    assert Run.objects.filter(unique_key="key", status="completed").count() == 2
+
+
+def test_an_enqueue_works_with_server_side_binding(settings, monkeypatch):
+    monkeypatch.setattr(connection.connection, "cursor_factory", ServerBindingCursor)
+    for quota in (None, policy.UNLIMITED, 11):
+        default_quota(settings, quota)
+        for enqueue in WAYS.values():
+            with suppress(BacklogFull):
+                enqueue("acme")
+    runs.enqueue(echo, tenant_id=runs.TENANTLESS, run_after=timedelta(days=1), expires=5)
+    assert Run.objects.count() == 12
+
+
 def test_a_retry_is_exempt(settings):
     default_quota(settings, 1)
     failed = [run_in("failed").run_id for _ in range(3)]
@@ -265,8 +320,7 @@ def test_a_retry_is_exempt(settings):
 def test_a_task_that_enqueues_counts_itself_and_fails_as_by_any_error(settings, quota, state):
     default_quota(settings, quota)
     run_id = runs.enqueue(spawn, tenant_id="acme")
-    with suppress(BacklogFull):
-        testing.drain()
+    testing.drain()
     assert runs.get(run_id).state == state
     assert room() == quota
 

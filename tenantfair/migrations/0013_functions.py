@@ -22,7 +22,8 @@ class Migration(migrations.Migration):
             + load("lock_beside_workers")
             + "".join(map(install, FILES))
             + pinned(f"DROP FUNCTION {', '.join(REMOVED)};")
-            + load("enlist_all"),
+            + load("enlist_all")
+            + pinned(load("record_arrivals")),
             load("lock_beside_workers")
             + "".join(map(install, SUPERSEDED))
             + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),

@@ -180,7 +180,7 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
         row = Run.objects.using(run._state.db).filter(pk=run.pk)
         shows_progress = run.claimed_at and Database(row.db).value("may_read_progress")
         progress = {"report": stored_report()} if shows_progress else {}
-        details = row.values("errors", "worker_ids", **excerpts, **progress).first()
+        details: Any = row.values("errors", "worker_ids", **excerpts, **progress).first()
         if details is None:
             raise Http404
         if details.get("report") and not self.has_payload_permission(request):

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, NamedTuple
 from uuid import UUID
 
 from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.db.models import F, QuerySet
+from django.db.models import F, Q, QuerySet
 from django.http import HttpRequest, HttpResponse
+from django.utils.functional import Promise
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
@@ -45,6 +46,40 @@ _STATES: Final = {
 }
 # The lists of its runs that a batch's page links to, besides the one of all.
 _MEMBER_STATES: Final = ("claimed", "due", "scheduled", "waiting", "poisoned", "failed", "cancelled")
+
+
+class _Action(NamedTuple):
+    """An operation on batches, what it does to their runs, and which batches it can change."""
+
+    name: str
+    operation: Callable[..., runs.BulkResult]
+    of_runs: RunAction
+    fits: Callable[[Batch], bool]
+    tool: Promise
+    title: Promise
+    question: Promise
+
+
+_CANCEL: Final = _Action(
+    name="cancel_batches",
+    operation=runs.cancel_batch,
+    of_runs=CANCEL,
+    fits=lambda batch: batch.finished_at is None,
+    tool=gettext_lazy("Cancel this batch"),
+    title=gettext_lazy("Cancel batches"),
+    question=gettext_lazy(
+        "All unfinished runs of these batches will be cancelled, and no later stage starts."
+    ),
+)
+_RETRY: Final = _Action(
+    name="retry_batches",
+    operation=runs.retry_batch,
+    of_runs=RETRY,
+    fits=lambda batch: vars(batch)["derived"] in {"open", "failed"},
+    tool=gettext_lazy("Retry this batch"),
+    title=gettext_lazy("Retry batches"),
+    question=gettext_lazy("The failed and poisoned runs of these batches will be queued again."),
+)
 
 
 class _StateFilter(StateFilter):
@@ -104,8 +139,8 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
 
     def get_ordering(self, request: HttpRequest) -> list[Any]:
         # The filters avoid `=`, so these columns stay in the order, which only the filter's own index has.
-        filtered = {SCOPE: F("scope_key"), STATE: BATCH_STATE}
-        first = [column.desc() for name, column in filtered.items() if request.GET.get(name)]
+        filtered = {SCOPE: F("scope_key").desc(), STATE: BATCH_STATE.desc()}
+        first = [column for name, column in filtered.items() if request.GET.get(name)]
         return [*first, *super().get_ordering(request)]
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
@@ -118,7 +153,7 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[Batch], search_term: str
     ) -> tuple[QuerySet[Batch], bool]:
-        return (queryset.filter(pk=self.key_of(search_term)) if search_term else queryset), False
+        return (queryset.filter(Q(pk=self.key_of(search_term))) if search_term else queryset), False
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Batch:
         batch = super().get_object(request, object_id, from_field)
@@ -129,9 +164,12 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
     ) -> HttpResponse:
         batch, allowed = context["original"], self.get_actions(request)
-        tools = (("cancel_batches", _("Cancel this batch")), ("retry_batches", _("Retry this batch")))
         context |= {
-            "tools": [(name, label) for name, label in tools if name in allowed and _fits(name, batch)],
+            "tools": [
+                (each.name, each.tool)
+                for each in (_CANCEL, _RETRY)
+                if each.name in allowed and each.fits(batch)
+            ],
             "scope_url": vars(batch)["links"].tenant_page(batch.scope_key),
             "checkbox_name": ACTION_CHECKBOX_NAME,
             "changelist_url": self.list_url(request),
@@ -143,68 +181,49 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
     @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen batches"))
     def cancel_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
         """Ask for confirmation, then cancel the chosen batches that are open."""
-        if is_confirmed(request):
-            return self._change(request, queryset, "cancel_batches", runs.cancel_batch, CANCEL)
-        question = _("All unfinished runs of these batches will be cancelled, and no later stage starts.")
-        return self._confirm(request, queryset, "cancel_batches", _("Cancel batches"), question, CANCEL)
+        return self._act(request, list(queryset), _CANCEL)
 
     @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen batches"))
     def retry_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
         """Ask for confirmation, then retry the failed and poisoned runs of the chosen batches."""
-        if is_confirmed(request):
-            return self._change(request, queryset, "retry_batches", runs.retry_batch, RETRY)
-        question = _("The failed and poisoned runs of these batches will be queued again.")
-        return self._confirm(request, queryset, "retry_batches", _("Retry batches"), question, RETRY)
+        return self._act(request, list(queryset), _RETRY)
 
-    def _confirm(
-        self,
-        request: HttpRequest,
-        chosen: QuerySet[Batch],
-        name: str,
-        title: str,
-        question: str,
-        action: RunAction,
-    ) -> HttpResponse:
-        rows = [
-            {
-                "object_id": batch.pk,
-                "cells": [batch.pk, self.standing(batch), self.scope(batch), self.progress(batch)],
-                "left_alone": not _fits(name, batch),
-            }
-            for batch in chosen
-        ]
+    def _act(self, request: HttpRequest, chosen: list[Batch], action: _Action) -> HttpResponse | None:
+        if is_confirmed(request):
+            self._change(request, chosen, action)
+            return None
         return self.confirmation(
             request,
-            action=name,
-            title=title,
-            question=question,
-            explanation=action.explanation,
-            possible=any(not row["left_alone"] for row in rows),
+            action=action.name,
+            title=str(action.title),
+            question=action.question,
+            explanation=action.of_runs.explanation,
+            possible=any(map(action.fits, chosen)),
             columns=[_("batch"), _("state"), _("tenant"), _("progress")],
-            rows=rows,
+            rows=[
+                {
+                    "object_id": batch.pk,
+                    "cells": [batch.pk, self.standing(batch), self.scope(batch), self.progress(batch)],
+                    "left_alone": not action.fits(batch),
+                }
+                for batch in chosen
+            ],
         )
 
-    def _change(
-        self,
-        request: HttpRequest,
-        chosen: QuerySet[Batch],
-        name: str,
-        operation: Callable[..., runs.BulkResult],
-        action: RunAction,
-    ) -> None:
+    def _change(self, request: HttpRequest, chosen: list[Batch], action: _Action) -> None:
         done = busy = 0
-        for batch in (batch for batch in chosen if _fits(name, batch)):
+        for batch in filter(action.fits, chosen):
             try:
-                result = operation(batch.pk, using=current_alias())
+                result = action.operation(batch.pk, using=current_alias())
             except RunBusy:
-                text = _("The batch %s is being moved, or is held by another session. Try again.") % batch.pk
-                self.message_user(request, text, messages.WARNING)
+                text = _("The batch %s is being moved, or is held by another session. Try again.")
+                self.message_user(request, text % batch.pk, messages.WARNING)
             except (BatchClosed, RunNotFound):
                 continue
             else:
                 done, busy = done + result.changed, busy + result.locked
-                self.log_change(request, batch, action.log)
-        report(self, request, action, done=done, busy=busy)
+                self.log_change(request, batch, action.of_runs.log)
+        report(self, request, action.of_runs, done=done, busy=busy)
         if not done and not busy:
             self.message_user(request, _("No run was changed."), messages.INFO)
 
@@ -231,16 +250,13 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
     def progress(self, obj: Batch) -> SafeString:
         done = obj.completed + obj.failed + obj.cancelled
         total = done + obj.unfinished
-        words = _("%(done)s of %(total)s ended") % {"done": number(done), "total": number(total)}
-        bar = format_html(
-            '<label class="tenantfair-progress"><progress value="{}" max="{}"></progress> {}</label>',
-            done,
-            total,
-            words,
-        )
         counts = {"failed": obj.failed, "cancelled": obj.cancelled}
-        detail = ", ".join(f"{number(count)} {_STATES[state]}" for state, count in counts.items() if count)
-        return with_detail(bar, detail)
+        words = [
+            _("%(done)s of %(total)s ended") % {"done": number(done), "total": number(total)},
+            *(f"{number(count)} {_STATES[state]}" for state, count in counts.items() if count),
+        ]
+        bar = format_html('<progress value="{}" max="{}" aria-hidden="true"></progress>', done, total)
+        return with_detail(bar, ", ".join(words))
 
     @admin.display(description=gettext_lazy("stage"))
     def stage_shown(self, obj: Batch) -> int:
@@ -254,23 +270,16 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
     def members(self, obj: Batch) -> SafeString:
         links: Links = vars(obj)["links"]
         # With the tenant, a list of one state reads only that tenant's part of the state's index.
-        urls = {
-            STATE_CHOICES[state]: links.page(
-                Run, query=f"{runs_query(batch=str(obj.pk), tenant=obj.scope_key)}&{STATE}={state}"
-            )
-            for state in _MEMBER_STATES
-        }
-        urls = {_("All"): links.runs(batch=str(obj.pk)), **urls}
-        return format_html_join(" · ", "{}", ((link(label, url),) for label, url in urls.items() if url))
+        query = runs_query(batch=str(obj.pk), tenant=obj.scope_key)
+        lists = [
+            (_("All"), links.runs(batch=str(obj.pk))),
+            *(
+                (STATE_CHOICES[each], links.page(Run, query=f"{query}&{STATE}={each}"))
+                for each in _MEMBER_STATES
+            ),
+        ]
+        return format_html_join(" · ", "{}", ((link(label, url),) for label, url in lists if url))
 
 
 class BatchAdmin(BatchAdminMixin, ThemedModelAdmin):
     """The batches on the default admin site."""
-
-
-def _fits(action_name: str, batch: Batch) -> bool:
-    """Return whether the action may have something to change."""
-    state = vars(batch)["derived"]
-    if action_name == "cancel_batches":
-        return batch.finished_at is None
-    return state in {"open", "failed"}

@@ -85,7 +85,7 @@ class Migration(migrations.Migration):
             ],
             options={
                 "verbose_name": "batch",
-                "verbose_name_plural": "batches",
+                "verbose_name_plural": "run batches",
                 "default_permissions": ("view",),
                 "indexes": [
                     models.Index(name="tenantfair_batch_time", fields=["enqueued_at", "batch_id"]),

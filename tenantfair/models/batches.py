@@ -53,7 +53,8 @@ class Batch(models.Model):
 
     class Meta:
         verbose_name = _("batch")
-        verbose_name_plural = _("batches")
+        # The admin sorts by this name, and the dashboard must stay first.
+        verbose_name_plural = _("run batches")
         default_permissions = ("view",)
         # No index uses `unfinished` or `completed`, so that a member's completion updates the row in place.
         indexes: ClassVar = [

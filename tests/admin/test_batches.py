@@ -11,6 +11,7 @@ from django.urls import reverse
 from django.utils import translation
 
 from tenantfair import runs
+from tenantfair.admin import RunAdmin
 from tenantfair.admin.base import counts
 from tenantfair.admin.runs import listing
 from tenantfair.db.plans import index_scans_only
@@ -89,10 +90,10 @@ def test_the_list_filters_by_state_tenant_and_id(staff):
 def test_the_list_shows_the_progress_in_the_readers_language(staff):
     batch_of({}, {}, FAILED)
 
-    assert b'<progress value="1" max="3">' in staff.get(LIST).content
-    assert "open acme 1 of 3 ended 1 failed 0" in page_of(staff.get(LIST)).text
+    assert b'<progress value="1" max="3"' in staff.get(LIST).content
+    assert "open acme 1 of 3 ended, 1 failed 0" in page_of(staff.get(LIST)).text
     with translation.override("de"):
-        assert "offen acme 1 von 3 beendet 1 gescheitert" in page_of(staff.get(LIST)).text
+        assert "offen acme 1 von 3 beendet, 1 gescheitert" in page_of(staff.get(LIST)).text
 
 
 def test_a_batchs_page_names_what_keeps_it_open_and_links_to_its_runs(staff):
@@ -110,6 +111,19 @@ def test_a_batchs_page_names_what_keeps_it_open_and_links_to_its_runs(staff):
         "poisoned": [poisoned.pk],
     }
     assert batch_url(batch_id) in page_of(staff.get(run_url(queued.pk))).links
+
+
+def test_limited_staff_are_not_told_the_id_of_a_hidden_member(staff, monkeypatch):
+    batch_id = batch_of({"queue_name": "secret", **POISONED}, {})
+    unlimited = RunAdmin.get_queryset
+    monkeypatch.setattr(
+        RunAdmin, "get_queryset", lambda *given: unlimited(*given).exclude(queue_name="secret")
+    )
+
+    text = page_of(staff.get(batch_url(batch_id))).text
+
+    assert "The batch has 2 unfinished runs." in text
+    assert str(Run.objects.earliest("pk").run_id) not in text
 
 
 def test_the_runs_of_a_large_batch_are_found_by_their_state(staff, monkeypatch):

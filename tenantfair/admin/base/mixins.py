@@ -300,7 +300,8 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         explanation = replace(explanation, parent=None)
     if not access.is_limited:
         return explanation
-    if explanation.subject == "batch" and not access.unhidden_runs.filter(run_id=explanation.run_id).exists():
+    member = explanation.run_id if explanation.subject == "batch" else None
+    if member and not access.unhidden_runs.filter(run_id=member).exists():
         explanation = replace(explanation, run_id=None)
     if explanation.limited_by == "parent":
         # A group's slots and tokens are used by all its members, of which some may be hidden.

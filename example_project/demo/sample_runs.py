@@ -52,6 +52,17 @@ def create(flood: int) -> None:
             *(runs.NewRun(task=render_report, args=[3], tenant_id=FLOODING) for _ in range(flood)),
         ]
     )
+    _batches()
+
+
+def _batches() -> None:
+    """Enqueue a batch that completes, and one that a member keeps open."""
+    for tenant, last in ((TENANTS[-1], []), (TENANTS[-2], [runs.NewRun(task=pay_out)])):
+        runs.enqueue_batch(
+            [runs.NewRun(task=sync_bank, args=[0])] * 3 + last,
+            then=[runs.NewRun(task=render_report, args=[0])],
+            tenant_id=tenant,
+        )
 
 
 def _past(chance: random.Random) -> Iterator[Run]:

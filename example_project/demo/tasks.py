@@ -1,11 +1,20 @@
-"""A task that stands in for work of a given length, and one that crashes."""
+"""The demo's tasks: one books a short statement, one stands in for work of a given length, one crashes."""
 
 import resource
 import signal
 import time
 
+from example_project.statements.tasks import book_part, close_import
+
 # `from django.tasks import task` on Django 6; on 5.2 it comes from the backport.
 from tenantfair.compat import task
+
+
+@task
+def book_whole(import_id: int) -> None:
+    """Book a statement of one part in a single run, so that the demo's figures count statements."""
+    book_part.call(import_id, 0)
+    close_import.call(import_id)
 
 
 @task

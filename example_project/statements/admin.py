@@ -5,7 +5,7 @@ from django.db.models import QuerySet
 from django.http import HttpRequest
 
 from example_project.statements.models import Customer, Import
-from example_project.statements.uploads import book
+from example_project.statements.uploads import book, status_of
 
 
 @admin.register(Customer)
@@ -19,12 +19,14 @@ class ImportAdmin(admin.ModelAdmin):
     list_display = ["file_name", "customer", "uploaded_at", "booked_at", "transaction_count", "problem"]
     list_filter = ["customer"]
     list_select_related = ["customer"]
-    readonly_fields = ["run_id", "booked_at", "transaction_count", "problem"]
+    readonly_fields = ["work_id", "booked_at", "transaction_count", "problem"]
     actions = ["book_imports"]
 
     @admin.action(description="Book the chosen imports that are not booked yet", permissions=["change"])
     def book_imports(self, request: HttpRequest, queryset: QuerySet[Import]) -> None:
         unbooked = queryset.filter(booked_at=None).select_related("customer").order_by("pk")
         for statement in unbooked:
-            book(statement)
+            status = status_of(statement)
+            if status is None or status.state in {"cancelled", "failed"}:
+                book(statement)
         self.message_user(request, f"Imports being booked: {len(unbooked)}.")

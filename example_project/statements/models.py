@@ -22,13 +22,13 @@ class Customer(models.Model):
 
 
 class Import(models.Model):
-    """One uploaded CSV file, and what became of it. `run_id` is the run that books it."""
+    """One uploaded CSV file, and what became of it. `work_id` is the id to ask `runs.status()` for."""
 
     customer = models.ForeignKey(Customer, models.CASCADE)
     file_name = models.CharField(max_length=200)
     content = models.TextField()
     uploaded_at = models.DateTimeField(auto_now_add=True)
-    run_id = models.UUIDField(unique=True, null=True, editable=False)
+    work_id = models.UUIDField(unique=True, null=True, editable=False)
     booked_at = models.DateTimeField(null=True, blank=True)
     transaction_count = models.PositiveIntegerField(default=0)
     problem = models.CharField(max_length=200, blank=True)
@@ -39,17 +39,26 @@ class Import(models.Model):
     def __str__(self) -> str:
         return self.file_name
 
+    @property
+    def outcome(self) -> str:
+        """What became of the file; empty until its booking has ended."""
+        if self.booked_at is None:
+            return ""
+        return f"refused, {self.problem}" if self.problem else f"{self.transaction_count} transactions booked"
+
 
 class Transaction(models.Model):
     """One line of a statement."""
 
     statement = models.ForeignKey(Import, models.CASCADE)
+    position = models.PositiveIntegerField(null=True)
     booked_on = models.DateField()
     text = models.CharField(max_length=200)
     amount = models.DecimalField(max_digits=12, decimal_places=2)
 
     class Meta:
         ordering = ["booked_on", "id"]
+        constraints = [models.UniqueConstraint(fields=["statement", "position"], name="booked_once")]
 
     def __str__(self) -> str:
         return f"{self.booked_on} {self.text} {self.amount}"

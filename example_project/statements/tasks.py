@@ -1,51 +1,68 @@
-"""The work that is done in the background."""
-
-from typing import Any
+"""The work that is done in the background: the parts of a statement, and the two ways in which it ends."""
 
 from django.core.mail import send_mail
-from django.db import transaction
 from django.utils import timezone
 
-from example_project.statements.csvfile import BadStatement, Line, read_statement
+from example_project.statements.csvfile import BadStatement, read_statement
 from example_project.statements.models import Import, Transaction
 from tenantfair.backend import task_options
 
 # `from django.tasks import task` on Django 6; on 5.2 it comes from the backport.
 from tenantfair.compat import task
+from tenantfair.exceptions import DoNotRetry
+
+LINES_PER_PART = 500
 
 
-@task_options(timeout=60, unique_key=lambda import_id: import_id)
+@task_options(timeout=60)
 @task
-def book_import(import_id: int) -> dict[str, Any]:
-    """Book one uploaded statement, or note what is wrong with it, and mail the customer a summary.
+def book_part(import_id: int, start: int) -> None:
+    """Book the lines from `start` on. Each part checks the whole file, so a bad line books nothing.
 
-    A run whose worker died starts again, so what is booked already is not booked twice. An attempt may take a
-    minute, and a statement has at most one unfinished run.
+    A run whose worker died starts again, so a line that is booked already is skipped.
     """
-    with transaction.atomic():
-        statement = (
-            Import.objects.select_for_update(of=("self",)).select_related("customer").get(pk=import_id)
-        )
-        if statement.booked_at is None:
-            try:
-                _book(statement, read_statement(statement.content))
-            except BadStatement as error:
-                statement.problem = str(error)[:200]
-            statement.booked_at = timezone.now()
-            statement.save(update_fields=["booked_at", "transaction_count", "problem"])
-    outcome = statement.problem or f"{statement.transaction_count} transactions booked"
+    try:
+        lines = read_statement(Import.objects.get(pk=import_id).content)
+    except BadStatement as error:
+        Import.objects.filter(pk=import_id).update(problem=str(error)[:200])
+        raise DoNotRetry("the statement is refused") from error
+    Transaction.objects.bulk_create(
+        (
+            Transaction(
+                statement_id=import_id,
+                position=position,
+                booked_on=line.booked_on,
+                text=line.text,
+                amount=line.amount,
+            )
+            for position, line in enumerate(lines[start : start + LINES_PER_PART], start)
+        ),
+        ignore_conflicts=True,
+    )
+
+
+@task
+def close_import(import_id: int) -> None:
+    """Count the transactions and tell the customer. It runs after the last part, if all have completed."""
+    statement = Import.objects.select_related("customer").get(pk=import_id)
+    statement.transaction_count, statement.problem = statement.transaction_set.count(), ""
+    _conclude(statement)
+
+
+@task
+def refuse_import(import_id: int) -> None:
+    """Tell the customer what is wrong. It runs after the last part, if one has failed for good."""
+    statement = Import.objects.select_related("customer").get(pk=import_id)
+    statement.problem = statement.problem or "a part could not be booked"
+    _conclude(statement)
+
+
+def _conclude(statement: Import) -> None:
+    statement.booked_at = timezone.now()
+    statement.save(update_fields=["booked_at", "transaction_count", "problem"])
     send_mail(
         f"Your statement {statement.file_name}",
-        f"{statement.file_name}: {outcome}.",
+        f"{statement.file_name}: {statement.outcome}.",
         "statements@example.com",
         [statement.customer.email],
     )
-    return {"booked": statement.transaction_count, "problem": statement.problem}
-
-
-def _book(statement: Import, lines: list[Line]) -> None:
-    Transaction.objects.bulk_create(
-        Transaction(statement=statement, booked_on=line.booked_on, text=line.text, amount=line.amount)
-        for line in lines
-    )
-    statement.transaction_count = len(lines)

@@ -1,42 +1,38 @@
-"""Taking statements in: the file and the run that will book it are stored together or not at all."""
-
-from collections.abc import Iterable
-from uuid import uuid4
+"""Taking statements in: the file and the batch that will book it are stored together or not at all."""
 
 from django.db import transaction
 
 from example_project.statements.models import Customer, Import
-from example_project.statements.tasks import book_import
+from example_project.statements.tasks import LINES_PER_PART, book_part, close_import, refuse_import
 from tenantfair import runs
-from tenantfair.backend import for_tenant
+from tenantfair.exceptions import RunNotFound
+from tenantfair.runs import NewRun
 
 
+@transaction.atomic
 def submit(customer: Customer, file_name: str, content: str) -> Import:
-    """Store one uploaded file and enqueue its booking as a run of the customer's."""
-    with transaction.atomic():
-        statement = Import.objects.create(customer=customer, file_name=file_name, content=content)
-        book(statement)
+    """Store one uploaded file and enqueue its booking."""
+    statement = Import.objects.create(customer=customer, file_name=file_name, content=content)
+    book(statement)
     return statement
 
 
 @transaction.atomic
 def book(statement: Import) -> None:
-    """Enqueue the booking of a statement. If one is unfinished, its unique key makes this find that run."""
-    statement.run_id = for_tenant(book_import, statement.customer.slug).enqueue(statement.pk).id
-    statement.save(update_fields=["run_id"])
+    """Enqueue the parts of a statement, which run in parallel under the customer's cap, and their end."""
+    starts = range(0, len(statement.content.splitlines()) or 1, LINES_PER_PART)
+    statement.work_id = runs.enqueue_batch(
+        [NewRun(task=book_part, args=[statement.pk, start]) for start in starts],
+        then=[NewRun(task=close_import, args=[statement.pk])],
+        on_failure=NewRun(task=refuse_import, args=[statement.pk]),
+        tenant_id=statement.customer.slug,
+    )
+    statement.save(update_fields=["work_id"])
 
 
-def submit_many(customer: Customer, files: Iterable[tuple[str, str]], *, tenant_id: str | None) -> None:
-    """Store many files, as (name, content), and enqueue them in one go. `tenant_id` None names no tenant."""
-    with transaction.atomic():
-        statements = Import.objects.bulk_create(
-            (
-                Import(customer=customer, file_name=file_name, content=content, run_id=uuid4())
-                for file_name, content in files
-            ),
-            batch_size=1000,
-        )
-        runs.enqueue_many(
-            runs.NewRun(task=book_import, args=[statement.pk], run_id=statement.run_id, tenant_id=tenant_id)
-            for statement in statements
-        )
+def status_of(statement: Import) -> runs.Status | None:
+    """Return how far the booking is; None if it was never enqueued, or has been pruned."""
+    try:
+        return statement.work_id and runs.status(statement.work_id, tenant_id=statement.customer.slug)
+    except RunNotFound:
+        return None

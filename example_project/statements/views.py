@@ -1,19 +1,17 @@
-"""Two pages and a form: the customers, the imports of one, and the upload."""
+"""Two pages and a form: the customers, the imports of one with their progress, and the upload."""
 
 from typing import Any
 
 from django.contrib import messages
 from django.db.models import Count, Q, QuerySet
-from django.http import HttpResponse
+from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.shortcuts import get_object_or_404, redirect
 from django.utils.functional import cached_property
 from django.views.generic import FormView, ListView
 
 from example_project.statements.forms import UploadForm
 from example_project.statements.models import Customer, Import
-from example_project.statements.uploads import submit
-from tenantfair.models import Run
-from tenantfair.runs import STATE_EXPRESSION
+from example_project.statements.uploads import status_of, submit
 
 
 class Customers(ListView):
@@ -28,7 +26,7 @@ class Customers(ListView):
 
 
 class Imports(ListView):
-    """One customer's imports, newest first, with the state of the run behind each."""
+    """One customer's imports, newest first."""
 
     template_name = "statements/customer.html"
     context_object_name = "imports"
@@ -42,16 +40,19 @@ class Imports(ListView):
         return Import.objects.filter(customer=self.customer).defer("content")
 
     def get_context_data(self, **kwargs: Any) -> dict[str, Any]:
-        context = super().get_context_data(customer=self.customer, **kwargs)
-        listed = list(context["imports"])
-        states = dict(
-            Run.objects.filter(run_id__in=[each.run_id for each in listed])
-            .annotate(shown=STATE_EXPRESSION)
-            .values_list("run_id", "shown")
-        )
-        for each in listed:
-            each.state = states.get(each.run_id, "pruned")
-        return context | {"imports": listed}
+        return super().get_context_data(customer=self.customer, **kwargs)
+
+
+def progress(request: HttpRequest, slug: str, pk: int) -> JsonResponse:
+    """How far one import is. The customer's page asks until there is an outcome."""
+    imports = Import.objects.select_related("customer").defer("content")
+    statement = get_object_or_404(imports, customer__slug=slug, pk=pk)
+    status = status_of(statement)
+    if status is None or status.state == "cancelled":
+        return JsonResponse({"outcome": statement.outcome or "not booked"})
+    return JsonResponse(
+        {"state": status.state, "done": status.done, "total": status.total, "outcome": statement.outcome}
+    )
 
 
 class Upload(FormView):

@@ -26,6 +26,7 @@ MAIL: dict[str, Any] = (
     {"MAILERS": {"default": {"BACKEND": LOCMEM}}} if django.VERSION >= (6, 1) else {"EMAIL_BACKEND": LOCMEM}
 )
 GOOD = 'date,text,amount\n2026-03-01,"Rent, March",-950.00\n\n2026-03-02, Salary ,3100\n'
+LONG = "date,text,amount\n" + "".join(f"2026-03-01,Rent,{number}\n" for number in range(1_200))
 
 
 @pytest.fixture
@@ -48,24 +49,30 @@ def customer(site: Client) -> Any:
     return Customer.objects.create(name="Acme", slug="acme", email="books@acme.example")
 
 
-def test_an_upload_is_booked_by_a_run_of_its_customer(site: Client, customer: Any) -> None:
+def progress_of(site: Client, statement: Any) -> dict[str, Any]:
+    return site.get(f"/customers/acme/imports/{statement.pk}/progress/").json()
+
+
+def test_an_upload_is_booked_in_parts_and_one_mail_follows_the_last(site: Client, customer: Any) -> None:
     from example_project.statements.models import Import, Transaction
 
-    answer = site.post("/customers/acme/upload/", {"file": SimpleUploadedFile("march.csv", GOOD.encode())})
+    answer = site.post("/customers/acme/upload/", {"file": SimpleUploadedFile("march.csv", LONG.encode())})
     statement = Import.objects.get()
 
     assert answer.status_code == 302
     assert answer["Location"] == "/customers/acme/"
-    assert runs.get(statement.run_id).tenant_id == "acme"
-    assert b"<td>queued</td>" in site.get("/customers/acme/").content
+    assert runs.get_batch(statement.work_id).tenant_id == "acme"
+    assert b"<progress" in site.get("/customers/acme/").content
+    assert progress_of(site, statement) == {"state": "open", "done": 0, "total": 3, "outcome": ""}
+    assert site.get(f"/customers/globex/imports/{statement.pk}/progress/").status_code == 404
 
     drain()
 
-    assert Transaction.objects.count() == 2
-    assert b"<td>completed</td>" in site.get("/customers/acme/").content
-    assert b"2 transactions booked" in site.get("/customers/acme/").content
+    assert list(Transaction.objects.order_by("position").values_list("amount", flat=True)) == [*range(1_200)]
+    assert progress_of(site, statement)["outcome"] == "1200 transactions booked"
+    assert b"<td>1200 transactions booked</td>" in site.get("/customers/acme/").content
     (message,) = mail.outbox
-    assert (message.to, message.body) == (["books@acme.example"], "march.csv: 2 transactions booked.")
+    assert (message.to, message.body) == (["books@acme.example"], "march.csv: 1200 transactions booked.")
 
 
 def test_an_upload_from_a_german_spreadsheet_is_booked(site: Client, customer: Any) -> None:
@@ -82,38 +89,39 @@ def test_a_bad_upload_is_refused_whole_and_the_customer_told(site: Client, custo
     from example_project.statements.models import Transaction
     from example_project.statements.uploads import submit
 
-    statement = submit(customer, "bad.csv", GOOD + "2026-03-03,Books,free\n")
+    submit(customer, "bad.csv", LONG + "2026-03-03,Books,free\n")
     drain()
 
     assert not Transaction.objects.exists()
-    assert runs.get(statement.run_id).result == {"booked": 0, "problem": "line 5: 'free' is not an amount"}
-    assert mail.outbox[0].body == "bad.csv: line 5: 'free' is not an amount."
-    assert b"Refused: line 5: &#x27;free&#x27; is not an amount" in site.get("/customers/acme/").content
+    assert [sent.body for sent in mail.outbox] == ["bad.csv: refused, line 1202: 'free' is not an amount."]
+    assert b"refused, line 1202: &#x27;free&#x27; is not an amount" in site.get("/customers/acme/").content
 
 
-def test_booking_from_the_admin_enqueues_only_what_has_no_unfinished_run(customer: Any) -> None:
+def test_booking_from_the_admin_enqueues_only_what_has_no_open_batch(site: Client, customer: Any) -> None:
     from example_project.statements.admin import ImportAdmin
     from example_project.statements.models import Import
     from example_project.statements.uploads import submit
 
     queued, cancelled = submit(customer, "march.csv", GOOD), submit(customer, "april.csv", GOOD)
-    runs.cancel(cancelled.run_id)
+    runs.cancel_batch(cancelled.work_id)
+    assert progress_of(site, cancelled) == {"outcome": "not booked"}
 
     ImportAdmin(Import, admin.site).book_imports(Mock(), Import.objects.all())
 
-    assert str(Import.objects.get(pk=queued.pk).run_id) == queued.run_id
-    assert [outcome.lease.args for outcome in drain()] == [[queued.pk], [cancelled.pk]]
+    assert Import.objects.get(pk=queued.pk).work_id == queued.work_id
+    drain()
+    assert [sent.subject for sent in mail.outbox] == ["Your statement march.csv", "Your statement april.csv"]
 
 
-def test_a_run_that_starts_again_books_nothing_twice(customer: Any) -> None:
+def test_a_part_that_starts_again_books_nothing_twice(customer: Any) -> None:
     from example_project.statements.models import Transaction
-    from example_project.statements.tasks import book_import
+    from example_project.statements.tasks import book_part
     from example_project.statements.uploads import submit
 
     statement = submit(customer, "march.csv", GOOD)
     drain()
+    book_part.call(statement.pk, 0)
 
-    assert book_import.call(statement.pk) == {"booked": 2, "problem": ""}
     assert Transaction.objects.count() == 2
 
 
@@ -136,9 +144,8 @@ def test_an_upload_that_is_no_text_is_refused_at_once(
 
 
 def test_the_pages_show_customers_and_page_through_imports(site: Client, customer: Any) -> None:
-    from example_project.statements.uploads import submit_many
-
-    submit_many(customer, [(f"{number}.csv", GOOD) for number in range(51)], tenant_id="acme")
+    for number in range(51):
+        customer.import_set.create(file_name=f"{number}.csv")
 
     front = site.get("/").content.decode()
     first, second = (site.get(f"/customers/acme/?page={page}").content.decode() for page in (1, 2))
@@ -155,11 +162,10 @@ def test_the_pages_show_customers_and_page_through_imports(site: Client, custome
 def test_the_page_of_a_customer_costs_the_same_for_many_imports(
     site: Client, customer: Any, django_assert_num_queries: Any
 ) -> None:
-    from example_project.statements.uploads import submit_many
+    for number in range(20):
+        customer.import_set.create(file_name=f"{number}.csv")
 
-    submit_many(customer, [(f"{number}.csv", GOOD) for number in range(20)], tenant_id="acme")
-
-    with django_assert_num_queries(4):
+    with django_assert_num_queries(3):
         site.get("/customers/acme/")
 
 

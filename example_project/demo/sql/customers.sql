@@ -13,6 +13,6 @@ FROM (
         count(*) FILTER (WHERE run.status = 'completed' AND statement.transaction_count > 0) AS booked
     FROM statements_import AS statement
     JOIN statements_customer AS customer ON customer.id = statement.customer_id
-    JOIN tenantfair_run AS run ON run.run_id = statement.run_id
+    JOIN tenantfair_run AS run ON run.run_id = statement.work_id
     GROUP BY customer.slug
 ) AS served

@@ -19,6 +19,7 @@ from tests.admin.browser.site import CHROMIUM, MODES, chromium, log_in, serving,
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")]
 
 MOST_CLICKS = 3
+PATIENCE = 120_000
 SYNC_BANK = "example_project.demo.sample_tasks.sync_bank"
 PAGES = [
     "dashboard/",
@@ -33,6 +34,8 @@ PAGES = [
     "run/{failed}/change/",
     "run/{queued}/change/",
     "run/cancel-matching/?scope=acme",
+    "batch/",
+    "batch/{batch}/change/",
     "workerstatus/",
     "workerstatus/{worker}/change/",
     "lease/",
@@ -47,6 +50,11 @@ EXPIRE_A_LEASE = """
         claimed_by = 'worker-0', claimed_at = now() - interval '5 minutes', last_attempted_at = now()
     WHERE id = (SELECT id FROM tenantfair_run ORDER BY wake_at DESC NULLS LAST LIMIT 1)
     RETURNING id
+"""
+# The part that books this line waits for the transaction that has inserted it.
+HOLD_THE_LAST_PART = """
+    INSERT INTO statements_transaction (statement_id, position, booked_on, text, amount)
+    SELECT id, 1199, current_date, '', 0 FROM statements_import WHERE file_name = 'big.csv'
 """
 RECORD_VIOLATIONS = """
     window.violations = [];
@@ -117,6 +125,7 @@ def test_a_page_fits_each_screen_under_a_strict_policy(page, site, stored, path)
     ids = {
         "failed": stored("SELECT max(id) FROM tenantfair_run WHERE status = 'failed'"),
         "queued": stored("SELECT max(id) FROM tenantfair_run WHERE scope_key = 'acme'"),
+        "batch": stored("SELECT batch_id FROM tenantfair_batch WHERE finished_at IS NULL"),
         "worker": stored("SELECT id FROM tenantfair_workerstatus"),
     }
 
@@ -212,6 +221,29 @@ def test_pause_a_tenant(operator, stored):
     operator.click("button", "Pause")
 
     assert stored("SELECT paused FROM tenantfair_partition WHERE scope_key = 'quiet-06'")
+
+
+def test_the_bar_of_an_upload_moves_without_a_reload(operator, page, site, stored):
+    pause = "UPDATE tenantfair_partition SET paused = %s WHERE scope_key = 'quiet-07' RETURNING paused"
+    content = b"date,text,amount\n" + b"2026-03-01,Rent,-950.00\n" * 1_200
+    stored(pause, True)
+    page.goto(f"{site.address}customers/quiet-07/upload/")
+    page.get_by_label("Statement").set_input_files(
+        {"name": "big.csv", "mimeType": "text/csv", "buffer": content}
+    )
+    operator.click("button", "Upload", within="main")
+    row = page.get_by_role("row", name="big.csv")
+    expect(row).to_contain_text("0 of 3", timeout=PATIENCE)
+
+    with psycopg.connect(**connection.get_connection_params() | {"dbname": site.database}) as barrier:
+        barrier.execute(HOLD_THE_LAST_PART)
+        stored(pause, False)
+        expect(row).to_contain_text("2 of 3", timeout=PATIENCE)
+        assert row.get_by_role("progressbar").evaluate("bar => [bar.value, bar.max]") == [2, 3]
+        barrier.rollback()
+
+    expect(row).to_contain_text("1200 transactions booked", timeout=PATIENCE)
+    assert page.evaluate("violations") == []
 
 
 def failed_before(stored, moment, column, value):

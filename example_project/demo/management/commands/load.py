@@ -5,12 +5,14 @@ from argparse import ArgumentParser
 from collections.abc import Iterator
 from datetime import date, timedelta
 from typing import Any
+from uuid import uuid4
 
 from django.core.management.base import BaseCommand
+from django.db import transaction
 
-from example_project.statements.models import Customer
-from example_project.statements.uploads import submit_many
-from tenantfair import policy
+from example_project.demo.tasks import book_whole
+from example_project.statements.models import Customer, Import
+from tenantfair import policy, runs
 from tenantfair.conf import get_settings
 from tenantfair.management.values import integer
 
@@ -47,8 +49,21 @@ class Command(BaseCommand):
             customer, _ = Customer.objects.get_or_create(
                 slug=slug, defaults={"name": name, "email": f"{slug}@example.com"}
             )
-            submit_many(customer, _files(slug, count), tenant_id=slug if required else None)
+            _submit_many(customer, _files(slug, count), tenant_id=slug if required else None)
         self.stdout.write(f"{sum(shares.values())} imports enqueued")
+
+
+@transaction.atomic
+def _submit_many(customer: Customer, files: Iterator[tuple[str, str]], *, tenant_id: str | None) -> None:
+    """Store many files, as (name, content), and enqueue a run for each. `tenant_id` None names no tenant."""
+    statements = Import.objects.bulk_create(
+        (Import(customer=customer, file_name=name, content=text, work_id=uuid4()) for name, text in files),
+        batch_size=1000,
+    )
+    runs.enqueue_many(
+        runs.NewRun(task=book_whole, args=[statement.pk], run_id=statement.work_id, tenant_id=tenant_id)
+        for statement in statements
+    )
 
 
 def _files(slug: str, count: int) -> Iterator[tuple[str, str]]:

@@ -130,7 +130,7 @@ def search(action: Callable[[str], T], using: str | None = None) -> T:
         try:
             answer = action(alias)
         except InTransit as error:
-            frozen = error
+            frozen = frozen if frozen is not None and error.copy is None else error
         except RunNotFound as error:
             errors[alias] = error
         except Error as error:

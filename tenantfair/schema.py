@@ -47,6 +47,7 @@ TRIGGERS: Final = {
     "tenantfair_partition.tenantfair_partition_deleted": "",
     "tenantfair_partition.tenantfair_partition_held": "",
     "tenantfair_partition.tenantfair_partition_schedule": "",
+    "tenantfair_partition.tenantfair_shipment_guard": "",
     "tenantfair_pending.tenantfair_pending_fold": "deferred",
     "tenantfair_policy.tenantfair_policy_audit": "",
     "tenantfair_policy.tenantfair_policy_changed": "",

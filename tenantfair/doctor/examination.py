@@ -13,6 +13,7 @@ from django.db.models import Q
 from tenantfair import databases, schema
 from tenantfair.core.display import scope_label
 from tenantfair.db import Database
+from tenantfair.doctor import batches
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, Severity
 from tenantfair.execution.resolve import UnknownTask, resolve
@@ -101,6 +102,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             for name in ("doctor_runs", "doctor_scopes", "doctor_moves", "doctor_policy", "doctor_sessions"):
                 observations += database.rows(name, params)
             observations += _observed("identity_behind", list(map(str, identities_behind(database))))
+            observations += _observed("batch_miscounted", list(map(str, batches.miscounts(database))))
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
                 for name in ("doctor_debt", "doctor_progress"):
                     observations += database.rows(name, params)

@@ -42,6 +42,12 @@ KINDS: Final = {
             _FIX,
         ),
         Kind(
+            "batch_miscounted",
+            Severity.GRAVE,
+            "A batch's row is missing or contradicts its runs, so its next stage starts too early or never.",
+            f"{_FIX} It starts a stage that is due; a missing row comes back cancelled.",
+        ),
+        Kind(
             "schema",
             Severity.GRAVE,
             "The schema is not the one this version needs: something is missing, disabled or not validated.",

@@ -13,6 +13,7 @@ from django.db import OperationalError, transaction
 from tenantfair import databases, schema, sql
 from tenantfair.db import Database, wakeups
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, sqlstate
+from tenantfair.doctor import batches
 from tenantfair.doctor.examination import changed_functions, examine
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
@@ -28,12 +29,13 @@ _MESSAGES: Final = {
     "position_dropped": "ring position {before} of {name!r}: deleted, as it had no partition",
     "partition_added": "partition of {name!r}: added",
     "position_added": "ring position {after} of {name!r}: added",
+    "batch_recounted": "batch {name}: recounted, with {after} unfinished members",
     "notes_dropped": "{before} left-over notes for {name!r}: deleted",
     "woken": "{name!r} was parked with work that can start: woken",
     "reinstalled": "{name}: put right",
 }
-# Changes that name a table; the others name a scope.
-_TABLE_CHANGES: Final = ("identity_moved", "policy_restored")
+# Changes that name a table or a batch; the others name a scope.
+_UNSCOPED_CHANGES: Final = ("identity_moved", "policy_restored", "batch_recounted")
 _FOLD_TRIGGER: Final = "tenantfair_pending_fold"
 
 
@@ -43,7 +45,7 @@ class RepairBlocked(TenantFairError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Change:
-    """One repair: its kind, the scope, table or object, and the value before and after."""
+    """One repair: its kind, the scope, batch, table or object, and the value before and after."""
 
     what: str
     name: str
@@ -149,11 +151,13 @@ class _Repair:
         self._change("partition_added", "doctor_add_partitions", scopes=None)
         self._change("position_added", "doctor_add_positions")
         drifted = self._database.rows("doctor_drifted")
-        self._recount([scope for scope, _ in drifted])
+        with_batches = sorted({batch.scope_key for batch in batches.miscounts(self._database)})
+        self._recount([*(scope for scope, _ in drifted), *with_batches])
         self._replace_orphans([scope for scope, is_orphan in drifted if is_orphan])
+        self._recount_batches(with_batches)
         self._change("notes_dropped", "doctor_drop_notes")
         # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
-        self._nudge([change.name for change in self._changes if change.what not in _TABLE_CHANGES])
+        self._nudge([change.name for change in self._changes if change.what not in _UNSCOPED_CHANGES])
         if can_claim:
             lost = sorted(scope for (scope,) in self._database.rows("doctor_lost"))
             self._nudge(lost)
@@ -183,6 +187,14 @@ class _Repair:
         # A single statement that locked and counted would count in the snapshot from before its wait.
         self._database.execute("doctor_lock_counts", {"scopes": scopes})
         self._change("count_changed", "doctor_recount", scopes=scopes)
+
+    def _recount_batches(self, scopes: list[str]) -> None:
+        for batch in batches.miscounts(self._database, scopes):
+            batches.correct(self._database, batch)
+            before, after = batch.stored[0], batch.counted[0]
+            self._changes.append(
+                Change(what="batch_recounted", name=str(batch.batch_id), before=before, after=after)
+            )
 
     def _change(self, what: str, statement: str, **params: Any) -> None:
         """Run a statement that returns a scope, a value before and a value after for each change."""

@@ -81,6 +81,7 @@ class Migration(migrations.Migration):
                 ("reported_at", models.DateTimeField(null=True)),
                 ("cancelled_at", models.DateTimeField(null=True, verbose_name="cancelled at")),
                 ("finished_at", models.DateTimeField(null=True, verbose_name="finished at")),
+                ("moving_from", models.TextField(null=True)),
                 ("moving_to", models.TextField(null=True, verbose_name="moving to")),
             ],
             options={
@@ -99,6 +100,11 @@ class Migration(migrations.Migration):
                         "enqueued_at",
                         "batch_id",
                         name="tenantfair_batch_tenant_state",
+                    ),
+                    models.Index(
+                        name="tenantfair_batch_ended",
+                        fields=["finished_at", "batch_id"],
+                        condition=models.Q(finished_at__isnull=False),
                     ),
                     models.Index(
                         name="tenantfair_batch_open",

@@ -22,7 +22,7 @@ class Migration(migrations.Migration):
                 ),
                 models.F("id"),
                 name="tenantfair_run_prunable",
-                condition=models.Q(finished_at__isnull=False),
+                condition=models.Q(batch_id__isnull=True, finished_at__isnull=False),
             ),
         ),
         ReplaceIndexConcurrently(

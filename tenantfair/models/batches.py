@@ -49,6 +49,8 @@ class Batch(models.Model):
     reported_at = models.DateTimeField(null=True)
     cancelled_at = models.DateTimeField(_("cancelled at"), null=True)
     finished_at = models.DateTimeField(_("finished at"), null=True)
+    # While a move hands the batch over, both databases have a row with `moving_to`. The target's has both.
+    moving_from = models.TextField(null=True)  # noqa: DJ001 - NULL takes no space
     moving_to = models.TextField(_("moving to"), null=True)  # noqa: DJ001 - NULL takes no space
 
     class Meta:
@@ -63,6 +65,11 @@ class Batch(models.Model):
             models.Index(BATCH_STATE, "enqueued_at", "batch_id", name="tenantfair_batch_state"),
             models.Index(
                 "scope_key", BATCH_STATE, "enqueued_at", "batch_id", name="tenantfair_batch_tenant_state"
+            ),
+            models.Index(
+                name="tenantfair_batch_ended",
+                fields=["finished_at", "batch_id"],
+                condition=Q(finished_at__isnull=False),
             ),
             models.Index(
                 name="tenantfair_batch_open", fields=["scope_key"], condition=Q(finished_at__isnull=True)

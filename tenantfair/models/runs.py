@@ -194,7 +194,7 @@ class Run(models.Model):
                 FINISHED_IN_UTC,
                 F("id"),
                 name="tenantfair_run_prunable",
-                condition=Q(finished_at__isnull=False),
+                condition=Q(finished_at__isnull=False, batch_id__isnull=True),
             ),
             models.Index(
                 name="tenantfair_run_history",

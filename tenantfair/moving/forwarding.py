@@ -10,7 +10,7 @@ from django.db.models import Q
 from tenantfair import databases
 from tenantfair.models import Partition
 from tenantfair.moving import transfer
-from tenantfair.moving.route import Route, listed
+from tenantfair.moving.route import UNDER_WAY, Route, listed
 from tenantfair.runs.states import IS_UNCLAIMED
 
 
@@ -18,7 +18,7 @@ def pending(using: str) -> list[Route]:
     """Return the routes of the tenants that have left the database `using` and still have work there."""
     if len(databases.aliases()) == 1:
         return []
-    has_work = Q(schedule__in_ring=True) | Q(move_state__has_key="batch")
+    has_work = Q(schedule__in_ring=True) | Q(move_state__has_any_keys=UNDER_WAY)
     left = Partition.objects.using(using).filter(has_work, moved_to__isnull=False)
     return [Route(tenant, using, str(target)) for tenant, target in left.values_list("scope_key", "moved_to")]
 

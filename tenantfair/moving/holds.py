@@ -13,7 +13,7 @@ from tenantfair import audit, databases
 from tenantfair.db import wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import Partition
-from tenantfair.moving.route import Route, listed, state_of, transaction_on
+from tenantfair.moving.route import UNDER_WAY, Route, listed, state_of, transaction_on
 from tenantfair.policy.domain import announce
 from tenantfair.policy.options import NO_LIMITS
 
@@ -52,14 +52,14 @@ def check(route: Route, source: Partition | None, target: Partition | None) -> N
 def begin(route: Route, *, hold_only: bool) -> bool:
     """Hold the tenant on the target with its limits, and then mark it on the source, unless `hold_only`.
 
-    Returns False, and changes nothing, while the target has a shipment open from a move away from it.
+    Returns False, and changes nothing, while the target still hands over rows of a move away from it.
     """
     is_known = route.partition(route.source).exists()
     with _both_locked(route) as (source, target):
         check(route, source, target)
         if source.moved_to == route.target:
             return True
-        if "batch" in state_of(target):
+        if state_of(target).keys() & UNDER_WAY:
             return False
         _hold(route, source, target, has_limits=is_known)
         if hold_only:

@@ -17,11 +17,11 @@ from tenantfair.core import values
 from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.moving import holds, transfer
+from tenantfair.moving import batches, holds, rows, transfer
 from tenantfair.moving.route import Route, listed
 from tenantfair.runs import follow_ups
 from tenantfair.runs.sparing import spare_leases
-from tenantfair.runs.states import IS_CLAIMED
+from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED
 from tenantfair.tenants import TenantKey, validate_tenant
 
 _POLL_SECONDS: Final = 0.25
@@ -131,7 +131,7 @@ class _Move:
             if home not in {route.source, route.target}:
                 raise MoveRefused(f"the tenant is on {home!r}, not on {route.source!r}")
         if tables := self._referring_tables():
-            raise transfer.reference_error(route, set(tables))
+            raise rows.reference_error(route.source, set(tables))
         bound = [name for name, alias in databases.backends_aliases().items() if alias == route.source]
         if route.unfinished(route.source).filter(backend__in=bound).exists():
             raise MoveRefused(
@@ -142,11 +142,12 @@ class _Move:
         """Count what would be moved and waited for."""
         route = self.route
         ids = route.unfinished_ids()
+        finished_members = batches.runs_of(route, batches.with_unfinished_runs(route)).filter(IS_FINISHED)
         periodic_tasks = route.periodic_tasks().count()
         return replace(
             self.result,
             moved=self._has_begun and not (self.result.held or ids or periodic_tasks),
-            runs=len(ids),
+            runs=len(ids) + finished_members.count(),
             periodic_tasks=periodic_tasks,
             running=self._count_running(),
             key_taken=len(transfer.with_taken_keys(route, ids)),
@@ -171,6 +172,8 @@ class _Move:
             policy.synchronize(alias)
         if earlier := route.onward():
             transfer.finish_shipment(earlier)
+            for _ in transfer.finish_batches(earlier, earlier.may_leave()):
+                self._report()
         self._has_begun = holds.begin(route, hold_only=hold_only)
         self._report(held=route.partition(route.target).filter(moving_from=route.source).exists())
         return self._has_begun
@@ -201,12 +204,13 @@ class _Move:
         return self.route.claimed().exclude(self.route.may_leave()).count()
 
     def _referring_tables(self) -> list[str]:
-        """Return the referring table of each row that a foreign key keeps on the source."""
+        """Return the referring table of each row or batch that a foreign key keeps on the source."""
         route = self.route
         task_ids = list(route.periodic_tasks().values_list("pk", flat=True))
         return [
-            *transfer.referenced(route.source_database, Run, route.unfinished_ids()).values(),
-            *transfer.referenced(route.source_database, PeriodicTask, task_ids).values(),
+            *rows.referenced(route.source_database, Run, route.unfinished_ids(~batches.IN_A_BATCH)).values(),
+            *batches.referring_tables(route, batches.with_unfinished_runs(route)).values(),
+            *rows.referenced(route.source_database, PeriodicTask, task_ids).values(),
         ]
 
     def _report(self, **counts: Any) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from django.db.models import Q, QuerySet
 
@@ -18,6 +18,9 @@ from tenantfair.models.runs import lease_has_expired
 from tenantfair.policy.tenants import lock_partition
 from tenantfair.quantities import shown
 from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, UNFINISHED, ids_in_states, in_states
+
+# The entries of `move_state` that say that rows are being handed over.
+UNDER_WAY: Final = ("batch", "batches")
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,32 +3,28 @@
 A shipment takes three commits. The source freezes its runs and notes the shipment on the partition. The
 target inserts them, together with a receipt. The source deletes them. A tenant has one open shipment at a
 time. It is stored under the key "batch", which workers of 0.2.0 read and write too.
+
+The runs of batches have shipments of their own, which list them as "members" instead of "runs".
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 from django.db import IntegrityError
-from django.db.models import F, Model, Q, QuerySet, TextField
-from django.db.models.functions import Cast
+from django.db.models import F, Q, QuerySet
 
-from tenantfair.db import Database, plans, sqlstates, wakeups
-from tenantfair.exceptions import MoveRefused
+from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import PeriodicTask, Run
+from tenantfair.moving import batches, rows
 from tenantfair.moving.route import Route, state_of, transaction_on
 from tenantfair.runs import unique_keys
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states
 
 SHIPMENT_SIZE: Final = 200
-# How many runs are in memory with their payloads at one time.
-_WHOLE_RUNS: Final = 25
 _COMPARED_IDS: Final = 2_000
-
-# Values travel as PostgreSQL's text, which keeps JSON's null, long numbers and time zones exact.
-_Row = dict[str, str | None]
 
 
 class Counts(NamedTuple):
@@ -43,16 +39,28 @@ class Counts(NamedTuple):
 def send_runs(route: Route, may_leave: Q) -> Iterator[Counts]:
     """Finish the open shipment, then move the runs that may leave, oldest first. Yields after each one."""
     yield finish_shipment(route)
-    for chosen in _chunks(route.unfinished_ids(may_leave), SHIPMENT_SIZE):
+    for chosen in rows.chunks(route.unfinished_ids(may_leave, ~batches.IN_A_BATCH), SHIPMENT_SIZE):
         taken = with_taken_keys(route, chosen)
         yield Counts(key_taken=len(taken))
         if free := [pk for pk in chosen if pk not in taken]:
             yield from _send(route, free, [], may_leave)
+    yield from finish_batches(route, may_leave)
+    for some in rows.chunks(batches.with_unfinished_runs(route), SHIPMENT_SIZE):
+        yield Counts(**batches.begin(route, some, may_leave)._asdict())
+        yield from finish_batches(route, may_leave)
+
+
+def finish_batches(route: Route, may_leave: Q) -> Iterator[Counts]:
+    """Move the remaining runs of the batches that are being handed over. Yields after each shipment."""
+    while _freeze_members(route, may_leave):
+        yield (counts := finish_shipment(route))
+        if counts.key_taken:
+            return
 
 
 def send_periodic_tasks(route: Route) -> Iterator[Counts]:
     """Move the tenant's periodic tasks. Yields after each shipment."""
-    for chosen in _chunks(sorted(route.periodic_tasks().values_list("pk", flat=True)), _WHOLE_RUNS):
+    for chosen in rows.chunks(sorted(route.periodic_tasks().values_list("pk", flat=True)), rows.WHOLE_ROWS):
         yield from _send(route, [], chosen, Q())
 
 
@@ -62,24 +70,24 @@ def drop_repeats(route: Route) -> None:
     An enqueue looks on both databases, but does not see a transaction that is still open on the other.
     """
     waiting = Run.objects.using(route.target).filter(scope_key=route.tenant)
-    finished = Run.objects.using(route.source).filter(IS_FINISHED, scope_key=route.tenant)
-    for chosen in _chunks(ids_in_states(waiting, UNFINISHED), _COMPARED_IDS):
+    finished = Run.objects.using(route.source).filter(IS_FINISHED, scope_key=route.tenant, moving_to=None)
+    for chosen in rows.chunks(ids_in_states(waiting, UNFINISHED), _COMPARED_IDS):
         ids = dict(Run.objects.using(route.target).filter(plans.pk_in(chosen)).values_list("run_id", "pk"))
         if repeats := [
             ids[each] for each in finished.filter(run_id__in=ids).values_list("run_id", flat=True)
         ]:
             with transaction_on(route.target):
                 if route.lock(route.target).moving_from == route.source:
-                    locked = _lock(waiting.filter(plans.pk_in(repeats), IS_UNCLAIMED, finished_at=None))
-                    kept = referenced(route.target_database, Run, locked)
-                    _delete_silently(waiting.filter(plans.pk_in(pk for pk in locked if pk not in kept)))
+                    locked = rows.lock(waiting.filter(plans.pk_in(repeats), IS_UNCLAIMED, finished_at=None))
+                    kept = rows.referenced(route.target_database, Run, locked)
+                    rows.delete_silently(waiting.filter(plans.pk_in(pk for pk in locked if pk not in kept)))
 
 
 def with_taken_keys(route: Route, ids: Sequence[int]) -> set[int]:
     """Return those of the source's runs whose unique key another unfinished run has on the target."""
     keyed = _runs(route, ids).filter(unique_key__isnull=False)
-    rows = keyed.values_list("pk", "run_id", *unique_keys.Key._fields)
-    wanted = {unique_keys.Key(*key): (pk, run_id) for pk, run_id, *key in rows}
+    found = keyed.values_list("pk", "run_id", *unique_keys.Key._fields)
+    wanted = {unique_keys.Key(*key): (pk, run_id) for pk, run_id, *key in found}
     on_target = unique_keys.find_runs(route.target_database, list(wanted))
     return {wanted[key][0] for key, run in on_target.items() if run.run_id != wanted[key][1]}
 
@@ -108,22 +116,53 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
         if "batch" in state_of(source):
             return None
         # A locked run is waited for, not skipped, so that no later run overtakes it.
-        locked = _lock(_runs(route, run_ids).filter(may_leave, finished_at__isnull=True))
-        kept_runs = referenced(route.source_database, Run, locked)
+        locked = rows.lock(_runs(route, run_ids).filter(may_leave, finished_at__isnull=True))
+        kept_runs = rows.referenced(route.source_database, Run, locked)
         leaving = [pk for pk in locked if pk not in kept_runs]
-        # An expired lease ends as if the run had been given back, and its former worker can write no more.
-        _runs(route, leaving).filter(IS_CLAIMED).update(wake_at=F("claimed_at"), **NO_CLAIM)
-        _runs(route, leaving).update(moving_to=route.target)
+        _freeze_runs(route, leaving)
 
         # Periodic tasks travel inside the shipment, so that no tick fires on both sides.
-        locked = _lock(route.periodic_tasks().filter(pk__in=periodic_ids))
-        kept_tasks = referenced(route.source_database, PeriodicTask, locked)
+        locked = rows.lock(route.periodic_tasks().filter(pk__in=periodic_ids))
+        kept_tasks = rows.referenced(route.source_database, PeriodicTask, locked)
         tasks = route.periodic_tasks().filter(pk__in=[pk for pk in locked if pk not in kept_tasks])
-        if exported := _export(tasks):
-            _delete_silently(tasks)
+        if exported := rows.export(tasks):
+            rows.delete_silently(tasks)
         if leaving or exported:
             route.store(source, batch={"id": uuid4().hex, "runs": leaving, "periodic_tasks": exported})
     return len(kept_runs) + len(kept_tasks)
+
+
+def _freeze_members(route: Route, may_leave: Q) -> bool:
+    """Open a shipment with the next runs of the batches that are leaving. Returns whether one is open."""
+    if not batches.leaving(route.partition(route.source).first()):
+        return False
+    with transaction_on(route.source):
+        source = route.lock(route.source)
+        route.require_left(source)
+        if "batch" in state_of(source):
+            return True
+        if not (ids := batches.leaving(source)):
+            return False
+        in_order = batches.runs_of(route, ids).order_by("batch_id", "pk").values_list("pk", "batch_id")
+        with plans.index_scans_only(route.source), plans.without_sorts(route.source):
+            page = list(in_order[: SHIPMENT_SIZE + 1])
+        members = rows.lock(_runs(route, [pk for pk, _ in page[:SHIPMENT_SIZE]]))
+        # A lease that had expired may have been renewed.
+        if _runs(route, members).exclude(may_leave).exists():
+            return False
+        if tables := set(rows.referenced(route.source_database, Run, members).values()):
+            raise rows.reference_error(route.source, tables)
+        _freeze_runs(route, members)
+        # The batches that have no run left after this shipment.
+        ends = [str(each) for each in ids if len(page) <= SHIPMENT_SIZE or each < page[-1][1]]
+        route.store(source, batch={"id": uuid4().hex, "members": members, "ends": ends, "periodic_tasks": []})
+    return True
+
+
+def _freeze_runs(route: Route, ids: Sequence[int]) -> None:
+    # An expired lease ends as if the run had been given back, and its former worker can write no more.
+    _runs(route, ids).filter(IS_CLAIMED).update(wake_at=F("claimed_at"), **NO_CLAIM)
+    _runs(route, ids).update(moving_to=route.target)
 
 
 def _deliver(route: Route) -> dict[str, Any] | None:
@@ -140,14 +179,38 @@ def _deliver(route: Route) -> dict[str, Any] | None:
         if receipt.get("batch") == shipment["id"]:
             return receipt
         keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
-        reset: _Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
-        for chosen in _chunks(shipment["runs"], _WHOLE_RUNS):
-            _insert_runs(route.target_database, [row | reset for row in _export(_runs(route, chosen))])
-        _insert(route.target_database, PeriodicTask, shipment["periodic_tasks"], unless_taken="tenant, name")
-        receipt = {"batch": shipment["id"], "refused": _missing(route, shipment["runs"])}
+        reset: rows.Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
+        if "members" in shipment:
+            refused = _deliver_members(route, shipment, reset)
+        else:
+            _copy_runs(route, shipment["runs"], reset)
+            refused = _missing(route, shipment["runs"])
+        rows.insert(
+            route.target_database, PeriodicTask, shipment["periodic_tasks"], unless_taken="tenant, name"
+        )
+        receipt = {"batch": shipment["id"], "refused": refused}
         route.store(target, received=received | {route.source: receipt})
         wakeups.request(route.target)
     return receipt
+
+
+def _deliver_members(route: Route, shipment: dict[str, Any], reset: rows.Row) -> list[int]:
+    """Insert the runs of batches on the target, and return those that it has refused."""
+    sent = list(_runs(route, shipment["members"]).order_by("pk").values_list("pk", "run_id", "batch_id"))
+    ends = list(map(UUID, shipment["ends"]))
+    ids = {*ends, *(batch_id for _, _, batch_id in sent)}
+    batches.receive(route, ids)
+    foreign = batches.of_other_tenants(route, ids)
+    _copy_runs(route, [pk for pk, _, batch_id in sent if batch_id not in foreign], reset)
+    batches.cancel_arrivals(route, ids, [run_id for _, run_id, _ in sent])
+    if not (refused := _missing(route, shipment["members"])):
+        batches.complete(route, ends)
+    return refused
+
+
+def _copy_runs(route: Route, ids: Sequence[int], reset: rows.Row) -> None:
+    for chosen in rows.chunks(ids, rows.WHOLE_ROWS):
+        _insert_runs(route.target_database, [row | reset for row in rows.export(_runs(route, chosen))])
 
 
 def _missing(route: Route, ids: Sequence[int]) -> list[int]:
@@ -166,21 +229,16 @@ def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
         shipment, refused = state.get("batch"), receipt["refused"]
         if shipment is None or shipment["id"] != receipt["batch"]:
             return Counts()
-        arrived = _lock(_runs(route, [pk for pk in shipment["runs"] if pk not in refused]))
-        if tables := set(referenced(route.source_database, Run, arrived).values()):
-            raise reference_error(route, tables)
-        _delete_silently(_runs(route, arrived))
+        sent = shipment["members" if "members" in shipment else "runs"]
+        arrived = rows.lock(_runs(route, [pk for pk in sent if pk not in refused]))
+        if tables := set(rows.referenced(route.source_database, Run, arrived).values()):
+            raise rows.reference_error(route.source, tables)
+        rows.delete_silently(_runs(route, arrived))
         _runs(route, refused).update(moving_to=None)
+        if shipment.get("ends") and not refused:
+            batches.forget(route, source, list(map(UUID, shipment["ends"])))
         route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
     return Counts(runs=len(arrived), periodic_tasks=len(shipment["periodic_tasks"]), key_taken=len(refused))
-
-
-def reference_error(route: Route, tables: set[str]) -> MoveRefused:
-    """Return the error for rows that cannot leave because rows of `tables` refer to them."""
-    return MoveRefused(
-        f"rows of {', '.join(sorted(tables))} on {route.source!r} refer to the tenant's unfinished runs or"
-        " periodic tasks; clear these foreign keys first"
-    )
 
 
 def _open_shipment(route: Route) -> dict[str, Any] | None:
@@ -192,69 +250,14 @@ def _runs(route: Route, ids: Sequence[int]) -> QuerySet[Run]:
     return runs.filter(plans.pk_in(ids)) if ids else runs.none()
 
 
-def _lock(rows: QuerySet[Any]) -> list[int]:
-    return sorted(rows.select_for_update(of=("self",)).values_list("pk", flat=True))
-
-
-def _chunks(ids: Sequence[int], size: int) -> Iterator[Sequence[int]]:
-    return (ids[start : start + size] for start in range(0, len(ids), size))
-
-
-def referenced(database: Database, model: type[Model], ids: Sequence[int]) -> dict[int, str]:
-    """Return those of `ids` that a foreign key in the database refers to, each with a referring table."""
-    tables: dict[int, str] = {}
-    if ids:
-        for table, query in database.rows("move_references", {"table": model._meta.db_table}):
-            sql = query.replace("%", "%%").replace("$IDS", "%s::bigint[]", 1)
-            tables |= {pk: table for (pk,) in database.raw(sql, [list(ids)])}
-    return tables
-
-
-def _export(rows: QuerySet[Any]) -> list[_Row]:
-    """Return the stored columns of `rows` without the primary key, in the order of that key."""
-    fields = [
-        field for field in rows.model._meta.concrete_fields if not (field.primary_key or field.generated)
-    ]
-    values = rows.order_by("pk").values_list(*(Cast(field.name, TextField()) for field in fields))
-    return [dict(zip((field.column for field in fields), row, strict=True)) for row in values]
-
-
-def _insert_runs(database: Database, rows: Sequence[_Row]) -> None:
+def _insert_runs(database: Database, exported: Sequence[rows.Row]) -> None:
     """Insert exported runs in their order, except those whose id or unique key is taken."""
     try:
         with database.savepoint():
-            _insert(database, Run, rows, unless_taken="run_id")
+            rows.insert(database, Run, exported, unless_taken="run_id")
     except IntegrityError as error:
         if not unique_keys.is_violation(error):
             raise
         # A statement has only one conflict target. This is rare: the key was free when the shipment began.
-        for row in rows if len(rows) > 1 else ():
+        for row in exported if len(exported) > 1 else ():
             _insert_runs(database, [row])
-
-
-def _insert(database: Database, model: type[Model], rows: Sequence[_Row], *, unless_taken: str) -> None:
-    """Insert exported rows in their order. A row whose columns `unless_taken` are taken is left out.
-
-    The statement is built from the rows' columns, so that a new column of the model moves with them.
-    """
-    if not rows:
-        return
-    columns = list(rows[0])
-    names = ", ".join(map(database.connection.ops.quote_name, columns))
-    values = ", ".join([f"({', '.join(['%s'] * len(columns))})"] * len(rows))
-    table = model._meta.db_table
-    try:
-        database.raw(
-            f"INSERT INTO {table} ({names}) VALUES {values} ON CONFLICT ({unless_taken}) DO NOTHING",  # noqa: S608
-            [row[column] for row in rows for column in columns],
-        )
-    except IntegrityError as error:
-        if sqlstates.constraint(error) != f"{table}_pkey":
-            raise
-        remedy = "run `manage.py tenantfair_doctor --fix`, and then the move again"
-        raise MoveRefused(f"the identity of {table} on {database.alias!r} is behind; {remedy}") from error
-
-
-def _delete_silently(rows: QuerySet[Any]) -> None:
-    """Delete rows without Django's cascades and signals, because they still exist on the target."""
-    rows._raw_delete(rows.db)

@@ -1,27 +1,42 @@
-"""Deletes old finished runs, in small committed batches."""
+"""Deletes old finished runs, and the batches that have none left, in small committed steps."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
+from uuid import UUID
 
 from django.db import IntegrityError, transaction
-from django.db.models import Func, JSONField, ProtectedError, Q, RestrictedError, Value
+from django.db.models import (
+    Exists,
+    Func,
+    JSONField,
+    OuterRef,
+    ProtectedError,
+    Q,
+    QuerySet,
+    RestrictedError,
+    Value,
+)
 from django.db.models.lookups import GreaterThan, GreaterThanOrEqual, LessThan
 from django.db.models.signals import post_delete
 
 from tenantfair import databases
 from tenantfair.core import values
 from tenantfair.db import Database, deleting, plans
-from tenantfair.models import Run
+from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FINISHED_IN_UTC, in_utc
 
-# When a run finished, and its primary key.
-_Position: TypeAlias = tuple[datetime, int]
+# When a run finished, and its primary key; for a run of a batch, when that ended, its id and the run's key.
+_Position: TypeAlias = tuple[Any, ...]
+# The primary key in the position after a batch's last run.
+_NO_RUN: Final = 2**63 - 1
+
+HAS_NO_RUNS: Final = ~Q(Exists(Run.objects.filter(batch_id=OuterRef("pk"))))
 
 _STATUSES: Final = (Run.Status.COMPLETED, Run.Status.FAILED, Run.Status.CANCELLED)
 _LARGEST_BATCH: Final = 10_000
@@ -46,7 +61,10 @@ def prune(
 ) -> PruneResult:
     """Delete the runs that finished more than `older_than` ago by the database's clock.
 
-    Each batch is a transaction of its own, unless the caller has one open. The project's `on_delete` rules
+    The runs of a batch count as finished when it has ended, and stay while its `on_failure` run is
+    unfinished. A batch is deleted with its last run.
+
+    Each step is a transaction of its own, unless the caller has one open. The project's `on_delete` rules
     apply: CASCADE and SET_NULL are carried out, and a run that PROTECT, RESTRICT or a bare foreign key
     protects is skipped and counted. Locked runs are skipped and not counted. Partitions are not deleted.
 
@@ -55,13 +73,15 @@ def prune(
     """
     values.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
 
-    def prune_on(alias: str) -> list[_Pruning]:
-        moment = cutoff(older_than, using=alias)
-        prunings = [_Pruning(alias, status, moment, batch_size, dry_run=dry_run) for status in _STATUSES]
-        for pruning in prunings:
-            while not pruning.is_at_end:
-                pruning.step()
-        return prunings
+    def prune_on(alias: str) -> list[_Walk]:
+        moment, kinds = _start(older_than, alias)
+        walks = [
+            kind(alias, each, moment, batch_size, dry_run=dry_run) for kind in kinds for each in _STATUSES
+        ]
+        for walk in walks:
+            while not walk.is_at_end:
+                walk.step()
+        return walks
 
     done = list(chain.from_iterable(databases.on_each(prune_on, using).values()))
     return PruneResult(sum(each.deleted for each in done), sum(each.protected for each in done))
@@ -70,29 +90,32 @@ def prune(
 class Rounds:
     """Prunes the runs of one final status again and again, as `prune()` does.
 
-    Old runs stay if they are protected or locked. A round tries only one batch of those again, so its cost
+    Old runs stay if they are protected or locked. A round tries only one step of those again, so its cost
     does not grow with their number.
     """
 
     def __init__(self, status: str, batch_size: int, *, using: str) -> None:
         self._using = using
-        self._pruning = partial(_Pruning, using, status, batch_size=batch_size)
-        # How far any round has come, and how far the runs that stayed have been tried again.
-        self._reached: _Position | None = None
-        self._retried: _Position | None = None
+        self._status = status
+        self._batch_size = batch_size
+        # For each walk, how far any round has come, and how far the runs that stayed have been tried again.
+        self._reached: dict[type[_Walk], _Position | None] = {}
+        self._retried: dict[type[_Walk], _Position | None] = {}
 
-    def batches(self, older_than: timedelta) -> Iterator[int]:
-        """Do one round; yield how many runs each batch has deleted."""
-        moment = cutoff(older_than, using=self._using)
-        pruning = self._pruning(moment, after=self._retried)
-        while (deleted := pruning.step()) and not pruning.is_at_end:
+    def steps(self, older_than: timedelta) -> Iterator[int]:
+        """Do one round; yield how many runs each step has deleted."""
+        moment, kinds = _start(older_than, self._using)
+        for kind in kinds:
+            walk = kind(self._using, self._status, moment, self._batch_size, after=self._retried.get(kind))
+            while (deleted := walk.step()) and not walk.is_at_end:
+                yield deleted
+            self._retried[kind] = None if walk.is_at_end else walk.passed
             yield deleted
-        self._retried = None if pruning.is_at_end else pruning.passed
-        yield deleted
-        pruning.passed = self._reached = max(filter(None, (self._reached, pruning.passed)), default=None)
-        while not pruning.is_at_end:
-            yield pruning.step()
-            self._reached = pruning.passed
+            furthest = max(filter(None, (self._reached.get(kind), walk.passed)), default=None)
+            walk.passed = self._reached[kind] = furthest
+            while not walk.is_at_end:
+                yield walk.step()
+                self._reached[kind] = walk.passed
 
 
 def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
@@ -102,9 +125,9 @@ def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
 
 
 class Deletion:
-    """Deletes batches of runs that meet `condition`, as the project's foreign keys allow.
+    """Deletes runs, or rows of `model`, that meet `condition`, as the project's foreign keys allow.
 
-    `record` gets the total deleted, inside the transaction of each batch.
+    `record` gets the total deleted, inside the transaction of each step.
     """
 
     def __init__(
@@ -112,22 +135,23 @@ class Deletion:
         database: Database,
         condition: Q,
         *,
+        model: type[Run | Batch] = Run,
         dry_run: bool = False,
         record: Callable[[int], None] | None = None,
     ) -> None:
         self.database = database
-        self.runs = Run.objects.using(database.alias)
+        self.rows: QuerySet[Any] = model.objects.using(database.alias)
         self.condition = condition
         self.dry_run = dry_run
         self.record = record
         self.deleted = 0
         self.protected = 0
 
-    def delete(self, keys: Sequence[int]) -> None:
-        """Delete the runs with these primary keys. A refused batch is halved to find the protected runs."""
+    def delete(self, keys: Sequence[int | UUID]) -> None:
+        """Delete the rows with these primary keys. A refused list is halved to find the protected rows."""
         try:
             with transaction.atomic(using=self.database.alias):
-                free = plans.without_indexes(self.runs.filter(self.condition)).filter(pk__in=keys)
+                free = plans.without_indexes(self.rows.filter(self.condition)).filter(pk__in=keys)
                 locked = list(free.select_for_update(skip_locked=True).values_list("pk", flat=True))
                 self._remove(locked)
                 # Check deferred foreign keys now, while it is known which rows they concern.
@@ -146,52 +170,113 @@ class Deletion:
         else:
             self.deleted += len(locked)
 
-    def _remove(self, keys: Sequence[int]) -> None:
-        """Delete runs, and keep Django from loading a batch of payloads for relations and signals."""
-        documents = [field.name for field in Run._meta.fields if isinstance(field, JSONField)]
-        if post_delete.has_listeners(Run) and not self.dry_run:
+    def _remove(self, keys: Sequence[int | UUID]) -> None:
+        """Delete rows, and keep Django from loading all their payloads for relations and signals."""
+        documents = [field.name for field in self.rows.model._meta.fields if isinstance(field, JSONField)]
+        if post_delete.has_listeners(self.rows.model) and not self.dry_run:
             # A receiver may read the payloads, and a deleted row can no longer supply deferred ones.
             for start in range(0, len(keys), _WHOLE_RUNS):
-                deleting.delete(self.runs.filter(pk__in=keys[start : start + _WHOLE_RUNS]))
+                deleting.delete(self.rows.filter(pk__in=keys[start : start + _WHOLE_RUNS]))
         else:
-            deleting.delete(self.runs.filter(pk__in=keys).defer(*documents), send_signals=not self.dry_run)
+            deleting.delete(self.rows.filter(pk__in=keys).defer(*documents), send_signals=not self.dry_run)
 
 
-class _Pruning(Deletion):
-    """Visits the runs of one status that finished before `moment`, once each and oldest first."""
+class _Walk(Deletion, ABC):
+    """Visits runs of one status that finished before `moment`, once each and oldest first."""
 
     def __init__(
         self,
         alias: str,
         status: str,
         moment: datetime,
-        batch_size: int,
+        size: int,
         *,
         after: _Position | None = None,
         dry_run: bool = False,
     ) -> None:
-        old = Q(LessThan(FINISHED_IN_UTC, _in_utc(moment)), status=status)
-        super().__init__(Database(alias), old, dry_run=dry_run)
-        self.batch_size = batch_size
+        self.status = status
+        self.moment = moment
+        self.size = size
         self.passed = after
         self.is_at_end = False
+        old = Q(LessThan(FINISHED_IN_UTC, _in_utc(moment)), status=status)
+        super().__init__(Database(alias), old & self._covered(), dry_run=dry_run)
 
     def step(self) -> int:
-        """Try the next batch, and return how many of its runs were deleted."""
-        old = self.runs.filter(self.condition)
+        """Try the next runs, and return how many of them were deleted."""
+        # The planner has no statistics for these orders, and could sort all runs of a status instead.
+        with plans.index_scans_only(self.database.alias), plans.without_sorts(self.database.alias):
+            rows = self._next()
+        self.is_at_end, before = len(rows) < self.size, self.deleted
+        if rows:
+            self.passed = rows[-1][0].replace(tzinfo=UTC), *rows[-1][1:]
+            self._try(rows)
+        return self.deleted - before
+
+    @abstractmethod
+    def _covered(self) -> Q:
+        """Return the condition that a run is one of this walk."""
+
+    @abstractmethod
+    def _next(self) -> list[_Position]:
+        """Return up to `size` positions after `passed`."""
+
+    def _try(self, rows: list[_Position]) -> None:
+        if keys := [row[-1] for row in rows if row[-1] != _NO_RUN]:
+            self.delete(keys)
+
+
+class _SingleRuns(_Walk):
+    """Visits the runs that belong to no batch. Their index has no others, so an open batch costs nothing."""
+
+    def _covered(self) -> Q:
+        return Q(batch_id__isnull=True)
+
+    def _next(self) -> list[_Position]:
+        old = self.rows.filter(self.condition)
         if self.passed is not None:
             moment, pk = _in_utc(self.passed[0]), self.passed[1]
             later = Q(GreaterThan(FINISHED_IN_UTC, moment)) | Q(pk__gt=pk)
             old = old.filter(GreaterThanOrEqual(FINISHED_IN_UTC, moment), later)
-        oldest = old.order_by(FINISHED_IN_UTC, "pk").values_list(FINISHED_IN_UTC, "pk")[: self.batch_size]
-        # The planner has no statistics for that expression, and could sort all runs of a status instead.
-        with plans.index_scans_only(self.database.alias), plans.without_sorts(self.database.alias):
-            rows = list(oldest)
-        self.is_at_end, before = len(rows) < self.batch_size, self.deleted
-        if rows:
-            self.passed = rows[-1][0].replace(tzinfo=UTC), rows[-1][1]
-            self.delete([pk for _, pk in rows])
-        return self.deleted - before
+        return list(old.order_by(FINISHED_IN_UTC, "pk").values_list(FINISHED_IN_UTC, "pk")[: self.size])
+
+
+class _Members(_Walk):
+    """Visits the runs of the batches that ended before `moment`, and deletes a batch that has none left."""
+
+    def _has_ended(self) -> Q:
+        return Q(LessThan(FINISHED_IN_UTC, _in_utc(self.moment)), moving_to=None)
+
+    def _covered(self) -> Q:
+        # Checked again when the runs are locked, because a retry may have opened the batch.
+        return Q(Exists(Batch.objects.filter(self._has_ended(), pk=OuterRef("batch_id"))))
+
+    def _next(self) -> list[_Position]:
+        finished_at, batch_id, pk = self.passed or (datetime.min.replace(tzinfo=UTC), UUID(int=0), 0)
+        position = {"finished_at": finished_at, "batch_id": batch_id, "id": pk}
+        params = {"status": self.status, "before": self.moment, "limit": self.size, "last": _NO_RUN}
+        return self.database.rows("prunable_members", position | params)
+
+    def _try(self, rows: list[_Position]) -> None:
+        super()._try(rows)
+        passed = {batch_id for _, batch_id, _ in rows}
+        if not self.is_at_end and rows[-1][-1] != _NO_RUN:
+            passed.remove(rows[-1][1])  # the next step goes on with it
+        if self.dry_run or not passed:
+            return
+        is_over = self._has_ended() & HAS_NO_RUNS
+        if self.status != Run.Status.COMPLETED:
+            # A batch that never had a member is kept as long as completed runs.
+            is_over &= ~Q(completed=0, failed=0, cancelled=0)
+        with plans.index_scans_only(self.database.alias):
+            Deletion(self.database, is_over, model=Batch).delete(list(passed))
+
+
+def _start(older_than: timedelta, alias: str) -> tuple[datetime, list[type[_Walk]]]:
+    """Return the cut-off and the walks that the database needs, from one statement."""
+    values.delay(older_than, what="older_than")
+    now, has_batches = Database(alias).one("prune_start")
+    return now.replace(tzinfo=UTC) - older_than, [_SingleRuns, _Members] if has_batches else [_SingleRuns]
 
 
 def _in_utc(moment: datetime) -> Func:

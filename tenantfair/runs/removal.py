@@ -14,18 +14,20 @@ from itertools import count
 from typing import Any, Final
 
 from django.db import IntegrityError, OperationalError
-from django.db.models import F, Q
+from django.db.models import F, Q, QuerySet
+from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, placement, policy
 from tenantfair.core import values
 from tenantfair.db import Database, deleting, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved
-from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
+from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.options import CAP, CONFIGURABLE
 from tenantfair.policy.tenants import leave_group
 from tenantfair.runs import bulk, selection
-from tenantfair.runs.pruning import Deletion
+from tenantfair.runs.batches import marking
+from tenantfair.runs.pruning import HAS_NO_RUNS, Deletion
 from tenantfair.runs.states import CANCEL, IS_CLAIMED, IS_FINISHED, UNFINISHED, in_states
 from tenantfair.tenants import TenantKey, Tenantless
 
@@ -101,6 +103,7 @@ class _Everywhere:
         records = placement.Records([scope_key])
         aliases = _left_for(scope_key, first, records) if using else _with_rows(scope_key, first, records)
         self.remains_on = _remaining(scope_key, aliases, records)
+        self.aliases = aliases
         self.progress = progress
         # A partition is deleted after those that it links to, so that a resumed call still finds them.
         self.parts = [_Removal(scope_key, Database(alias), self._report) for alias in reversed(aliases)]
@@ -115,6 +118,9 @@ class _Everywhere:
 
     def advance(self, limit: int | None) -> RemovalResult:
         """Go as far as is possible without waiting. No hold or pause ends while a database has runs."""
+        # Half of a batch would stay on the target for ever. Workers finish the handover.
+        if {part.hands_batches_to() for part in self.parts} - {None, *self.aliases}:
+            return self._total([part.result for part in self.parts])
         if len(self.parts) > 1:
             for part in self.parts:
                 part.advance(limit, only_runs=True)
@@ -214,10 +220,14 @@ class _Removal:
             return self.result
         try:
             self._stop_starts()
+            # Or cancelling the last member would insert what follows it.
+            if not marking.mark_cancelled(self.database, self.scope_key):
+                return self.result
             self._cancel(limit)
             self._report(running=self.running.count())
             if not self.result.running:
                 self._delete_runs(limit)
+                self._delete_batches(limit)
                 if not (only_runs or self.has_runs()):
                     self._delete_tenant()
         except OperationalError as error:
@@ -229,8 +239,16 @@ class _Removal:
         return self.partition.exists() or self.periodic.exists() or self.has_runs()
 
     def has_runs(self) -> bool:
-        """Return whether the tenant has any run on this database."""
-        return self.finished.exists() or self.unfinished.exists()
+        """Return whether the tenant has any run or batch on this database."""
+        return self.finished.exists() or self.unfinished.exists() or self._batches().exists()
+
+    def hands_batches_to(self) -> str | None:
+        """Return the database to which a move is handing over batches, if it is."""
+        return self.partition.filter(move_state__has_key="batches").values_list("moved_to", flat=True).first()
+
+    def _batches(self) -> QuerySet[Batch]:
+        batches = Batch.objects.using(self.database.alias).filter(scope_key=self.scope_key)
+        return batches if self.database.value("has_batches") else batches.none()
 
     def _refuse_parent(self) -> None:
         # Its pause would stop the members, and its removal would lift the limits that they share.
@@ -241,7 +259,7 @@ class _Removal:
     def _stop_starts(self) -> None:
         with self.database.short_transaction():
             self.periodic.filter(enabled=True).update(enabled=False)
-            self._drop_shipment()
+            self._drop_handover()
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
@@ -249,13 +267,25 @@ class _Removal:
                 with suppress(InactiveEngine, NotInitialized, TenantMoved):
                     policy.pause(self.scope_key or None, using=self.database.alias)
 
-    def _drop_shipment(self) -> None:
-        """Give up the shipment that a move is handing over, so that its runs can be cancelled."""
-        partition = self.partition.filter(move_state__has_key="batch")
+    def _drop_handover(self) -> None:
+        """Give up the runs and batches that a move is handing over, so that they can be cancelled."""
+        partition = self.partition.filter(move_state__has_any_keys=["batch", "batches"])
         if state := partition.select_for_update(no_key=True).values_list("move_state", flat=True).first():
-            frozen = Run.objects.using(self.database.alias).filter(plans.pk_in(state.pop("batch")["runs"]))
-            frozen.update(moving_to=None)
+            state.pop("batches", None)
+            shipment = state.pop("batch", {})
+            frozen = plans.pk_in(shipment.get("runs") or shipment.get("members", ()))
+            Run.objects.using(self.database.alias).filter(frozen).update(moving_to=None)
             partition.update(move_state=state)
+        halves = self._batches().exclude(moving_to=None)
+        halves.update(moving_to=None, moving_from=None, cancelled_at=Coalesce("cancelled_at", Now()))
+
+    def _delete_batches(self, limit: int | None) -> None:
+        ids = list(self._batches().values_list("pk", flat=True)[:limit])
+        deletion = Deletion(self.database, HAS_NO_RUNS, model=Batch)
+        for start in range(0, len(ids), bulk.BATCH_SIZE):
+            deletion.delete(ids[start : start + bulk.BATCH_SIZE])
+        if deletion.protected:
+            self._report(protected=max(self.result.protected, deletion.protected))
 
     def _cancel(self, limit: int | None) -> None:
         earlier = self.result.cancelled

@@ -175,6 +175,8 @@ def _find_batch(database: Database, batch_id: UUID) -> _Found | None:
     try:
         batch, is_moving = read_batch(database, batch_id), False
     except databases.InTransit as error:
+        if error.copy is None:
+            return None  # the source answers until the batch has arrived
         batch, is_moving = error.copy, True
     except BatchNotFound:
         return None

@@ -183,3 +183,15 @@ def test_a_released_worker_that_is_running_goes_on_after_the_upgrade_also_with_b
     completed = Run.objects.using(aliases["default"]).filter(status="completed")
     until(completed.filter(run_id=stages[-1]).exists, "the last stage has run")
     assert old("results", stages) == [1, 2, 3]
+
+
+def test_the_release_forwards_no_run_of_a_batch(old, new, aliases):
+    migrate_both(aliases)
+    ids = []
+    for step, error in ((None, "IntegrityError"), ("_deliver", "KeyError"), ("_delete", "KeyError")):
+        ids.append(new("leave_a_batch_behind", step))
+        assert old("forward") == error
+        assert new("forward") is None
+
+    assert new("work") == 0
+    assert [new("batch_results", each) for each in ids] == [[2, 3, 4]] * 3

@@ -24,6 +24,6 @@ def east(east_schema, settings, transactional_db):
             yield alias
     finally:
         with connections[alias].cursor() as cursor:
-            tables = ("run", "partition", "policy", "periodictask", "auditentry")
+            tables = ("run", "batch", "partition", "policy", "periodictask", "auditentry")
             cursor.execute(f"TRUNCATE {', '.join(f'tenantfair_{table}' for table in tables)} CASCADE")
         del connections.settings[alias]

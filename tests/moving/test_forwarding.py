@@ -16,6 +16,7 @@ from tenantfair.worker import Worker
 from tenantfair.worker.helpers import Helpers
 from tenantfair.worker.services.maintenance import Forwarder
 from tests.moving.support import BOTH, claim, enqueue, forward, ids_on, move, periodic
+from tests.runs.batches.support import batch_of
 from tests.support.factories import LONG_AGO
 from tests.support.worker_parts import worker_context
 
@@ -111,6 +112,7 @@ def test_the_documented_grants_are_enough_to_move_and_to_forward(east, monkeypat
     roles = "shop_web, shop_worker, shop_admin, shop_doctor"
     grants = "".join(re.findall(r"```sql\n(.*?)```", ROLES_PAGE.read_text(), re.DOTALL))
     enqueue(unique_key="k")
+    batch_of("a")
     periodic(enabled=False)
     policy.put_override("acme", 2)
     execute("default", grants)
@@ -120,12 +122,14 @@ def test_the_documented_grants_are_enough_to_move_and_to_forward(east, monkeypat
             execute(alias, "SET ROLE shop_admin")
             monkeypatch.setitem(connections.settings[alias]["OPTIONS"], "assume_role", "shop_worker")
 
-        assert move(actor="ada") == MoveResult(moved=True, runs=1, periodic_tasks=1)
+        assert move(actor="ada") == MoveResult(moved=True, runs=2, periodic_tasks=1)
         execute("default", "SET ROLE shop_web")
         enqueue()
+        execute("default", "RESET ROLE")
+        batch_of("b")
         Worker(until_idle=True, listen=False).run()
     finally:
         execute(east, "RESET ROLE")
         execute("default", f"RESET ROLE; DROP OWNED BY {roles}; DROP ROLE {roles}")
 
-    assert Run.objects.using(east).filter(status="completed").count() == 2
+    assert Run.objects.using(east).filter(status="completed").count() == 6

@@ -90,3 +90,19 @@ def test_the_doctor_role_examines_every_identity(east, used):
         found = {finding.id for alias in BOTH for finding in doctor.examine(alias).findings}
 
     assert {"identity_behind", "tenant_misplaced"} <= found
+
+
+def test_a_project_without_batches_needs_no_right_on_their_table(east, used):
+    def change(role, rights):
+        for alias in BOTH:
+            Database(alias).raw(f"RESET ROLE; {rights}; SET ROLE {role}")
+
+    with acting_as("shop_doctor"):
+        change("shop_doctor", "REVOKE ALL ON tenantfair_batch FROM shop_doctor")
+        assert doctor.examine().fits
+    with acting_as("shop_admin", "-- to remove tenants"):
+        change("shop_admin", "GRANT INSERT ON tenantfair_run TO shop_admin")
+        change("shop_admin", "REVOKE ALL ON tenantfair_batch FROM shop_admin")
+        assert move("early", dry_run=True).runs == move("early").runs == 1
+        assert runs.prune(older_than=timedelta(0)).deleted == 1
+        assert runs.remove_tenant("early").removed

@@ -139,7 +139,7 @@ def round_of(rounds: Rounds) -> tuple[int, int]:
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute(read)
         (before,) = cursor.fetchone()
-        deleted = sum(rounds.batches(DAY))
+        deleted = sum(rounds.steps(DAY))
         cursor.execute(read)
         return deleted, cursor.fetchone()[0] - before
 

@@ -69,9 +69,11 @@ CREATE TABLE tenantfair_batch (
     reported_at timestamp with time zone,
     cancelled_at timestamp with time zone,
     finished_at timestamp with time zone,
+    moving_from text,
     moving_to text,
     CONSTRAINT tenantfair_batch_pkey PRIMARY KEY (batch_id)
 ) WITH (fillfactor=50, vacuum_truncate=off);
+CREATE INDEX tenantfair_batch_ended ON tenantfair_batch USING btree (finished_at, batch_id) WHERE (finished_at IS NOT NULL);
 CREATE INDEX tenantfair_batch_open ON tenantfair_batch USING btree (scope_key) WHERE (finished_at IS NULL);
 CREATE INDEX tenantfair_batch_state ON tenantfair_batch USING btree ((
 CASE
@@ -161,6 +163,7 @@ CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active
 CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
+CREATE TRIGGER tenantfair_shipment_guard BEFORE UPDATE OF move_state, moved_to ON tenantfair_partition FOR EACH ROW WHEN ((new.move_state ?| ARRAY['batch'::text, 'batches'::text])) EXECUTE FUNCTION tenantfair_shipment_guard();
 
 CREATE UNLOGGED TABLE tenantfair_pending (
     xid xid8 DEFAULT pg_current_xact_id() NOT NULL,
@@ -346,7 +349,7 @@ CREATE INDEX tenantfair_run_history ON tenantfair_run USING btree (scope_key, id
 CREATE INDEX tenantfair_run_lane ON tenantfair_run USING btree (scope_key, queue_name, priority, wake_at, id) WHERE ((num_nulls(tenant_admitted_at) = 1) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_next_expiry ON tenantfair_run USING btree (expires_at) WHERE ((num_nonnulls(started_at, finished_at, moving_to) = 0) AND (expires_at IS NOT NULL));
 CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, id) WHERE (poisoned_at IS NOT NULL);
-CREATE INDEX tenantfair_run_prunable ON tenantfair_run USING btree (status, (finished_at AT TIME ZONE 'UTC'::text), id) WHERE (finished_at IS NOT NULL);
+CREATE INDEX tenantfair_run_prunable ON tenantfair_run USING btree (status, (finished_at AT TIME ZONE 'UTC'::text), id) WHERE ((batch_id IS NULL) AND (finished_at IS NOT NULL));
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_scope_failures ON tenantfair_run USING btree (scope_key, COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
@@ -713,7 +716,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 c8c2b3e66d093924ec7e298eadf685c5
+--     body md5 9f7ae1e70ee3098f5ada974537db0ead
 
 -- FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
 --     RETURNS record
@@ -762,6 +765,14 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
 --     body md5 b96344723a01dae7519e4e902cb9c01a
+
+-- FUNCTION tenantfair_has_batches()
+--     RETURNS boolean
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_seqscan=off
+--     SET jit=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 0f9b766b4e8ab0b697d8b8715589ab3d
 
 -- FUNCTION tenantfair_has_moved(p_positions bigint[], p_reasons jsonb)
 --     RETURNS boolean
@@ -1260,6 +1271,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 243f46035f91337e118b4a458ba65074
 
+-- FUNCTION tenantfair_shipment_guard()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 71a8a471a309407ff9b5f227281c9f05
+
 -- FUNCTION tenantfair_slots_used(p_run tenantfair_run,
 --         p_owner text,
 --         p_parent text,
@@ -1341,7 +1359,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 fca3cfc500a15cc7093e89ee7c17a56e
+--     body md5 1f3d68e35dbc3795a918ac66b6ec4bb6
 
 -- FUNCTION tenantfair_turn_of(p_scope text)
 --     RETURNS TABLE(ring_position bigint, scope_key text)

@@ -22,7 +22,7 @@ def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str |
     """Cancel an open batch, so that no stage and no `on_failure` run follows, and then its unfinished runs.
 
     A batch that has ended keeps its state, but its `on_failure` run is cancelled. Call it again if runs were
-    `locked`. Raises `BatchNotFound`, and `RunBusy` while a move hands the batch over.
+    `locked`. Raises `BatchNotFound`, and `RunBusy` as a move begins to hand the batch over.
     """
     if actor is not None:
         audit.validate_actor(actor)
@@ -44,10 +44,10 @@ def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str |
 def retry_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
     """Queue the failed and poisoned members of a batch again, so that it can still reach its next stage.
 
-    A stage that the database has refused is tried again too. Raises `BatchClosed` for a cancelled batch, and
-    otherwise what `cancel_batch()` does.
+    A stage that the database has refused is tried again too. Raises `BatchClosed` for a cancelled batch,
+    `BatchNotFound`, and `RunBusy` while a move hands the batch over.
     """
-    database, batch = locate(batch_id, using)
+    database, batch = locate(batch_id, using, whole=True)
     if batch.state == "cancelled":
         raise BatchClosed(batch.batch_id, batch.state)
     members = Run.objects.using(database.alias).filter(batch_id=batch.batch_id, batch_stage__isnull=False)

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from django.db.models import Q, QuerySet
 
-from tenantfair import databases
+from tenantfair import databases, placement
 from tenantfair.core import values
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidRun
@@ -24,6 +24,7 @@ BatchState = Literal["open", "completed", "failed", "cancelled"]
 
 _COUNTS: Final = ("unfinished", "completed", "failed", "cancelled")
 _STORED: Final = ("batch_id", "stage", *_COUNTS, "stage_error", "enqueued_at", "finished_at")
+_MOVE: Final = ("moving_from", "moving_to")
 _PAGE_ROWS: Final = 500
 _LAST_STAGE: Final = 2**31 - 1
 
@@ -64,9 +65,18 @@ def get_batch(batch_id: UUID | str, *, using: str | None = None) -> BatchView:
 
 
 def read(database: Database, batch_id: UUID) -> BatchView:
-    """Return the batch on one database. Raises `InTransit`, with the view, while a move hands it over."""
+    """Return the batch on one database. Raises `InTransit` during a handover, with the view on the source."""
+    batch, moving_from, moving_to = _read(database, batch_id)
+    if moving_to is not None:
+        # Until the end, the target does not know the total.
+        raise databases.InTransit(batch_id, None if moving_from else batch)
+    return batch
+
+
+def _read(database: Database, batch_id: UUID) -> tuple[BatchView, str | None, str | None]:
+    """Return the batch on one database, with its `moving_from` and `moving_to`."""
     rows = Batch.objects.using(database.alias).filter(pk=batch_id)
-    if (row := rows.values(*_STORED, "scope_key", "moving_to", state=BATCH_STATE).first()) is None:
+    if (row := rows.values(*_STORED, "scope_key", *_MOVE, state=BATCH_STATE).first()) is None:
         raise BatchNotFound(batch_id)
     columns = dict(row)
     if database.in_transaction:
@@ -76,28 +86,29 @@ def read(database: Database, batch_id: UUID) -> BatchView:
             columns |= {"state": "open", "finished_at": None}
         if is_cancelled:
             columns["state"] = "cancelled"
-    tenant_id, moving_to = columns.pop("scope_key") or None, columns.pop("moving_to")
-    batch = BatchView(tenant_id=tenant_id, total=sum(columns[name] for name in _COUNTS), **columns)
-    if moving_to is not None:
-        raise databases.InTransit(batch_id, batch)
+    scope_key, moving_from, moving_to = map(columns.pop, ("scope_key", *_MOVE))
+    batch = BatchView(tenant_id=scope_key or None, total=sum(columns[name] for name in _COUNTS), **columns)
+    return batch, moving_from, moving_to
+
+
+def read_settled(database: Database, batch_id: UUID, *, whole: bool = False) -> BatchView:
+    """Return a batch for a caller that changes it. Raises `InTransit` if a move takes it from here.
+
+    Its members can start on the target before all have arrived. That is enough, unless it must be `whole`.
+    """
+    batch, moving_from, moving_to = _read(database, batch_id)
+    if moving_to is not None and (whole or moving_from is None):
+        raise databases.InTransit(batch_id)
     return batch
 
 
-def read_settled(database: Database, batch_id: UUID) -> BatchView:
-    """Do what `read()` does, for a caller that cannot use the copy of a batch that is being moved."""
-    try:
-        return read(database, batch_id)
-    except databases.InTransit:
-        raise databases.InTransit(batch_id) from None
-
-
-def locate(batch_id: object, using: str | None) -> tuple[Database, BatchView]:
-    """Return a batch and its database. Raises `BatchNotFound`, or `RunBusy` while a move hands it over."""
+def locate(batch_id: object, using: str | None, *, whole: bool = False) -> tuple[Database, BatchView]:
+    """Return the database on which `read_settled()` finds a batch. Raises `BatchNotFound` or `RunBusy`."""
     wanted = valid_id(batch_id)
 
     def find(alias: str) -> tuple[Database, BatchView]:
         database = databases.get(alias)
-        return database, read_settled(database, wanted)
+        return database, read_settled(database, wanted, whole=whole)
 
     return databases.search(find, using)
 
@@ -107,8 +118,8 @@ def batch_runs(
 ) -> Iterator[RunView]:
     """Return the members of a batch in the order of their enqueue, or those of one stage or in one state.
 
-    They are read 500 at a time. Raises `BatchNotFound`, and `RunBusy` while a move hands the batch over. The
-    iterator raises the same at its end, if it may have missed members for that reason.
+    They are read 500 at a time. A move can change their order, but none is missed or repeated. Raises
+    `BatchNotFound`; so does the iterator at its end, if the batch has been pruned meanwhile.
     """
     condition = Q(batch_stage__isnull=False)
     if stage is not None:
@@ -117,9 +128,42 @@ def batch_runs(
         if state not in get_args(State):
             raise InvalidRun(f"{shown(state)} is not a state; choose from {', '.join(get_args(State))}")
         condition &= Q(current=state)
-    database, batch = locate(batch_id, using)
-    runs = Run.objects.using(database.alias).alias(current=STATE_EXPRESSION).filter(condition)
-    return _pages(database, batch.batch_id, runs)
+    wanted = valid_id(batch_id)
+    runs = Run.objects.alias(current=STATE_EXPRESSION).filter(condition)
+    return _members(wanted, runs, _holders(wanted, using), using)
+
+
+def _holders(batch_id: UUID, using: str | None) -> list[str]:
+    """Return the database of a batch. During a handover, that is the target and then the source."""
+
+    def find(alias: str) -> list[str]:
+        row = Batch.objects.using(databases.get(alias).alias).filter(pk=batch_id).values_list(*_MOVE).first()
+        if row is None:
+            raise BatchNotFound(batch_id)
+        moving_from, moving_to = row
+        if moving_to is None:
+            return [alias]
+        both = [moving_to, moving_from or alias]
+        raise databases.InTransit(batch_id, both if set(both) <= set(databases.aliases()) else None)
+
+    return databases.search(find, using)
+
+
+def _members(batch_id: UUID, runs: QuerySet[Run], holders: list[str], using: str | None) -> Iterator[RunView]:
+    """Yield the batch's `runs`, and follow the batch for as long as it moves."""
+    can_move = placement.is_one_of_many(holders[0])
+    seen: set[int] = set()
+    while True:
+        # The target twice, because a member can pass to it while the source is read.
+        for alias in [*holders, *holders[:-1]]:
+            for run in _pages(databases.get(alias), batch_id, runs.using(alias)):
+                if run.run_id.int not in seen:
+                    yield run
+                if can_move:
+                    seen.add(run.run_id.int)
+        before, holders = holders, _holders(batch_id, using)
+        if holders == before:
+            return
 
 
 def _pages(database: Database, batch_id: UUID, runs: QuerySet[Run]) -> Iterator[RunView]:
@@ -134,4 +178,3 @@ def _pages(database: Database, batch_id: UUID, runs: QuerySet[Run]) -> Iterator[
         if len(ids) < _PAGE_ROWS:
             break
         last = ids[-1]
-    read_settled(database, batch_id)

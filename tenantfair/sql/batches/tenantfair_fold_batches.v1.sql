@@ -143,7 +143,8 @@ BEGIN
         IF v_sum.adds_to IS NOT NULL THEN
             PERFORM FROM tenantfair_batch
             WHERE batch_id = v_sum.batch_id
-                AND (stage = v_sum.adds_to AND finished_at IS NULL AND cancelled_at IS NULL AND moving_to IS NULL) IS TRUE
+                AND (stage = v_sum.adds_to AND finished_at IS NULL AND cancelled_at IS NULL) IS TRUE
+                AND (moving_to IS NULL OR moving_from IS NOT NULL)
             FOR NO KEY UPDATE;
             IF NOT FOUND THEN
                 RAISE EXCEPTION 'batch % has gone on since this transaction added members to it', v_sum.batch_id

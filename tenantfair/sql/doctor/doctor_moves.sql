@@ -10,7 +10,7 @@ WITH broken (kind, example) AS (
             || ' and has ' || ring.unfinished_count || ' unfinished runs here'
     FROM tenantfair_partition AS part
     JOIN tenantfair_schedule AS ring USING (scope_key)
-    WHERE part.moved_to IS NOT NULL AND (ring.in_ring OR part.move_state ? 'batch')
+    WHERE part.moved_to IS NOT NULL AND (ring.in_ring OR part.move_state ?| ARRAY['batch', 'batches'])
 )
 SELECT kind, count(*) AS number, (array_agg(example ORDER BY example))[1:%(most)s::integer] AS examples
 FROM broken

@@ -1,8 +1,9 @@
--- For each foreign key to a table: the referring table, and a query for those of the ids $IDS that it refers to.
+-- For each foreign key to a table: the referring table, and a query for those of the keys $IDS that it refers to.
 SELECT
     reference.conrelid::regclass::text,
     format(
-        'SELECT own.id FROM %%s AS own WHERE own.id = ANY ($IDS) AND EXISTS (SELECT FROM %%s AS host WHERE %%s)',
+        'SELECT own.%%1$I FROM %%2$s AS own WHERE own.%%1$I = ANY ($IDS) AND EXISTS (SELECT FROM %%3$s AS host WHERE %%4$s)',
+        %(key)s::text,
         reference.confrelid::regclass,
         reference.conrelid::regclass,
         string_agg(format('host.%%I = own.%%I', host.attname, own.attname), ' AND ')

@@ -8,7 +8,7 @@ DECLARE
     v_names text;
 BEGIN
     WITH RECURSIVE reached AS (
-        SELECT 'tenantfair_run'::regclass::oid AS relation
+        SELECT unnest(ARRAY['tenantfair_run', 'tenantfair_batch']::regclass[])::oid AS relation
         UNION
         SELECT reference.conrelid
         FROM pg_constraint AS reference

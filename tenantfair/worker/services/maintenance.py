@@ -339,7 +339,7 @@ class Retention:
     def _batches(self, ages: dict[str, float]) -> Iterator[None]:
         for state, seconds in workers.longest_retention(ages, using=self._using).items():
             rounds = self._rounds.setdefault(state, pruning.Rounds(state, _PRUNE_BATCH, using=self._using))
-            for deleted in rounds.batches(timedelta(seconds=seconds)):
+            for deleted in rounds.steps(timedelta(seconds=seconds)):
                 metrics.increment("tenantfair_pruned_runs_total", deleted, state=state)
                 yield
 

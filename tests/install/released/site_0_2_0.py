@@ -12,6 +12,7 @@ import threading
 import time
 from dataclasses import asdict, is_dataclass
 from datetime import timedelta
+from unittest import mock
 from uuid import uuid4
 
 import serving
@@ -60,6 +61,7 @@ from tenantfair.claim import claim_due
 from tenantfair.compat import task
 from tenantfair.exceptions import StaleClaim, TenantFairError
 from tenantfair.models import Partition, PeriodicTask, PeriodicTick, Run, Survey, WorkerStatus
+from tenantfair.moving import forwarding
 from tenantfair.worker import Worker
 
 ALIASES = ("default", "east")
@@ -387,6 +389,30 @@ def enqueue_batch():
     first, *later = (runs.NewRun(task=add, args=[n], run_id=ids[n], queue_name="mail") for n in range(3))
     runs.enqueue_batch([first], then=later, tenant_id="batched")
     return ids
+
+
+def forward():
+    """Forward once, as a worker does. Return the class of the error, if there is one."""
+    try:
+        forwarding.forward(forwarding.pending("default"))
+    except Exception as error:
+        return type(error).__name__
+    return None
+
+
+def leave_a_batch_behind(step):
+    """Enqueue a batch with the old map, and forward it up to `step`. The release has no batches."""
+    assert moving.move_tenant("moved", source="default", target="east").moved
+    *members, last = (runs.NewRun(task=add, args=[number]) for number in (1, 2, 3))
+    batch_id = runs.enqueue_batch(members, then=[last], tenant_id="moved", using="default")
+    if step:
+        with mock.patch(f"tenantfair.moving.transfer.{step}", side_effect=InterruptedError):
+            assert forward() == "InterruptedError"
+    return batch_id
+
+
+def batch_results(batch_id):
+    return [run.result for run in runs.batch_runs(batch_id, using="east")]
 
 
 def start_worker():

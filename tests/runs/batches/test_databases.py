@@ -49,7 +49,7 @@ def test_when_the_map_is_ahead_of_a_move_members_join_their_batch_and_a_new_batc
 
 
 @pytest.mark.django_db
-def test_a_batch_that_is_being_moved_can_only_be_counted():
+def test_a_batch_that_is_moving_to_an_unlisted_database_can_only_be_counted():
     batch = batch_of("a")
     members = runs.batch_runs(batch)
     Batch.objects.update(moving_to="elsewhere")

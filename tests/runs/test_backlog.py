@@ -6,7 +6,7 @@ from contextlib import suppress
 from datetime import timedelta
 
 import pytest
-from django.db import IntegrityError, connection, transaction
+from django.db import IntegrityError, ProgrammingError, connection, transaction
 from django.db.backends.postgresql.base import ServerBindingCursor
 from django.test.utils import CaptureQueriesContext
 
@@ -35,6 +35,12 @@ every_way = pytest.mark.parametrize("enqueue", WAYS.values(), ids=WAYS)
 @task
 def spawn():
     runs.enqueue(echo, tenant_id="acme")
+
+
+@task_options(unique_key=lambda key: key, debounce=5)
+@task
+def debounced(key):
+    return None
 
 
 @pytest.fixture(autouse=True)
@@ -294,6 +300,20 @@ def test_the_follow_up_of_an_absorbed_enqueue_is_exempt(settings):
         in_django_thread(testing.drain).result(LONGEST_WAIT_SECONDS)
     testing.drain()
     assert Run.objects.filter(unique_key="key", status="completed").count() == 2
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_debounced_enqueue_needs_room_only_for_a_new_run(settings):
+    default_quota(settings, 1)
+    assert len({runs.enqueue(debounced, args=["a"], tenant_id="acme") for _ in range(3)}) == 1
+    with pytest.raises(BacklogFull):
+        runs.enqueue(debounced, args=["b"], tenant_id="acme")
+    assert Run.objects.count() == 1
+
+
+def test_a_role_without_rights_on_runs_learns_no_backlog():
+    with connection.cursor() as cursor, pytest.raises(ProgrammingError, match="permission denied"):
+        cursor.execute("CREATE ROLE stranger; SET LOCAL ROLE stranger; SELECT tenantfair_has_room('acme', 5)")
 
 
 def test_an_enqueue_works_with_server_side_binding(settings, monkeypatch):

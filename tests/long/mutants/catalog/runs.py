@@ -1,6 +1,6 @@
 """Mutants of fencing, of the durability of a claim, and of compare-and-set."""
 
-from tests.long.mutants.mutant import Mutant, PythonFunction, SqlStatement
+from tests.long.mutants.mutant import Mutant, PythonFunction, SqlFunction, SqlStatement
 
 MUTANTS = (
     Mutant(
@@ -114,5 +114,17 @@ MUTANTS = (
             "tenantfair.policy.tenants._lock_and_update", "expected != tenant.partition_version", "False"
         ),
         "policy/test_tenants.py::test_every_write_is_compare_and_set_and_is_no_change_of_a_cap",
+    ),
+    Mutant(
+        "quota-own-runs",
+        "A backlog includes the runs of the transaction that enqueues.",
+        SqlFunction("tenantfair_backlogs", "+ tenantfair_own_delta(scope)", ""),
+        "runs/test_backlog.py::test_the_count_follows_savepoints_cancels_and_folds",
+    ),
+    Mutant(
+        "quota-running-total",
+        "The check of a quota reads no more in a long transaction.",
+        SqlFunction("tenantfair_own_delta", "IF v_newest IS NOT NULL THEN", "IF false THEN"),
+        "runs/test_backlog.py::test_the_check_reads_no_more_in_a_long_transaction[one tenant]",
     ),
 )

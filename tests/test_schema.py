@@ -156,7 +156,7 @@ DAMAGES = {
     " FOR EACH ROW EXECUTE FUNCTION tenantfair_pending_fold()": (
         "trigger tenantfair_pending.tenantfair_pending_fold is not deferred"
     ),
-    "DROP TABLE tenantfair_pending": "column tenantfair_pending.delta is missing",
+    "DROP TABLE tenantfair_pending CASCADE": "column tenantfair_pending.delta is missing",
     "DROP INDEX tenantfair_partition_override": "index tenantfair_partition_override is missing",
     "DROP INDEX tenantfair_schedule_ring": "index tenantfair_schedule_ring is missing",
     "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'tenantfair_run_queued'::regclass": (

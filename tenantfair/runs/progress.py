@@ -72,7 +72,7 @@ def with_current_meter(function: Callable[P, T]) -> Callable[P, T]:
         finally:
             _current.reset(before)
 
-    return function if meter is None else call
+    return call
 
 
 def checked(done: object, total: object, message: object) -> Report:

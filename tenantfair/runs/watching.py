@@ -60,8 +60,8 @@ def wait(id: UUID | str, *, timeout: float | timedelta, using: str | None = None
     """Return the status of a run or a batch once it has ended. Raises `WaitTimeout` after `timeout`.
 
     Raises `WaitRefused` where the wait could keep the end from coming or from being seen: in a task, in a
-    transaction that has written runs, and in one at REPEATABLE READ. Raises `RunNotFound` also for a run that
-    is deleted meanwhile.
+    transaction that has written runs or limits, and in one at REPEATABLE READ. Raises `RunNotFound` also for
+    a run that is deleted meanwhile.
     """
     waiter = _Waiter(id, timeout, using)
     while not (found := waiter.poll()).has_ended:
@@ -135,7 +135,7 @@ def _require_view_of_end(database: Database) -> None:
     keeps_snapshot, has_written = database.one("wait_obstacles")
     if has_written:
         raise WaitRefused(
-            "the open transaction has enqueued, changed or locked runs, which workers see only after its"
+            "the open transaction has written or locked runs or limits, which workers see only after its"
             " commit; wait after the commit, and in a view use transaction.non_atomic_requests"
         )
     if keeps_snapshot:

@@ -16,8 +16,8 @@ class ProgressWriter:
     def __init__(self, database: Database, leases: HeldLeases) -> None:
         self._database = database
         self._leases = leases
-        # This worker's rows, by claim token and run id.
-        self._stored: dict[tuple[UUID, UUID], Report] = {}
+        # This worker's rows, by claim token and run id. None if the row may have been lost.
+        self._stored: dict[tuple[UUID, UUID], Report | None] = {}
         self.needs_sweep = False
 
     def write(self) -> None:
@@ -36,7 +36,11 @@ class ProgressWriter:
         # Set first: a write that raises may have committed.
         self.needs_sweep = True
         send_report(self._database, "progress_write", params)
-        self._stored = latest
+        self._stored = dict(latest)
+
+    def distrust(self) -> None:
+        """Have the next `write()` store all reports. A crash loses writes, which do not wait for the disk."""
+        self._stored = dict.fromkeys(self._stored)
 
     def sweep(self) -> None:
         """Delete the rows that any worker has left behind, if `needs_sweep` is set."""

@@ -13,7 +13,7 @@ from django.db import connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from tenantfair import runs, testing
+from tenantfair import policy, runs, testing
 from tenantfair.compat import task
 from tenantfair.exceptions import InvalidRun, InvalidTenant, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.models import Batch, Progress, Run
@@ -189,11 +189,13 @@ def test_a_run_that_is_pruned_between_two_polls_is_not_found(clock):
         lambda old: runs.signal(old, 1).run_id,
         lambda old: Run.objects.select_for_update().get().run_id,
         lambda old: runs.enqueue_batch([runs.NewRun(task=nothing, tenant_id="acme")]),
+        lambda old: (policy.pause("acme"), old)[1],
     ],
-    ids=["enqueue", "savepoint", "absorbed", "signal", "lock", "batch"],
+    ids=["enqueue", "savepoint", "absorbed", "signal", "lock", "batch", "limit"],
 )
 @pytest.mark.parametrize("wait", [runs.wait, async_to_sync(runs.await_)])
 def test_a_transaction_that_holds_the_run_up_cannot_wait(wait, write):
+    policy_in_force()
     old = enqueue(unique_key="k")
     with transaction.atomic():
         with pytest.raises(WaitRefused, match="after the commit"):

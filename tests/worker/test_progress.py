@@ -14,7 +14,7 @@ from tenantfair.models import Policy, Progress, Run
 from tenantfair.runs.progress import checked
 from tenantfair.worker import Worker, progress
 from tenantfair.worker.isolated import attempt
-from tenantfair.worker.isolated.child import Request, Started
+from tenantfair.worker.isolated.child import _CHECK_SECONDS, _REPORT_SECONDS, Request, Started
 from tenantfair.worker.isolated.launcher import Fork
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services import reporter
@@ -158,6 +158,28 @@ def test_one_statement_writes_only_what_has_changed():
     context.leases.lose(lost)
     assert count_statements(writer.write) == 1
     assert sorted(Progress.objects.values_list("done", flat=True)) == [0] * 17 + [1]
+
+
+def test_a_report_that_a_crash_has_lost_is_written_again(monkeypatch):
+    monkeypatch.setattr(reporter, "_BEAT_SECONDS", 0.1)
+    run_id, gate = start()
+    with running(mine := worker()):
+        until_shown(run_id, 3, 10, "booking")
+        Progress.objects.all().delete()
+        with connection.cursor() as cursor:
+            cursor.execute(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+                " WHERE datname = current_database() AND application_name = %s",
+                [mine.config.worker_id],
+            )
+        until_shown(run_id, 3, 10, "booking")
+        complete(run_id, gate)
+
+
+def test_the_pauses_on_a_reports_way_add_up_to_less_than_two_seconds(monkeypatch):
+    monkeypatch.undo()
+
+    assert reporter._CHECK_SECONDS + _REPORT_SECONDS + _CHECK_SECONDS < 2
 
 
 def test_a_worker_that_has_lost_a_run_does_not_overwrite_its_successor():

@@ -1,4 +1,4 @@
--- Whether this transaction keeps its snapshot, and whether it has written or locked runs or batches.
+-- Whether this transaction keeps its snapshot, and whether it has written or locked runs, batches or limits.
 --
 -- The tables' locks also show an enqueue that another run has absorbed, and members that are not counted yet. A
 -- rollback to a savepoint releases them. pg_locks is read only if the transaction has written anything.
@@ -9,6 +9,6 @@ SELECT
         SELECT
         FROM pg_locks
         WHERE pid = pg_backend_pid()
-            AND relation IN ('tenantfair_run'::regclass, 'tenantfair_batch'::regclass)
+            AND relation = ANY ('{tenantfair_run, tenantfair_batch, tenantfair_partition, tenantfair_policy}'::regclass[])
             AND mode <> 'AccessShareLock'
     ) AS has_written

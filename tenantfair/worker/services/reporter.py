@@ -175,10 +175,14 @@ class Reporter(Service):
             state = sqlstates.sqlstate(error)
             if state == sqlstates.INSUFFICIENT_PRIVILEGE:
                 self._on_denied(job)
-            elif not self._failing:
+            elif self._failing <= self._denied_until.keys():
                 message = "The worker's report failed and will be repeated: %s"
                 self.log.warning("report_failed", message, bounded(error))
             self._failing.add(job)
+            if sqlstates.is_disconnect(error):
+                # Whichever job has met the outage, these two must act on it.
+                self._failing.add(self._write_row)
+                self._progress.distrust()
             # After a failover, a new connection may lead to the new primary.
             if state != sqlstates.LOCK_NOT_AVAILABLE:
                 connection.close()

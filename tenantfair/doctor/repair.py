@@ -36,7 +36,11 @@ _MESSAGES: Final = {
 }
 # Changes that name a table or a batch; the others name a scope.
 _UNSCOPED_CHANGES: Final = ("identity_moved", "policy_restored", "batch_recounted")
-_FOLD_TRIGGER: Final = "tenantfair_pending_fold"
+# These triggers cannot be replaced. Each has a file of its name, and a statement that drops it.
+_CONSTRAINT_TRIGGERS: Final = {
+    "tenantfair_pending_fold": "doctor_drop_fold_trigger",
+    "tenantfair_debounce": "doctor_drop_debounce_trigger",
+}
 
 
 class RepairBlocked(TenantFairError):
@@ -98,16 +102,16 @@ def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_M
     if later := schema.later_migrations(database.alias):
         text = f"found migration {later[-1]} applied, whose functions this version would overwrite"
         raise SchemaMismatch([text], schema.INSTALL_LATER_VERSION)
-    broken_triggers = {problem.name for problem in before if problem.kind == "trigger"}
+    broken_triggers = {problem.name.partition(".")[2] for problem in before if problem.kind == "trigger"}
     with _repair_transaction(database):
         database.execute("set_lock_timeout", [f"{lock_timeout_ms}ms"])
         database.execute("doctor_lock_tables")
         for name in manifest.current_files():
-            if name.partition(".")[0] == _FOLD_TRIGGER:
-                # Dropping this trigger waits for every transaction with a pending delta, so keep a sound one.
-                if f"tenantfair_pending.{_FOLD_TRIGGER}" not in broken_triggers:
+            if (trigger := name.partition(".")[0]) in _CONSTRAINT_TRIGGERS:
+                # Dropping it waits for every transaction that has written to its table, so keep a sound one.
+                if trigger not in broken_triggers:
                     continue
-                database.execute("doctor_drop_fold_trigger")
+                database.execute(_CONSTRAINT_TRIGGERS[trigger])
             database.raw(sql.install(name))
         after = _problems(database)
     return [Change(what="reinstalled", name=problem.text) for problem in before if problem not in after]

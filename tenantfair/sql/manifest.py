@@ -91,6 +91,7 @@ INSTALLED_BY: Final = {
         "tenantfair_truncate_guard.v2",
         "tenantfair_follow_up.v1",
         "tenantfair_batch_notes.v1",
+        "tenantfair_take_key.v1",
         "tenantfair_debounce.v1",
     ),
 }

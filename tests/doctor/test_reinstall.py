@@ -37,6 +37,7 @@ DAMAGES = (
     "ALTER FUNCTION tenantfair_fold SECURITY INVOKER",
     "CREATE OR REPLACE FUNCTION tenantfair_run_deleted() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER"
     " SET search_path FROM CURRENT AS 'BEGIN RETURN NULL; END'",
+    "ALTER TABLE tenantfair_absorbed DISABLE TRIGGER tenantfair_debounce",
     "DROP TRIGGER tenantfair_pending_fold ON tenantfair_pending",
     "ALTER TABLE tenantfair_pending DISABLE TRIGGER tenantfair_pending_fold",
     "DROP TRIGGER tenantfair_pending_fold ON tenantfair_pending;"

@@ -163,7 +163,8 @@ def test_each_insert_names_every_prepared_column(name: str) -> None:
     inserted = set(re.findall(r"\w+", statement(name).partition(")")[0]))
 
     only_copied = set() if name == "copy_runs" else {"batch_id", "batch_stage"}
-    assert set(Columns._fields) - inserted - only_copied <= {"run_after", "delay", "unique_key"}
+    only_keyed = set() if name == "enqueue_keyed_runs" else {"unique_key", "debounce_key"}
+    assert set(Columns._fields) - inserted - only_copied - only_keyed <= {"run_after", "delay", "expires_in"}
 
 
 def test_many_runs_are_few_statements() -> None:

@@ -1,54 +1,5 @@
--- Gives a new debounced run its unique key when its transaction commits (decision 0051).
---
--- Until then no other transaction sees the run or waits for its key. If another run has taken the key meanwhile, that
--- one absorbs the enqueue, and this one is cancelled.
+-- Lets a new debounced run take its key at the commit. In a file of its own, as tenantfair_pending_fold is.
 
--- Returns false if the key is taken. A run that its own transaction has cancelled or deleted needs none.
-CREATE OR REPLACE FUNCTION tenantfair_take_key(p_run bigint)
-    RETURNS boolean
-    LANGUAGE plpgsql
-    -- An open transaction may have the key. If it rolls back, the enqueue gets a follow-up.
-    SET lock_timeout = '50ms'
-AS $tenantfair_take_key$
-BEGIN
-    UPDATE tenantfair_run SET unique_key = debounce_key WHERE id = p_run AND finished_at IS NULL;
-    RETURN true;
-EXCEPTION WHEN unique_violation OR lock_not_available OR deadlock_detected THEN
-    RETURN false;
-END
-$tenantfair_take_key$;
-
-CREATE OR REPLACE FUNCTION tenantfair_debounce()
-    RETURNS trigger
-    LANGUAGE plpgsql
-    SECURITY DEFINER
-    SET search_path FROM CURRENT
-    SET plan_cache_mode = force_generic_plan
-    SET enable_seqscan = off
-    SET enable_bitmapscan = off
-AS $tenantfair_debounce$
-BEGIN
-    IF TG_RELID <> 'tenantfair_absorbed'::regclass::oid THEN
-        RAISE EXCEPTION '% fires for tenantfair_absorbed alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
-    END IF;
-    IF tenantfair_take_key(NEW.keyless_run) THEN
-        DELETE FROM tenantfair_absorbed WHERE id = NEW.id AND keyless_run = NEW.keyless_run;
-    ELSE
-        UPDATE tenantfair_run
-        SET
-            status = 'cancelled', wake_at = NULL, finished_at = clock_timestamp(), updated_at = clock_timestamp(),
-            errors = '[{
-                "exception_class_path": "tenantfair.exceptions.RunSuperseded",
-                "traceback": "tenantfair.exceptions.RunSuperseded: another run with the same key does the work"
-            }]'
-        WHERE id = NEW.keyless_run;
-    END IF;
-    RETURN NULL;
-END
-$tenantfair_debounce$;
-
--- CREATE OR REPLACE knows no constraint triggers.
-DROP TRIGGER IF EXISTS tenantfair_debounce ON tenantfair_absorbed;
 CREATE CONSTRAINT TRIGGER tenantfair_debounce
     AFTER INSERT OR UPDATE ON tenantfair_absorbed
     DEFERRABLE INITIALLY DEFERRED

@@ -10,7 +10,7 @@ CREATE TABLE tenantfair_absorbed (
     unique_key  text COLLATE "C" NOT NULL,
     task_path   text NOT NULL,
     run         jsonb NOT NULL,
-    -- The transaction's own debounced run, which is to take the key at the commit (tenantfair_debounce).
+    -- The transaction's own debounced run, which is to take the key at the commit (tenantfair_take_key).
     keyless_run bigint
 )
 WITH (

@@ -1,0 +1,1 @@
+DROP TRIGGER IF EXISTS tenantfair_debounce ON tenantfair_absorbed

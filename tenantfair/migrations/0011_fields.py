@@ -32,7 +32,7 @@ class Migration(migrations.Migration):
             install("tenantfair_recheck.v1"), "ALTER TABLE tenantfair_alarm DROP COLUMN recheck_since;"
         ),
         migrations.RunSQL(
-            install("tenantfair_running_total.v1"), install("tenantfair_running_total.v1.reverse")
+            install("tenantfair_running_total.v1"), load("tenantfair_running_total.v1.reverse")
         ),
         migrations.AddField(
             "partition", "max_backlog", models.IntegerField(null=True, verbose_name="backlog quota")

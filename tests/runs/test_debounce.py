@@ -39,9 +39,9 @@ def reindex(number, key="k"):
 @task_options(unique_key=lambda number: "k", debounce=0)
 @task
 def at_once(number):
-    if number == "held":
-        GATES["held started"].set()
-        GATES.wait("held")
+    if number == "debounced":
+        GATES["debounced started"].set()
+        GATES.wait("debounced")
 
 
 @task_options(unique_key=lambda left: "k", debounce=HOUR)
@@ -277,11 +277,11 @@ def test_an_enqueue_during_a_call_and_a_move_is_called_on_the_target_afterwards(
 
 def test_a_worker_with_free_threads_makes_the_second_call_after_the_first():
     with running(Worker(concurrency=4, interval=0.05, listen=False)):
-        enqueue("held")
-        GATES.wait("held started")
+        enqueue("debounced")
+        GATES.wait("debounced started")
         for number in range(20):
             enqueue(number)
-        GATES["held"].set()
+        GATES["debounced"].set()
         until(lambda: Run.objects.filter(status="completed").count() == 2, "the second call has ended")
     first, second = Run.objects.order_by("pk")
     assert (first.finished_at <= second.started_at, records()) == (True, 0)

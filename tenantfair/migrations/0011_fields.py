@@ -32,7 +32,12 @@ class Migration(migrations.Migration):
             install("tenantfair_recheck.v1"), "ALTER TABLE tenantfair_alarm DROP COLUMN recheck_since;"
         ),
         migrations.RunSQL(
-            install("tenantfair_running_total.v1"), load("tenantfair_running_total.v1.reverse")
+            "DROP INDEX tenantfair_pending_xid;",
+            "CREATE INDEX tenantfair_pending_xid ON tenantfair_pending (xid);",
+        ),
+        migrations.RunSQL(
+            install("tenantfair_running_total.v1"),
+            "ALTER TABLE tenantfair_pending DROP COLUMN place, DROP COLUMN total;",
         ),
         migrations.AddField(
             "partition", "max_backlog", models.IntegerField(null=True, verbose_name="backlog quota")

@@ -19,6 +19,5 @@ ALTER SEQUENCE tenantfair_pending_place OWNED BY tenantfair_pending.place;
 
 ALTER TABLE tenantfair_pending ALTER COLUMN place SET DEFAULT nextval('tenantfair_pending_place');
 
-DROP INDEX tenantfair_pending_xid;
-
+-- In place of the index on xid alone, under the name that processes of 0.2.0 look for.
 CREATE INDEX tenantfair_pending_xid ON tenantfair_pending (xid, scope_key, place);

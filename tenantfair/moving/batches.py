@@ -35,7 +35,7 @@ class Stayed(NamedTuple):
 def with_unfinished_runs(route: Route) -> list[UUID]:
     """Return the ids of the batches that have to leave the source. The others stay, like finished runs."""
     unfinished = route.unfinished(route.source).filter(IN_A_BATCH)
-    return sorted(unfinished.order_by().values_list("batch_id", flat=True).distinct())
+    return sorted(filter(None, unfinished.order_by().values_list("batch_id", flat=True).distinct()))
 
 
 def runs_of(route: Route, ids: Collection[UUID]) -> QuerySet[Run]:
@@ -44,14 +44,18 @@ def runs_of(route: Route, ids: Collection[UUID]) -> QuerySet[Run]:
     return plans.without_indexes(runs).filter(batch_id__in=ids)
 
 
+def with_batch_ids(runs: QuerySet[Run]) -> list[tuple[int, UUID]]:
+    """Return the primary key and the batch of each of `runs` that has a batch."""
+    return [(pk, batch_id) for pk, batch_id in runs.values_list("pk", "batch_id") if batch_id]
+
+
 def referring_tables(route: Route, ids: Sequence[UUID]) -> dict[UUID, str]:
     """Return the batches that a foreign key keeps on the source, each with a referring table."""
     tables = rows.referenced(route.source_database, Batch, ids)
     runs = runs_of(route, ids)
     kept = rows.referenced(route.source_database, Run, list(runs.values_list("pk", flat=True)))
     if kept:
-        for pk, batch_id in runs.filter(plans.pk_in(kept)).values_list("pk", "batch_id"):
-            tables[batch_id] = kept[pk]
+        tables |= {batch_id: kept[pk] for pk, batch_id in with_batch_ids(runs.filter(plans.pk_in(kept)))}
     return tables
 
 
@@ -94,12 +98,13 @@ def of_other_tenants(route: Route, ids: Collection[UUID]) -> set[UUID]:
     return set(_on(route.target, ids).exclude(scope_key=route.tenant).values_list("pk", flat=True))
 
 
-def cancel_arrivals(route: Route, ids: Collection[UUID], run_ids: Collection[UUID]) -> None:
+def cancel_arrivals(route: Route, ids: Collection[UUID], sent: QuerySet[Run]) -> None:
     """Cancel the arrived members of cancelled batches. The move may have taken them from under the cancel."""
     marked = (_on(alias, ids).exclude(cancelled_at=None) for alias in (route.source, route.target))
     if cancelled := {each for batches in marked for each in batches.values_list("pk", flat=True)}:
-        runs = Run.objects.using(route.target)
-        members = runs.filter(batch_id__in=cancelled, batch_stage__isnull=False, finished_at=None)
+        run_ids = list(sent.values_list("run_id", flat=True))
+        runs = Run.objects.using(route.target).filter(scope_key=route.tenant, finished_at=None)
+        members = runs.filter(batch_id__in=cancelled, batch_stage__isnull=False)
         plans.without_indexes(members).filter(run_id__in=run_ids).update(**CANCEL.columns, updated_at=Now())
 
 

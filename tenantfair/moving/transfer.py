@@ -143,9 +143,9 @@ def _freeze_members(route: Route, may_leave: Q) -> bool:
             return True
         if not (ids := batches.leaving(source)):
             return False
-        in_order = batches.runs_of(route, ids).order_by("batch_id", "pk").values_list("pk", "batch_id")
+        in_order = batches.runs_of(route, ids).order_by("batch_id", "pk")
         with plans.index_scans_only(route.source), plans.without_sorts(route.source):
-            page = list(in_order[: SHIPMENT_SIZE + 1])
+            page = batches.with_batch_ids(in_order[: SHIPMENT_SIZE + 1])
         members = rows.lock(_runs(route, [pk for pk, _ in page[:SHIPMENT_SIZE]]))
         # A lease that had expired may have been renewed.
         if _runs(route, members).exclude(may_leave).exists():
@@ -196,13 +196,13 @@ def _deliver(route: Route) -> dict[str, Any] | None:
 
 def _deliver_members(route: Route, shipment: dict[str, Any], reset: rows.Row) -> list[int]:
     """Insert the runs of batches on the target, and return those that it has refused."""
-    sent = list(_runs(route, shipment["members"]).order_by("pk").values_list("pk", "run_id", "batch_id"))
+    sent = batches.with_batch_ids(_runs(route, shipment["members"]).order_by("pk"))
     ends = list(map(UUID, shipment["ends"]))
-    ids = {*ends, *(batch_id for _, _, batch_id in sent)}
+    ids = {*ends, *(batch_id for _, batch_id in sent)}
     batches.receive(route, ids)
     foreign = batches.of_other_tenants(route, ids)
-    _copy_runs(route, [pk for pk, _, batch_id in sent if batch_id not in foreign], reset)
-    batches.cancel_arrivals(route, ids, [run_id for _, run_id, _ in sent])
+    _copy_runs(route, [pk for pk, batch_id in sent if batch_id not in foreign], reset)
+    batches.cancel_arrivals(route, ids, _runs(route, shipment["members"]))
     if not (refused := _missing(route, shipment["members"])):
         batches.complete(route, ends)
     return refused

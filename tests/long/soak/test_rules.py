@@ -298,6 +298,7 @@ CASES = [
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but="east"), fanned_out(but="east-moving")),
     ("no_schedule_stops", line("calm", 5) + ticked(SCHEDULES - {*ROW}, 6), ticked(ROW, 6), ticked(ROW, 4)),
     ("old_runs_are_pruned", [], left("failed"), left("completed")),
+    ("a_batch_goes_with_its_last_run", [], [], line("bare batch", batch="b", database="east")),
     ("a_removed_tenant_is_gone", line("removed", 3, tenant=TENANT), ran("a", 1, 2), ran("a", 4, 5)),
     (
         "a_removed_tenant_is_gone",

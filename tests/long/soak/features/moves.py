@@ -5,6 +5,7 @@ from contextlib import nullcontext, suppress
 
 from tenantfair.moving import move_tenant
 from tests.long.soak import record, tenants
+from tests.long.soak.features import batches
 from tests.long.soak.tenants import ALIASES, MOVING
 
 ORDERS = ("hold-map-move", "move-map", "map-move")
@@ -29,6 +30,9 @@ def move(soak, rng, tenant, source, order):
     route = {"tenant_id": tenant, "source": source, "target": target, "timeout": 2}
     with record.during("move", tenant=tenant, target=target, order=order):
         for step in order.split("-"):
+            # So that each step meets an open batch. The rules of batches and of delivery judge it.
+            if tenant in MOVING:
+                batches.enqueue(soak, rng, tenant, rng.choice(["completes", "fails"]))
             if step == "map":
                 tenants.switch(tenant, target)
             elif step == "hold":

@@ -1,13 +1,16 @@
-"""Tenants with a backlog, a cap and a schedule are removed, some after a move."""
+"""Tenants with a backlog, a batch, a cap and a schedule are removed, some after a move."""
 
 import time
 
 from tenantfair import policy, runs
-from tenantfair.models import Partition, PeriodicTask, Run
+from tenantfair.models import Batch, Partition, PeriodicTask, Run
 from tests.long.soak import record
+from tests.long.soak.features import batches
 from tests.long.soak.features.delivery import work
 from tests.long.soak.features.moves import move
 from tests.long.soak.tenants import ALIASES
+
+TENANT_COLUMNS = {Run: "tenant_id", Batch: "scope_key", Partition: "scope_key", PeriodicTask: "tenant"}
 
 
 def act_remove(soak, rng):
@@ -17,7 +20,8 @@ def act_remove(soak, rng):
         soak.set("cap", tenant, 1, policy.put_override, tenant, 1)
         schedule = {"tenant": tenant, "name": "work", "task": work.module_path, "every": 1, "args": [0.1]}
         soak.persist(PeriodicTask.objects.using(alias).get_or_create, **schedule)
-        ids = soak.enqueue_many([runs.NewRun(task=work, args=[0.4], tenant_id=tenant)] * 20)
+        _, members = batches.enqueue(soak, rng, tenant, "completes")
+        ids = members + soak.enqueue_many([runs.NewRun(task=work, args=[0.4], tenant_id=tenant)] * 20)
         time.sleep(rng.uniform(0, 2))
         if moves:
             move(soak, rng, tenant, alias, "hold-map-move")
@@ -29,7 +33,7 @@ def act_remove(soak, rng):
 
 def inspect(soak):
     for alias in ALIASES:
-        for model, column in ((Run, "tenant_id"), (Partition, "scope_key"), (PeriodicTask, "tenant")):
+        for model, column in TENANT_COLUMNS.items():
             tenants = sorted(set(model.objects.using(alias).values_list(column, flat=True)))
             record.write("tenants", database=alias, model=model.__name__, tenants=tenants)
 

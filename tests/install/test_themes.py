@@ -81,6 +81,13 @@ assert "Enter either a cron" in page_of(client.post(url("add"), TYPED | {"cron":
 edited = client.post(url("add"), TYPED | {"_continue": "1"}, follow=True)
 assert page_of(edited).fields["cron"] == ["0 6 * * *"]
 assert "daily" in page_of(client.get(url("changelist"))).text
+
+from tenantfair.models import Batch
+
+batch = Batch.objects.create(scope_key="acme", unfinished=1)
+client = person("view_batch", "cancel_run", name="support")
+assert "0 of 1 ended" in page_of(client.get("/admin/tenantfair/batch/?state=open&scope=acme")).text
+assert "Cancel this batch" in page_of(client.get(f"/admin/tenantfair/batch/{batch.pk}/change/")).text
 """
 
 

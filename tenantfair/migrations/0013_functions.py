@@ -25,6 +25,7 @@ class Migration(migrations.Migration):
             + load("enlist_all")
             + pinned(load("record_arrivals")),
             load("lock_beside_workers")
+            + pinned(load("forget_arrivals"))
             + "".join(map(install, SUPERSEDED))
             + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),
         ),

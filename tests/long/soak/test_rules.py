@@ -149,6 +149,12 @@ CASES = [
     ("a_worker_ends_only_when_told", disturbed("terminate", 1, 2), exited(2, 0), exited(2, 1)),
     (
         "a_worker_ends_only_when_told",
+        disturbed("terminate", 5, 7) + exited(7, 1),
+        disturbed("crash", 6, 6, pid=2),
+        disturbed("crash", 3, 3, pid=2),
+    ),
+    (
+        "a_worker_ends_only_when_told",
         disturbed("terminate", 1, 2),
         exited(2, -15, was_serving=False),
         exited(2, -15),

@@ -13,6 +13,8 @@ LEASE_SECONDS = 6
 SETTINGS = {"LEASE_SECONDS": LEASE_SECONDS, "DRAIN_TIMEOUT": DRAIN_SECONDS}
 # Shorter than a lease, and longer.
 ABSENCES = (0.5, 2, LEASE_SECONDS + 1)
+# A supervisor notices the death of a child a moment later.
+_NOTICE_SECONDS = 1
 
 
 def kill(soak, worker, rng):
@@ -69,10 +71,22 @@ def act_on_the_servers(soak, rng):
             soak.servers[alias].start()
 
 
+def _has_lost_a_child_in_its_drain(history, end):
+    """Return whether a task has crashed its process while the supervisor of that was stopping."""
+    crashes = history.lines("disturbance", kind="crash", target=end.target)
+    return any(
+        crash.pid != end.pid and stop.began - _NOTICE_SECONDS < crash.at < end.at
+        for stop in history.lines("disturbance", kind="terminate", pid=end.pid)
+        for crash in crashes
+    )
+
+
 def rule_a_worker_ends_only_when_told(history):
     for end in history.lines("exit"):
         # A process that is replacing itself holds no runs, and does not handle SIGTERM yet.
         terminated = [0, 75] if end.was_serving else [0, 75, -signal.SIGTERM]
+        if _has_lost_a_child_in_its_drain(history, end):
+            terminated.append(1)
         codes = {"kill": [-signal.SIGKILL], "terminate": terminated, "crash": [-signal.SIGKILL, 3]}
         if not any(
             end.code in codes.get(line.kind, []) for line in history.lines("disturbance", pid=end.pid)

@@ -36,8 +36,9 @@ def create_in_batches(database: Database) -> Iterator[int]:
     if database.in_transaction:
         # As in a test. The keys of its own debounced runs must not look free.
         database.execute("take_keys")
-    passed = 0 if database.value("has_absorbed") else None
-    while passed is not None:
+    # Later records are left to the next pass. Otherwise a steady stream would keep this one from ending.
+    passed, last = 0, database.value("last_absorbed") or 0
+    while passed is not None and passed < last:
         before = passed
         try:
             with database.short_transaction():

@@ -6,7 +6,7 @@ A debounced run is inserted without its key, which it takes at the commit (decis
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -44,8 +44,9 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     transaction stays usable. Raises `BacklogFull`, or `UniqueKeyBusy` if another transaction holds a key for
     too long.
     """
+    first, repeats = _first_and_repeats(rows)
     try:
-        runs = database.retried(lambda: _insert_without_deadlock(database, _first_of_each_key(rows)))
+        runs = database.retried(lambda: _insert_without_deadlock(database, first, repeats))
     except OperationalError as error:
         if (reason := _ENDED_WAITS.get(sqlstates.sqlstate(error) or "")) is None:
             raise
@@ -57,12 +58,16 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
 def insert_unless_taken(database: Database, rows: Sequence[Columns]) -> list[UUID]:
     """Insert the rows whose keys are free, and return the id of the new or the existing run of each row.
 
-    This is for ticks, which have written nothing that the existing run could miss. So only those of
-    debounced tasks are followed up. It bounds no wait.
+    This is for ticks, which have written nothing that the existing run could miss. So only those that
+    are debounced, or that may outlast that run, are followed up. It bounds no wait.
     """
-    first = _first_of_each_key(rows)
+    first, repeats = _first_and_repeats(rows)
     runs = _insert_or_find(database, first, None)
-    follow_ups.record(database, [row for row in first if row.debounce_key])
+    follow_ups.record(
+        database,
+        [row for row in first if row.debounce_key or (_expiry(row) and not runs[_identity(row)].is_new)],
+    )
+    follow_ups.record(database, repeats)
     run_ids = [runs[_identity(row)].run_id for row in rows]
     due = {row.run_after for row, run_id in zip(rows, run_ids, strict=True) if row.run_id == run_id}
     wakeups.request(database.alias, due=due)
@@ -80,22 +85,26 @@ def is_violation(error: IntegrityError) -> bool:
     return sqlstates.constraint(error) == _INDEX
 
 
-def _insert_without_deadlock(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enqueued]:
+def _insert_without_deadlock(
+    database: Database, rows: list[Columns], repeats: list[Columns]
+) -> dict[Key | UUID, Enqueued]:
     """Insert in the caller's order, which is the order of the queue, or in key order after a deadlock.
 
     Rolling back to the savepoint frees this batch's keys, and batches in key order cannot deadlock again.
     """
     for _ in range(_MOST_DEADLOCKS if len(rows) > 1 else 0):
         try:
-            return _insert_all(database, rows)
+            return _insert_all(database, rows, repeats)
         except OperationalError as error:
             if sqlstates.sqlstate(error) != sqlstates.DEADLOCK_DETECTED:
                 raise
         rows = sorted(rows, key=lambda row: key_of(row) if row.unique_key else ())
-    return _insert_all(database, rows)
+    return _insert_all(database, rows, repeats)
 
 
-def _insert_all(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enqueued]:
+def _insert_all(
+    database: Database, rows: list[Columns], repeats: list[Columns]
+) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
     with transaction.atomic(using=database.alias):
         bound = {"milliseconds": round(get_settings().unique_key_timeout * 1000)}
@@ -110,6 +119,8 @@ def _insert_all(database: Database, rows: list[Columns]) -> dict[Key | UUID, Enq
             follow_ups.record(
                 database, [row for row in some if row.debounce_key or not runs[_identity(row)].is_new]
             )
+        for start in range(0, len(repeats), _STATEMENT_ROWS):
+            follow_ups.record(database, repeats[start : start + _STATEMENT_ROWS])
         database.execute("set_lock_timeout", [lock_timeout])
         due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}
         wakeups.request(database.alias, due=due)
@@ -142,11 +153,18 @@ def key_of(row: Columns) -> Key:
     return Key(row.unique_key or "", row.tenant_id or "", row.task_path)
 
 
-def _first_of_each_key(rows: Sequence[Columns]) -> list[Columns]:
+def _first_and_repeats(rows: Sequence[Columns]) -> tuple[list[Columns], list[Columns]]:
+    """Return the first row of each key, and the other rows that may expire later than it."""
     first: dict[Key | UUID, Columns] = {}
+    repeats = []
     for row in rows:
-        first.setdefault(_identity(row), row)
-    return list(first.values())
+        if _expiry(first.setdefault(_identity(row), row)) not in {None, _expiry(row)}:
+            repeats.append(row)
+    return list(first.values()), repeats
+
+
+def _expiry(row: Columns) -> datetime | timedelta | None:
+    return row.expires_at or row.expires_in
 
 
 def _identity(row: Columns) -> Key | UUID:

@@ -51,6 +51,18 @@ def fresh():
     CALLS.append("fresh")
 
 
+@task_options(unique_key=lambda: "k", expires=HOUR)
+@task
+def keyed():
+    CALLS.append("keyed")
+
+
+@task_options(unique_key=lambda name: "k", debounce=0)
+@task
+def debounced(name):
+    CALLS.append(name)
+
+
 @pytest.fixture(autouse=True)
 def _policy():
     CALLS.clear()
@@ -81,6 +93,10 @@ def work():
     """Claim and execute until nothing is granted, without a sweep."""
     while leases := claim():
         runs.finish([execute(lease) for lease in leases])
+
+
+def sweep():
+    expiring.expire_all(DATABASE)
 
 
 def unfinished(tenant):
@@ -310,7 +326,7 @@ def test_an_expired_member_counts_as_cancelled(finder):
 # With a unique key
 
 
-@pytest.mark.parametrize("finder", [work, lambda: expiring.expire_all(DATABASE)], ids=["claim", "sweep"])
+@pytest.mark.parametrize("finder", [work, sweep, drain])
 def test_an_enqueue_does_not_expire_with_the_run_that_absorbed_it(finder):
     first = enqueue("first", unique_key="k", expires=PAST)
     assert enqueue("second", unique_key="k", expires=HOUR) == first
@@ -335,3 +351,38 @@ def test_a_run_expires_with_the_last_enqueue_that_it_stands_for(later, hours):
     follow_ups.create_all(DATABASE)
     run = runs.get(first)
     assert (run.expires_at and (run.expires_at - run.wake_at) // HOUR, records()) == (hours, 0)
+
+
+def one_by_one(new_runs):
+    with transaction.atomic():
+        for each in new_runs:
+            runs.enqueue_many([each])
+
+
+@pytest.mark.parametrize("way", [one_by_one, runs.enqueue_many])
+@pytest.mark.parametrize("of", [notify, debounced], ids=["keyed", "debounced"])
+@pytest.mark.parametrize("last", [HOUR, None])
+def test_of_one_transactions_enqueues_the_one_that_expires_last_counts(way, of, last):
+    expiries = {"first": PAST, "second": PAST + HOUR, "in time": last, "fourth": PAST + 2 * HOUR}
+    way(
+        NewRun(task=of, args=[name], tenant_id="acme", unique_key="k", expires=expiries[name])
+        for name in expiries
+    )
+    drain()
+    assert (CALLS, records()) == (["in time"], 0)
+
+
+def test_a_cancel_withdraws_a_debounced_enqueue_that_expires_later():
+    with transaction.atomic():
+        for expires in (HOUR, 2 * HOUR):
+            run_id = runs.enqueue(debounced, args=[""], tenant_id="acme", expires=expires)
+        runs.cancel(run_id)
+    assert drain() == []
+
+
+def test_a_tick_does_not_expire_with_the_run_that_absorbed_it():
+    first = runs.enqueue(keyed, tenant_id="acme", expires=PAST)
+    PeriodicTask.objects.create(tenant="acme", name="n", task=keyed.module_path, every=60)
+    periodic.fire_due(using="default", now=timezone.now() + HOUR)
+    drain(now=2 * HOUR)
+    assert (has_expired(first), CALLS) == (True, ["keyed"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from datetime import timedelta
+from itertools import islice
 from queue import Queue
 from uuid import uuid4
 
@@ -231,6 +232,15 @@ def test_a_batch_is_followed_up_in_its_order_for_every_tenant():
     assert (records(), follow_ups.create_all(DATABASE)) == (600, 600)
     queued = Run.objects.filter(finished_at=None).order_by("pk").values_list("args", flat=True)
     assert [args[0] for args in queued] == list(range(1000, 1600))
+
+
+def test_a_pass_ends_though_records_keep_coming():
+    enqueue(), enqueue()
+    steps = 0
+    for _ in islice(follow_ups.create_in_batches(DATABASE), 5):
+        steps += 1
+        enqueue()
+    assert steps == 1
 
 
 def test_a_task_that_enqueues_its_own_key_runs_once():

@@ -430,7 +430,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 2a535657bc92b81660193295a0f69d58
+--     body md5 3888a593bc89144a692fe2453fbd79d0
 
 -- FUNCTION tenantfair_actor()
 --     RETURNS text
@@ -612,7 +612,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 e2f6af726f880f8d27a58f9b62b4584b
+--     body md5 03203b68e006d87521da7c9f77f12b0f
 
 -- FUNCTION tenantfair_drop_nudges(p_after bigint)
 --     RETURNS void
@@ -760,12 +760,6 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 148ce1eb97e5e10c58d051d843875d67
 
--- FUNCTION tenantfair_has_absorbed()
---     RETURNS boolean
---     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
---     SET search_path=<schema>, pg_temp
---     body md5 b96344723a01dae7519e4e902cb9c01a
-
 -- FUNCTION tenantfair_has_batches()
 --     RETURNS boolean
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
@@ -843,6 +837,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS bigint
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 63eaec7ea2757a3980f75f20483ecea6
+
+-- FUNCTION tenantfair_last_absorbed()
+--     RETURNS bigint
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET search_path=<schema>, pg_temp
+--     body md5 64314c73aa7cb5caabe2abf13499603e
 
 -- FUNCTION tenantfair_lease_extras(p_run_id uuid, OUT priority smallint, OUT trace_context text)
 --     RETURNS record
@@ -1101,7 +1101,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 -- FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamp with time zone)
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
---     body md5 00f03eb9b42449cddd09e6c55fe95e95
+--     body md5 b31bedcce6ac8b3f1dd573de3c46666f
 
 -- FUNCTION tenantfair_queue_head(p_scope text,
 --         p_policy tenantfair_policy,
@@ -1317,7 +1317,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET lock_timeout=50ms
---     body md5 e8853b6c57ca819f54126c2749245a1f
+--     body md5 1e86b1001137e84b8bd3d0707df3bdde
 
 -- FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
 --         p_partition tid,

@@ -18,7 +18,8 @@ AS $tenantfair_starts_afresh$
     SELECT p_wake_at IS NOT NULL AND p_state IS NULL
 $tenantfair_starts_afresh$;
 
--- Records debounced enqueues, and absorbed ones unless their key belongs to a run that is under way.
+-- Records debounced enqueues, and absorbed ones unless their key belongs to a run that is under way. Of a
+-- transaction's enqueues of one key, the first of those that expire last is kept.
 CREATE OR REPLACE FUNCTION tenantfair_absorb(p_runs jsonb)
     RETURNS void
     LANGUAGE plpgsql
@@ -36,7 +37,7 @@ BEGIN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     INSERT INTO tenantfair_absorbed AS earlier (scope_key, unique_key, task_path, run, keyless_run)
-    SELECT coalesce(given.tenant_id, ''), given.unique_key, given.task_path, element.run, (
+    SELECT coalesce(given.tenant_id, ''), given.unique_key, given.task_path, given.run, (
         SELECT own.id FROM tenantfair_run AS own
         WHERE own.debounce_key = given.debounce_key
             AND own.scope_key = coalesce(given.tenant_id, '')
@@ -45,8 +46,13 @@ BEGIN
             AND own.unique_key IS NULL
         LIMIT 1
     )
-    FROM jsonb_array_elements(p_runs) AS element (run)
-    CROSS JOIN jsonb_to_record(element.run) AS given (tenant_id text, unique_key text, debounce_key text, task_path text)
+    FROM (
+        SELECT DISTINCT ON (tenant_id, unique_key, task_path) *
+        FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, place)
+        CROSS JOIN jsonb_to_record(element.run)
+            AS field (tenant_id text, unique_key text, debounce_key text, task_path text, expires_at timestamptz)
+        ORDER BY tenant_id, unique_key, task_path, expires_at DESC NULLS FIRST, place
+    ) AS given
     WHERE given.debounce_key IS NOT NULL OR (
         SELECT tenantfair_starts_afresh(holder.wake_at, holder.state) OR (holder.started_at >= holder.expires_at) IS TRUE
         FROM tenantfair_run AS holder
@@ -55,9 +61,11 @@ BEGIN
             AND holder.task_path = given.task_path
             AND holder.finished_at IS NULL
     ) IS NOT FALSE
+    ORDER BY given.place
     ON CONFLICT (scope_key, unique_key, task_path, xid) DO UPDATE
     SET run = excluded.run, keyless_run = excluded.keyless_run
-    WHERE excluded.keyless_run IS DISTINCT FROM earlier.keyless_run;
+    WHERE excluded.keyless_run IS DISTINCT FROM earlier.keyless_run
+        OR (earlier.run ->> 'expires_at')::timestamptz < coalesce(excluded.run ->> 'expires_at', 'infinity')::timestamptz;
 END
 $tenantfair_absorb$;
 
@@ -116,15 +124,15 @@ CREATE OR REPLACE TRIGGER tenantfair_partition_deleted
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_forget_absorbed();
 
-CREATE OR REPLACE FUNCTION tenantfair_has_absorbed()
-    RETURNS boolean
+CREATE OR REPLACE FUNCTION tenantfair_last_absorbed()
+    RETURNS bigint
     LANGUAGE sql
     STABLE
     SECURITY DEFINER
     SET search_path FROM CURRENT
-AS $tenantfair_has_absorbed$
-    SELECT max(id) IS NOT NULL FROM tenantfair_absorbed
-$tenantfair_has_absorbed$;
+AS $tenantfair_last_absorbed$
+    SELECT max(id) FROM tenantfair_absorbed
+$tenantfair_last_absorbed$;
 
 -- Whether another row of the key makes this one needless. Of the rows that expire last, the first is kept.
 CREATE OR REPLACE FUNCTION tenantfair_is_covered(p_absorbed bigint)
@@ -142,7 +150,7 @@ BEGIN
 END
 $tenantfair_is_covered$;
 
--- Makes a run that has not started expire no sooner than p_expires_at (null: never). False if it cannot be done now.
+-- Makes a run that has neither started nor expired last until p_expires_at (null: for ever). False if it cannot be done.
 CREATE OR REPLACE FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamptz)
     RETURNS boolean
     LANGUAGE plpgsql
@@ -152,7 +160,7 @@ BEGIN
     WHERE id = (
         SELECT id FROM tenantfair_run
         WHERE id = p_run AND num_nonnulls(started_at, finished_at, moving_to) = 0
-            AND expires_at < coalesce(p_expires_at, 'infinity')
+            AND expires_at > clock_timestamp() AND expires_at < coalesce(p_expires_at, 'infinity')
         FOR NO KEY UPDATE SKIP LOCKED
     );
     RETURN FOUND;

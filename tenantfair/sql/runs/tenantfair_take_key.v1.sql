@@ -11,10 +11,18 @@ CREATE OR REPLACE FUNCTION tenantfair_take_key(p_run bigint)
     SET lock_timeout = '50ms'
 AS $tenantfair_take_key$
 BEGIN
+    -- A transaction waits in full only once, however many keys it has.
+    IF current_setting('tenantfair.has_waited_for_key', true) = 'on' THEN
+        SET LOCAL lock_timeout = '1ms';
+    END IF;
     UPDATE tenantfair_run SET unique_key = debounce_key WHERE id = p_run AND finished_at IS NULL;
     RETURN true;
-EXCEPTION WHEN unique_violation OR lock_not_available OR deadlock_detected THEN
-    RETURN false;
+EXCEPTION
+    WHEN unique_violation THEN
+        RETURN false;
+    WHEN lock_not_available OR deadlock_detected THEN
+        PERFORM set_config('tenantfair.has_waited_for_key', 'on', true);
+        RETURN false;
 END
 $tenantfair_take_key$;
 
@@ -31,8 +39,14 @@ BEGIN
     IF TG_RELID <> 'tenantfair_absorbed'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_absorbed alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    IF tenantfair_take_key(NEW.keyless_run) THEN
-        DELETE FROM tenantfair_absorbed WHERE id = NEW.id AND keyless_run = NEW.keyless_run;
+    -- The event of the run's first enqueue does the work.
+    IF OLD.keyless_run = NEW.keyless_run THEN
+        NULL;
+    ELSIF tenantfair_take_key(NEW.keyless_run) THEN
+        -- If an enqueue that expires later has replaced the first, the record stays, unless the run was taken back.
+        DELETE FROM tenantfair_absorbed WHERE id = NEW.id AND keyless_run = NEW.keyless_run AND (
+            run = NEW.run OR NOT EXISTS (SELECT FROM tenantfair_run WHERE id = NEW.keyless_run AND finished_at IS NULL)
+        );
     ELSE
         UPDATE tenantfair_run
         SET

@@ -1,7 +1,7 @@
 -- All that an idle maintenance thread has to know. The braces stand for next_expiry.sql and periodic_next_row.sql.
 SELECT
     current_setting('transaction_read_only')::boolean AS is_read_only,
-    tenantfair_has_absorbed() AS has_absorbed,
+    tenantfair_last_absorbed() IS NOT NULL AS has_absorbed,
     (({next_expiry}) <= clock_timestamp()) IS TRUE AS has_late,
     next_row.clock,
     next_row.check_at

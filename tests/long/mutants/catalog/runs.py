@@ -127,4 +127,16 @@ MUTANTS = (
         SqlFunction("tenantfair_own_delta", "IF v_newest IS NOT NULL THEN", "IF false THEN"),
         "runs/test_backlog.py::test_the_check_reads_no_more_in_a_long_transaction[one tenant]",
     ),
+    Mutant(
+        "expiry-token",
+        "A run that is claimed too late uses no token.",
+        SqlFunction("tenantfair_pick_runs", "IF v_run.is_late THEN", "IF false THEN"),
+        "runs/test_expiring.py::test_a_claim_that_comes_before_the_sweep_spends_no_token_and_is_certified[acme]",
+    ),
+    Mutant(
+        "debounce-during-call",
+        "A debounced enqueue that commits during the call gives one more call.",
+        SqlFunction("tenantfair_absorb", "given.debounce_key IS NOT NULL OR", "false OR"),
+        "runs/test_debounce.py::test_enqueues_during_the_call_wait_as_one_record_and_give_one_more_call[Completed]",
+    ),
 )

@@ -1,1 +1,0 @@
-SELECT tenantfair_has_absorbed()

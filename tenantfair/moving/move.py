@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from django.db import OperationalError, transaction
+from django.db.models import Q
 
 from tenantfair import audit, databases, placement, policy, schema
 from tenantfair.conf import get_settings, require_default_cap
@@ -184,8 +185,7 @@ class _Move:
         # Counted first: a run that comes back as a retry must be on the target before that is released.
         running = self._count_running()
         self._report(running=running, key_taken=0, protected=0)
-        follow_ups.create_all(self.route.source_database)
-        self._add(transfer.send_runs(self.route, self.route.may_leave()))
+        self._send_runs()
         self._add(transfer.send_periodic_tasks(self.route))
         if running:
             return False
@@ -195,6 +195,17 @@ class _Move:
             return False
         self._report(held=False, moved=not (self.result.key_taken or self.result.protected))
         return not self.result.key_taken
+
+    def _send_runs(self) -> None:
+        """Send the runs, and then the follow-ups that were waiting for the keys of those runs."""
+        route = self.route
+        follow_ups.create_all(route.source_database)
+        self._add(transfer.send_runs(route, route.may_leave()))
+        follow_ups.create_all(route.source_database)
+        # Looked up, because a worker may have created them.
+        if route.unfinished_ids(route.may_leave(), Q(unique_key__isnull=False)):
+            self.result = replace(self.result, key_taken=0, protected=0)
+            self._add(transfer.send_runs(route, route.may_leave()))
 
     def _add(self, shipments: Iterable[transfer.Counts]) -> None:
         for counts in shipments:

@@ -1,5 +1,6 @@
 """Many enqueues of a debounced task give one call, and a commit during the call gives one more after it."""
 
+import asyncio
 import pickle
 from datetime import timedelta
 
@@ -39,9 +40,15 @@ def reindex(number, key="k"):
 @task_options(unique_key=lambda number: "k", debounce=0)
 @task
 def at_once(number):
-    if number == "debounced":
-        GATES["debounced started"].set()
-        GATES.wait("debounced")
+    if str(number).startswith("debounced"):
+        GATES[f"{number} started"].set()
+        GATES.wait(number)
+
+
+@task_options(unique_key=lambda number: "k", debounce=0)
+@task
+async def on_the_loop(number):
+    await asyncio.to_thread(at_once.func, number)
 
 
 @task_options(unique_key=lambda left: "k", debounce=HOUR)
@@ -157,6 +164,24 @@ def test_a_key_that_an_open_transaction_takes_and_gives_up_loses_no_call():
         )
         enqueue(1)
     assert called() == [1]
+
+
+def test_a_commit_that_has_waited_in_vain_for_one_key_hardly_waits_for_the_others():
+    DATABASE.raw(
+        "CREATE FUNCTION note_wait() RETURNS trigger LANGUAGE plpgsql AS"
+        " $$BEGIN NEW.args := to_jsonb(ARRAY[current_setting('lock_timeout')]); RETURN NEW; END$$;"
+        "CREATE TRIGGER note_wait BEFORE UPDATE OF unique_key ON tenantfair_run"
+        " FOR EACH ROW EXECUTE FUNCTION note_wait()"
+    )
+    try:
+        with request(lambda: (enqueue(0, unique_key="held"), DATABASE.execute("take_keys"))):
+            with transaction.atomic():
+                before, _, after = [enqueue(0, unique_key=key) for key in ("before", "held", "after")]
+            next_commit = enqueue(0)
+    finally:
+        DATABASE.raw("DROP FUNCTION note_wait CASCADE")
+    waits = [Run.objects.get(run_id=each).args[0] for each in (before, after, next_commit)]
+    assert waits == ["50ms", "1ms", "50ms"]
 
 
 def test_a_snapshot_that_still_sees_a_finished_run_gets_a_call():
@@ -275,13 +300,27 @@ def test_an_enqueue_during_a_call_and_a_move_is_called_on_the_target_afterwards(
     assert ids_on("default") == []
 
 
-def test_a_worker_with_free_threads_makes_the_second_call_after_the_first():
-    with running(Worker(concurrency=4, interval=0.05, listen=False)):
-        enqueue("debounced")
-        GATES.wait("debounced started")
+def test_a_move_is_not_done_while_the_source_owes_a_call(east):
+    enqueue(0)
+    runs.finish([runs.Snoozed(lease, delay=HOUR, state="half done") for lease in claim_on("default")])
+    enqueue(1)
+    result = move()
+    assert (result.moved, result.held, result.key_taken) == (False, False, 1)
+    Run.objects.using(east).update(wake_at=timezone.now())
+    complete_on(claim_on(east), east)
+    assert move().moved
+    assert [lease.args for lease in claim_on(east)] == [[1]]
+
+
+@pytest.mark.parametrize("of", [at_once, on_the_loop], ids=["thread", "event loop"])
+def test_a_worker_with_free_threads_makes_the_second_call_after_the_first(of):
+    gate = f"debounced {of.name}"
+    with running(Worker(concurrency=4, interval=0.05, listen=False, event_loop=of is on_the_loop)):
+        enqueue(gate, of)
+        GATES.wait(f"{gate} started")
         for number in range(20):
-            enqueue(number)
-        GATES["debounced"].set()
+            enqueue(number, of)
+        GATES[gate].set()
         until(lambda: Run.objects.filter(status="completed").count() == 2, "the second call has ended")
     first, second = Run.objects.order_by("pk")
     assert (first.finished_at <= second.started_at, records()) == (True, 0)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import re
 from dataclasses import fields
+from inspect import isfunction
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, get_args
@@ -325,10 +326,11 @@ def test_the_states_and_operations_of_runs_are_shown() -> None:
 
 def test_the_functions_and_fields_of_policy_are_shown() -> None:
     page = REFERENCE / "policy.md"
-    functions = {name for name in policy.__all__ if not isinstance(getattr(policy, name), type)}
+    functions = {name for name in policy.__all__ if isfunction(getattr(policy, name))}
     shown = {name.split("(")[0] for name in firsts(table(page, "Policy")[: len(functions) - 1])}
     assert shown == functions - {"restore_policy_row"}
-    assert set(firsts(table(page, "Inspection"))) == {field.name for field in fields(Inspection)}
+    properties = {name for name, member in vars(Inspection).items() if isinstance(member, property)}
+    assert set(firsts(table(page, "Inspection"))) == {field.name for field in fields(Inspection)} | properties
 
 
 # Database

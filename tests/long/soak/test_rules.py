@@ -269,6 +269,14 @@ CASES = [
     ("a_batch_completes_or_reports_a_failure_but_not_both", STAGE, [], line("not to run", run="b")),
     (
         "a_quota_holds",
+        [each for run in "abc" for each in line("enqueued", run=run, tenant="east-limited") + ran(run, 1, 9)]
+        + line("enqueued", 4, run="d", tenant="east-limited")
+        + ran("d", 5, 6),
+        ran("a", 2, 3),
+        ran("a", 2, 3, outcome="raised"),
+    ),
+    (
+        "a_quota_holds",
         [each for run in "abc" for each in line("enqueued", run=run, tenant="east-limited") + ran(run, 2, 3)]
         + ran("d", 5, 6),
         line("enqueued", 4, run="d", tenant="east-limited"),

@@ -38,15 +38,18 @@ def offer(soak, tenant, ids):
 
 
 def rule_a_quota_holds(history):
-    """A run is certainly unfinished from its enqueue until the end of its last execution."""
+    """A run is certainly unfinished from its acknowledged enqueue until an execution first returns.
+
+    An execution that has lost its lease may end much later. These runs are never cancelled and never expire.
+    """
+    finishable = {
+        run: min((one.ended for one in executions if one.outcome == "returned"), default=0)
+        for run, executions in history.runs.items()
+    }
     accepted = grouped(history.lines("enqueued"), lambda line: line.tenant)
     for tenant in LIMITED:
         unfinished = []
         for line in accepted[tenant]:
-            unfinished = [
-                run
-                for run in (*unfinished, line.run)
-                if any((one.ended or one.started) > line.at for one in history.runs.get(run, []))
-            ]
+            unfinished = [run for run in (*unfinished, line.run) if finishable.get(run, 0) > line.at]
             if len(unfinished) > QUOTA:
                 yield f"{tenant} had {len(unfinished)} unfinished runs after the enqueue of {line.run}"

@@ -18,7 +18,7 @@ from uuid import UUID
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.exceptions import BacklogFull
+from tenantfair.exceptions import BacklogFull, RunExists
 from tenantfair.runs.new import Columns
 
 
@@ -31,6 +31,13 @@ class _Backlog:
     unfinished: int
     other: str | None
     has_left: bool | None
+    shipment: str | None
+    shipped: int
+    receipts: list[str] | None
+
+    def without_copies_on(self, other: _Backlog) -> int:
+        """Return how many runs are unfinished, apart from those that a move has delivered and not deleted."""
+        return self.unfinished - (self.shipped if self.shipment in (other.receipts or ()) else 0)
 
 
 def default_param() -> dict[str, int | None]:
@@ -44,7 +51,7 @@ def params(rows: Iterable[Columns]) -> dict[str, Any]:
 
 
 class Backlogs:
-    """The backlogs of those tenants of an enqueue that have a quota, from a statement's JSON."""
+    """The backlogs of those tenants of an enqueue that may have a quota, from a statement's JSON."""
 
     def __init__(self, found: str | None) -> None:
         self._by_scope = {row["scope"]: _Backlog(**row) for row in json.loads(found or "[]")}
@@ -71,23 +78,26 @@ class Backlogs:
             for scope in scopes:
                 here, there = self._by_scope[scope], others.get(scope)
                 if there is not None:
-                    here.unfinished += there.unfinished
+                    here.unfinished = here.without_copies_on(there) + there.without_copies_on(here)
                     here.quota = there.quota if here.has_left else here.quota
                 elif here.has_left:
                     del self._by_scope[scope]
         return self
 
-    def add(self, rows: Iterable[Columns]) -> None:
-        """Count `rows` in, or raise `BacklogFull` for the first tenant whose rows do not all fit."""
+    def require_room(self, database: Database, rows: Sequence[Columns]) -> None:
+        """Raise `BacklogFull` for the first tenant whose `rows` do not all fit.
+
+        `RunExists` comes first, because a caller that repeats an enqueue must learn that its runs exist.
+        """
         if not self._by_scope:
             return
         for scope, number in Counter(row.tenant_id or "" for row in rows).items():
-            if (backlog := self._by_scope.get(scope)) is None:
-                continue
-            if backlog.unfinished + number > backlog.quota:
+            backlog = self._by_scope.get(scope)
+            if backlog is not None and backlog.unfinished + number > backlog.quota:
+                if used := database.value("used_run_id", {"run_ids": [row.run_id for row in rows]}):
+                    raise RunExists(used)
                 metrics.increment("tenantfair_backlog_refusals_total")
                 raise BacklogFull(scope or None, backlog.quota)
-            backlog.unfinished += number
 
     def excess(self, rows: Sequence[Columns]) -> set[UUID]:
         """Return the ids of those `rows` that do not fit if each tenant's are taken in their order."""

@@ -105,10 +105,7 @@ def _insert_one(database: Database, columns: Columns) -> Enqueued:
             return unique_keys.insert(database, [columns])[0]
     if enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=columns.tenant_id or ""):
         return enqueued
-    # A taken id comes first: a caller that repeats an enqueue must learn that its run exists.
-    if database.value("used_run_id", {"run_ids": [columns.run_id]}):
-        raise RunExists(columns.run_id)
-    backlog.Backlogs.read(database, [columns]).across_moves().add([columns])
+    backlog.Backlogs.read(database, [columns]).across_moves().require_room(database, [columns])
     if (enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=None)) is None:
         raise RunExists(columns.run_id)
     return enqueued
@@ -232,7 +229,7 @@ def _copy(database: Database, rows: Sequence[Columns]) -> None:
     """Insert `rows` in their order, or raise `BacklogFull`. The database's clock is read once for all."""
     connection = database.connection
     found, now = database.one("read_backlogs", backlog.params(rows))
-    backlog.Backlogs(found).across_moves().add(rows)
+    backlog.Backlogs(found).across_moves().require_room(database, rows)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _COPY_ROWS):
             with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:

@@ -109,13 +109,11 @@ def _insert_all(
     with transaction.atomic(using=database.alias):
         bound = {"milliseconds": round(get_settings().unique_key_timeout * 1000)}
         lock_timeout, found, _ = database.one("bound_key_wait", bound | backlog.params(rows))
-        backlogs = backlog.Backlogs(found).across_moves()
+        _require_room(database, backlog.Backlogs(found).across_moves(), rows)
         now = database.now() if len(rows) > _STATEMENT_ROWS else None
         for start in range(0, len(rows), _STATEMENT_ROWS):
             some = rows[start : start + _STATEMENT_ROWS]
             runs |= _insert_or_find(database, some, now)
-            # Only the insert shows which runs are absorbed, and those need no room.
-            backlogs.add(row for row in some if runs[_identity(row)].is_new)
             follow_ups.record(
                 database, [row for row in some if row.debounce_key or not runs[_identity(row)].is_new]
             )
@@ -125,6 +123,13 @@ def _insert_all(
         due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}
         wakeups.request(database.alias, due=due)
     return runs
+
+
+def _require_room(database: Database, backlogs: backlog.Backlogs, rows: list[Columns]) -> None:
+    """Raise `BacklogFull` unless the rows whose keys are free fit. A run that frees its key leaves room."""
+    if backlogs.excess(rows):
+        taken = find_runs(database, [key_of(row) for row in rows if row.unique_key])
+        backlogs.require_room(database, [row for row in rows if _identity(row) not in taken])
 
 
 def _insert_or_find(

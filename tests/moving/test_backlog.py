@@ -5,7 +5,7 @@ from django.db import connection, transaction
 from django.db.backends.postgresql.base import ServerBindingCursor
 
 from tenantfair import policy, runs
-from tenantfair.exceptions import BacklogFull
+from tenantfair.exceptions import BacklogFull, RunExists
 from tenantfair.models import Partition
 from tests.moving.support import enqueue, forward, ids_on, move, move_until, partition
 from tests.moving.test_roles import acting_as
@@ -96,6 +96,48 @@ def test_a_stale_map_gets_the_quota_and_the_backlog_of_the_new_database():
     policy.configure("acme", max_backlog=1)
     forward()
     assert len(ids_on(EAST)) == 3
+
+
+@pytest.mark.parametrize("case", ["map ahead of the move", "stale map"])
+def test_a_quota_that_only_the_tenants_home_knows_holds(case):
+    enqueue()
+    if case == "stale map":
+        move()
+    policy.configure("acme", max_backlog=2, using=EAST if case == "stale map" else "default")
+    PLACED["acme"] = "default" if case == "stale map" else EAST
+    for options in ({}, {"unique_key": "key"}):
+        with pytest.raises(BacklogFull):
+            runs.enqueue_many(new("acme", **options) + new("acme"))
+    runs.enqueue(echo, tenant_id="acme")
+    for options in ({}, {"unique_key": "key"}):
+        with pytest.raises(BacklogFull) as refused:
+            runs.enqueue(echo, tenant_id="acme", **options)
+        assert refused.value.max_backlog == 2
+
+
+@pytest.mark.parametrize("mapped", ["default", EAST])
+@pytest.mark.parametrize("step", ["_deliver", "_delete"])
+@pytest.mark.parametrize("in_batch", [False, True])
+def test_an_open_shipment_counts_once(in_batch, step, mapped):
+    policy.configure("acme", max_backlog=5)
+    if in_batch:
+        runs.enqueue_batch(new(*["acme"] * 4))
+        runs.cancel(ids_on("default")[0])
+    else:
+        runs.enqueue_many(new(*["acme"] * 3))
+    move_until(step)
+    PLACED["acme"] = mapped
+    runs.enqueue_many(new("acme", "acme"))
+    with pytest.raises(BacklogFull):
+        runs.enqueue(echo, tenant_id="acme")
+
+
+def test_a_repeated_batch_learns_that_it_exists_on_the_other_database():
+    policy.configure("acme", max_backlog=1)
+    batch_id = runs.enqueue_batch(new("acme"))
+    move()
+    with pytest.raises(RunExists):
+        runs.enqueue_batch(new("acme"), batch_id=batch_id, using="default")
 
 
 def test_without_an_answer_the_runs_of_this_database_count():

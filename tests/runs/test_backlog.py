@@ -121,18 +121,23 @@ def test_many_runs_are_refused_together(key):
 
 def test_keyed_runs_are_counted_across_their_statements():
     policy.configure("acme", max_backlog=600)
+    before = activity("tenantfair_run")["n_tup_ins"]
     with pytest.raises(BacklogFull):
         runs.enqueue_many(NewRun(task=echo, tenant_id="acme", unique_key=key) for key in range(601))
-    assert not Run.objects.exists()
+    assert activity("tenantfair_run")["n_tup_ins"] == before
 
 
-def test_a_refusal_writes_no_row_that_vacuum_would_have_to_remove(settings):
+@pytest.mark.parametrize(
+    "enqueue",
+    [*WAYS.values(), lambda tenant: runs.enqueue(debounced, args=["a"], tenant_id=tenant)],
+    ids=[*WAYS, "debounced"],
+)
+def test_a_refusal_writes_no_row_that_vacuum_would_have_to_remove(settings, enqueue):
     default_quota(settings, 1)
     runs.enqueue(echo, tenant_id="acme")
     before = activity("tenantfair_run")["n_tup_ins"]
-    for way in ("one", "many"):
-        with pytest.raises(BacklogFull):
-            WAYS[way]("acme")
+    with pytest.raises(BacklogFull):
+        enqueue("acme")
     assert activity("tenantfair_run")["n_tup_ins"] == before
 
 
@@ -258,6 +263,18 @@ def test_a_repeated_enqueue_learns_that_its_run_exists(settings, key):
     run_id = runs.enqueue(echo, tenant_id="acme")
     with pytest.raises(RunExists):
         runs.enqueue(echo, tenant_id="acme", run_id=run_id, unique_key=key)
+    with pytest.raises(RunExists):
+        runs.enqueue_many(many(1) + many(1, run_id=run_id, unique_key=key))
+
+
+def test_a_repeated_enqueue_of_a_batch_or_its_members_learns_that_they_exist(settings):
+    default_quota(settings, 2)
+    batch_id, added = runs.enqueue_batch(many(1)), many(1, run_id=uuid.uuid4())
+    runs.enqueue_many(added, batch_id=batch_id)
+    with pytest.raises(RunExists):
+        runs.enqueue_many(added, batch_id=batch_id)
+    with pytest.raises(RunExists):
+        runs.enqueue_batch(many(1), batch_id=batch_id)
 
 
 @pytest.mark.parametrize("as_stage", [False, True])

@@ -494,13 +494,16 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --         quota integer,
 --         unfinished bigint,
 --         other text,
---         has_left boolean)
+--         has_left boolean,
+--         shipment text,
+--         shipped bigint,
+--         receipts jsonb)
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET enable_bitmapscan=off
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 9567c0bb90814270f25be7ab5a455d42
+--     body md5 a6e15295180cbd5843c2e43ea219061e
 
 -- FUNCTION tenantfair_caller_may(p_table regclass, p_rights text)
 --     RETURNS boolean
@@ -778,7 +781,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
---     body md5 946f86a2acfd4ea6ec0a9ce87301d00f
+--     body md5 232946c51c01734645517da417dd5f33
 
 -- FUNCTION tenantfair_holders(p_parent text)
 --     RETURNS TABLE(scope_key text)
@@ -812,6 +815,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 -- FUNCTION tenantfair_is_covered(p_absorbed bigint)
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
 --     body md5 81006230af768a4a6b3b505c42519dc1
 
 -- FUNCTION tenantfair_is_full(p_scope text, p_policy tenantfair_policy, p_now timestamp with time zone)
@@ -997,6 +1001,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 -- FUNCTION tenantfair_own_delta(p_scope_key text)
 --     RETURNS bigint
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
 --     body md5 1cadf2906be2b092fbb7d928383a61cd
 
 -- FUNCTION tenantfair_park(p_positions bigint[],
@@ -1101,6 +1106,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 -- FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamp with time zone)
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
 --     body md5 b31bedcce6ac8b3f1dd573de3c46666f
 
 -- FUNCTION tenantfair_queue_head(p_scope text,
@@ -1317,6 +1323,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET lock_timeout=50ms
+--     SET search_path=<schema>, pg_temp
 --     body md5 1e86b1001137e84b8bd3d0707df3bdde
 
 -- FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,

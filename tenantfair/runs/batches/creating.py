@@ -17,7 +17,7 @@ from tenantfair import databases, placement
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import DatabasesUnavailable, InvalidPayload, InvalidRun, RunExists
+from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidPayload, InvalidRun, RunExists
 from tenantfair.models import Batch
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.batches.members import Members, backend_database, stored, with_tenant
@@ -71,9 +71,15 @@ def enqueue_batch(
             allow_failures=allow_failures,
             finished_at=None if first else Now(),
         )
-        for runs in chain([first], chunks):
-            rows = batch.columns(runs, stage)
-            insert_members(database, rows, batch.given_ids(runs, rows))
+        try:
+            for runs in chain([first], chunks):
+                rows = batch.columns(runs, stage)
+                insert_members(database, rows, batch.given_ids(runs, rows))
+        except BacklogFull:
+            # A caller that repeats the call must learn that its batch exists, also if that has moved.
+            if batch_id is not None:
+                _require_unused(batch, [])
+            raise
         if batch_id is not None or later.given_ids:
             _require_unused(batch, later.given_ids)
     return wanted

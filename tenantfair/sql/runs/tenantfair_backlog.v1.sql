@@ -8,6 +8,7 @@
 CREATE OR REPLACE FUNCTION tenantfair_own_delta(p_scope_key text)
     RETURNS bigint
     LANGUAGE plpgsql
+    SET search_path FROM CURRENT
 AS $tenantfair_own_delta$
 DECLARE
     c_xid CONSTANT xid8 := pg_current_xact_id_if_assigned();
@@ -32,10 +33,14 @@ BEGIN
 END
 $tenantfair_own_delta$;
 
--- Returns a row for each of the scopes that has a quota. `unfinished` includes this transaction's own writes. `other` is
--- the other database of a tenant that is moving, or that `has_left` this one.
+-- Returns a row for each of the scopes that has a quota, or that `has_left` this database and may have one on the other.
+-- `unfinished` includes this transaction's own writes. `other` is the other database of a tenant that moves or has left.
+-- `shipped` of the unfinished runs are in the open `shipment`. `receipts` names the last shipments that have arrived here.
 CREATE OR REPLACE FUNCTION tenantfair_backlogs(p_scope_keys text[], p_default integer)
-    RETURNS TABLE (scope text, quota integer, unfinished bigint, other text, has_left boolean)
+    RETURNS TABLE (
+        scope text, quota integer, unfinished bigint, other text, has_left boolean,
+        shipment text, shipped bigint, receipts jsonb
+    )
     LANGUAGE plpgsql
     SECURITY DEFINER
     SET search_path FROM CURRENT
@@ -43,6 +48,8 @@ CREATE OR REPLACE FUNCTION tenantfair_backlogs(p_scope_keys text[], p_default in
     SET enable_seqscan = off
     SET enable_bitmapscan = off
 AS $tenantfair_backlogs$
+DECLARE
+    v_shipment jsonb;
 BEGIN
     IF NOT (
         tenantfair_caller_may('tenantfair_run'::regclass, 'INSERT'::text)
@@ -51,12 +58,25 @@ BEGIN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     FOREACH scope IN ARRAY p_scope_keys LOOP
-        SELECT max_backlog, coalesce(moved_to, moving_from, move_state ->> 'held_on'::text), moved_to IS NOT NULL
-        INTO quota, other, has_left
+        SELECT
+            max_backlog,
+            coalesce(moved_to, moving_from, move_state ->> 'held_on'::text),
+            moved_to IS NOT NULL,
+            move_state -> 'batch'::text,
+            jsonb_path_query_array(move_state, '$.received.*.batch'::jsonpath)
+        INTO quota, other, has_left, v_shipment, receipts
         FROM tenantfair_partition
         WHERE scope_key = scope;
-        quota := nullif(coalesce(quota, p_default), 2147483647);
-        CONTINUE WHEN quota IS NULL;
+        quota := coalesce(quota, p_default, 2147483647);
+        CONTINUE WHEN quota = 2147483647 AND has_left IS NOT TRUE;
+        shipment := v_shipment ->> 'id'::text;
+        shipped := 0;
+        IF shipment IS NOT NULL THEN
+            SELECT count(*) FILTER (WHERE finished_at IS NULL) INTO shipped FROM tenantfair_run
+            WHERE id = ANY (ARRAY(
+                SELECT jsonb_array_elements_text(coalesce(v_shipment -> 'runs'::text, v_shipment -> 'members'::text))::bigint
+            ));
+        END IF;
         SELECT unfinished_count INTO unfinished FROM tenantfair_schedule WHERE scope_key = scope;
         unfinished := coalesce(unfinished, 0) + tenantfair_own_delta(scope);
         RETURN NEXT;
@@ -75,7 +95,8 @@ CREATE OR REPLACE FUNCTION tenantfair_has_room(p_scope_key text, p_default integ
 AS $tenantfair_has_room$
 BEGIN
     IF p_default IS NULL OR p_scope_key IS NULL THEN
-        PERFORM FROM tenantfair_partition WHERE scope_key = p_scope_key AND max_backlog IS NOT NULL;
+        PERFORM FROM tenantfair_partition
+        WHERE scope_key = p_scope_key AND (max_backlog IS NOT NULL OR moved_to IS NOT NULL);
         IF NOT FOUND THEN
             RETURN true;
         END IF;

@@ -138,6 +138,7 @@ $tenantfair_last_absorbed$;
 CREATE OR REPLACE FUNCTION tenantfair_is_covered(p_absorbed bigint)
     RETURNS boolean
     LANGUAGE plpgsql
+    SET search_path FROM CURRENT
 AS $tenantfair_is_covered$
 BEGIN
     RETURN EXISTS (
@@ -154,6 +155,7 @@ $tenantfair_is_covered$;
 CREATE OR REPLACE FUNCTION tenantfair_put_off_expiry(p_run bigint, p_expires_at timestamptz)
     RETURNS boolean
     LANGUAGE plpgsql
+    SET search_path FROM CURRENT
 AS $tenantfair_put_off_expiry$
 BEGIN
     UPDATE tenantfair_run SET expires_at = p_expires_at

@@ -7,6 +7,7 @@
 CREATE OR REPLACE FUNCTION tenantfair_take_key(p_run bigint)
     RETURNS boolean
     LANGUAGE plpgsql
+    SET search_path FROM CURRENT
     -- An open transaction may have the key. If it rolls back, the enqueue gets a follow-up.
     SET lock_timeout = '50ms'
 AS $tenantfair_take_key$

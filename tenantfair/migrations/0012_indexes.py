@@ -36,6 +36,15 @@ class Migration(migrations.Migration):
         ReplaceIndexConcurrently(
             model_name="run",
             index=models.Index(
+                name="tenantfair_run_batch_prunable",
+                fields=["batch_id", "status", "id"],
+                condition=models.Q(batch_id__isnull=False)
+                & (models.Q(finished_at__isnull=False) | models.Q(batch_stage=None)),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
                 name="tenantfair_run_batch_open",
                 fields=["batch_id", "poisoned_at", "wake_at", "claimed_at"],
                 condition=models.Q(batch_stage__isnull=False, finished_at__isnull=True),

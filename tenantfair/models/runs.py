@@ -218,6 +218,12 @@ class Run(models.Model):
             models.Index(
                 name="tenantfair_run_batch", fields=["batch_id", "id"], condition=Q(batch_id__isnull=False)
             ),
+            # Pruning finds the finished runs of one status in it, and an unfinished `on_failure` run.
+            models.Index(
+                name="tenantfair_run_batch_prunable",
+                fields=["batch_id", "status", "id"],
+                condition=Q(batch_id__isnull=False) & (Q(finished_at__isnull=False) | Q(batch_stage=None)),
+            ),
             # Its first entry for a batch is the member that `explain()` names.
             models.Index(
                 name="tenantfair_run_batch_open",

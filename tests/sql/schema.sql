@@ -337,6 +337,7 @@ CREATE TABLE tenantfair_run (
 ) WITH (autovacuum_vacuum_scale_factor=0.01, autovacuum_vacuum_threshold=1000, toast_tuple_target=768);
 CREATE INDEX tenantfair_run_batch ON tenantfair_run USING btree (batch_id, id) WHERE (batch_id IS NOT NULL);
 CREATE INDEX tenantfair_run_batch_open ON tenantfair_run USING btree (batch_id, poisoned_at, wake_at, claimed_at) WHERE ((batch_stage IS NOT NULL) AND (finished_at IS NULL));
+CREATE INDEX tenantfair_run_batch_prunable ON tenantfair_run USING btree (batch_id, status, id) WHERE ((batch_id IS NOT NULL) AND ((finished_at IS NOT NULL) OR (batch_stage IS NULL)));
 CREATE INDEX tenantfair_run_cancelled ON tenantfair_run USING btree (id) WHERE (status = 'cancelled'::text);
 CREATE INDEX tenantfair_run_claimed ON tenantfair_run USING btree (scope_key, claimed_at, id) INCLUDE (tenant_admitted_at) WHERE (claim_token IS NOT NULL);
 CREATE INDEX tenantfair_run_debounced ON tenantfair_run USING btree (debounce_key, scope_key, task_path) WHERE ((debounce_key IS NOT NULL) AND (finished_at IS NULL));

@@ -2,7 +2,7 @@
 -- offer gives one row with the highest possible id, so that the position moves on and few batches are read.
 SELECT batch.finished_at AT TIME ZONE 'UTC', batch.batch_id, coalesce(member.id, %(last)s) AS id
 FROM (
-    SELECT finished_at, batch_id, reported_at, moving_to, batch_id = %(batch_id)s AS is_begun
+    SELECT finished_at, batch_id, moving_to, batch_id = %(batch_id)s AS is_begun
     FROM tenantfair_batch
     WHERE finished_at < %(before)s AND (finished_at, batch_id) >= (%(finished_at)s, %(batch_id)s)
     ORDER BY finished_at, batch_id
@@ -10,22 +10,23 @@ FROM (
 LEFT JOIN LATERAL (
     SELECT id
     FROM tenantfair_run
-    -- Ranges, so that only the index of batches has the order.
-    WHERE (batch_id, id) > (batch.batch_id, CASE WHEN batch.is_begun THEN %(id)s::bigint ELSE 0 END)
-        AND batch_id <= batch.batch_id
-        AND status = %(status)s
+    -- Ranges of statuses, so that only tenantfair_run_batch_prunable has the order.
+    WHERE batch_id = batch.batch_id
+        AND status BETWEEN %(status)s AND %(status)s
+        AND id > CASE WHEN batch.is_begun THEN %(id)s::bigint ELSE 0 END
+        AND finished_at IS NOT NULL
         AND batch.moving_to IS NULL
-        -- The on_failure run may still read the results. To find it can take a pass over the batch, so only once.
+        -- An unfinished on_failure run may still read the results.
         AND (
-            batch.reported_at IS NULL OR batch.is_begun OR (
-                SELECT report.finished_at IS NULL
-                FROM tenantfair_run AS report
-                WHERE report.batch_id BETWEEN batch.batch_id AND batch.batch_id AND report.batch_stage IS NULL
-                ORDER BY report.batch_id DESC, report.id DESC
-                LIMIT 1
-            ) IS NOT TRUE
-        )
-    ORDER BY batch_id, id
+            SELECT report.status
+            FROM tenantfair_run AS report
+            WHERE report.batch_id = batch.batch_id
+                AND report.batch_stage IS NULL
+                AND report.status BETWEEN 'running' AND 'waiting'
+            ORDER BY report.status, report.id
+            LIMIT 1
+        ) IS NULL
+    ORDER BY status, id
     LIMIT %(limit)s
 ) AS member ON true
 WHERE NOT (batch.is_begun AND %(id)s::bigint = %(last)s)

@@ -146,3 +146,20 @@ def test_a_large_batch_is_pruned_in_one_pass(is_analyzed):
 
     assert (deleted, Batch.objects.count()) == (3001, 0)
     assert read < 10 * 3000
+
+
+@pytest.mark.parametrize("is_analyzed", [True, False])
+@pytest.mark.parametrize("status", ["cancelled", "failed"])
+def test_a_round_reads_no_member_that_is_kept_for_longer(status, is_analyzed):
+    large_batch(3000)
+    runs.cancel(row("waits").run_id)
+    runs.cancel(row("report").run_id)
+    grow_old()
+    assert sum(Rounds("cancelled", 200, using="default").steps(DAY)) == 2
+    if is_analyzed:
+        connection.cursor().execute("ANALYZE tenantfair_run, tenantfair_batch")
+
+    deleted, read = round_of(Rounds(status, 200, using="default"))
+
+    assert deleted == 0
+    assert read < 100

@@ -3,7 +3,8 @@
 A batch leaves when none of its runs has a lease, and takes the finished ones along. Until the last has
 arrived it has a row on both databases, each with `moving_to` set, and neither can end or start a stage. The
 target's row, which also has `moving_from`, begins at zero and counts what happens there. At the end it is
-given the source's counts of finished members, and only then decides what follows.
+given the source's counts of finished members, and only then decides what follows. A batch that has ended
+arrives as such.
 """
 
 from __future__ import annotations
@@ -38,6 +39,13 @@ def with_unfinished_runs(route: Route) -> list[UUID]:
     return sorted(filter(None, unfinished.order_by().values_list("batch_id", flat=True).distinct()))
 
 
+def count_arriving(route: Route) -> int:
+    """Return how many batches cannot leave the source yet, because an earlier one still has runs of them."""
+    if not route.source_database.value("has_batches"):
+        return 0
+    return Batch.objects.using(route.source).filter(scope_key=route.tenant, moving_from__isnull=False).count()
+
+
 def runs_of(route: Route, ids: Collection[UUID]) -> QuerySet[Run]:
     """Return the runs that these batches have on the source, finished or not."""
     runs = Run.objects.using(route.source).filter(scope_key=route.tenant)
@@ -52,6 +60,8 @@ def with_batch_ids(runs: QuerySet[Run]) -> list[tuple[int, UUID]]:
 def referring_tables(route: Route, ids: Sequence[UUID]) -> dict[UUID, str]:
     """Return the batches that a foreign key keeps on the source, each with a referring table."""
     tables = rows.referenced(route.source_database, Batch, ids)
+    if not (ids and rows.foreign_keys(route.source_database, Run)):
+        return tables
     runs = runs_of(route, ids)
     kept = rows.referenced(route.source_database, Run, list(runs.values_list("pk", flat=True)))
     if kept:
@@ -87,7 +97,7 @@ def receive(route: Route, ids: Collection[UUID]) -> None:
     """Give those of the batches a row on the target that have none. Call it in the target's transaction."""
     absent = set(ids).difference(_on(route.target, ids).values_list("pk", flat=True))
     empty: rows.Row = dict.fromkeys(("unfinished", *_FINISHED_COUNTS), "0")
-    empty |= {"finished_at": None, "moving_from": route.source}
+    empty["moving_from"] = route.source
     for chosen in rows.chunks(sorted(absent), rows.WHOLE_ROWS):
         exported = [row | empty for row in rows.export(_on(route.source, chosen))]
         rows.insert(route.target_database, Batch, exported, unless_taken="batch_id")
@@ -110,17 +120,21 @@ def cancel_arrivals(route: Route, ids: Collection[UUID], sent: QuerySet[Run]) ->
 
 def complete(route: Route, ids: Collection[UUID]) -> None:
     """Let batches go on whose runs have all arrived. Call it in the target's transaction."""
-    if not (left := list(_on(route.source, ids).values("pk", "cancelled_at", *_FINISHED_COUNTS))):
+    left = list(_on(route.source, ids).values("pk", "cancelled_at", "finished_at", *_FINISHED_COUNTS))
+    if not left:
         return
     # This locks the tenant's count, which comes before any batch's row.
     _review(route, left[0]["pk"])
     route.target_database.execute("fold_counts")
+    ended = set(_on(route.target, ids).exclude(finished_at=None).values_list("pk", flat=True))
     for batch in left:
         changes = {name: F(name) + batch[name] for name in _FINISHED_COUNTS}
         mark = {"cancelled_at": Now()} if batch["cancelled_at"] else {}
         arriving = _on(route.target, [batch["pk"]]).filter(moving_from=route.source)
         arriving.update(moving_from=None, moving_to=None, **changes, **mark)
-        _review(route, batch["pk"])
+        # A review of a batch that no retry has opened on either side would try a refused stage again.
+        if not (batch["finished_at"] and batch["pk"] in ended):
+            _review(route, batch["pk"])
 
 
 def forget(route: Route, source: Partition, ids: Sequence[UUID]) -> None:

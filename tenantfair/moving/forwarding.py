@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Final
 
 from django.db import OperationalError
 from django.db.models import Q
@@ -12,6 +14,9 @@ from tenantfair.models import Partition
 from tenantfair.moving import transfer
 from tenantfair.moving.route import UNDER_WAY, Route, listed
 from tenantfair.runs.states import IS_UNCLAIMED
+
+# How many steps, each at most one shipment, a tenant gets before the others have their turn.
+_TURN: Final = 10
 
 
 def pending(using: str) -> list[Route]:
@@ -26,20 +31,30 @@ def pending(using: str) -> list[Route]:
 def forward(routes: Sequence[Route]) -> int:
     """Move the runs that have no lease, and onward if the tenant has moved again. Returns how many moved.
 
-    A database that does not answer ends the call. Any other error stops only one tenant, and the first is
-    raised at the end.
+    Tenants take turns, and those whose runs come in meanwhile join them. A database that does not answer
+    ends the call. Any other error stops only one tenant, and the first is raised at the end.
     """
     todo = list(routes)
     errors: list[Exception] = []
+    begun: dict[Route, Iterator[transfer.Counts]] = {}
     total = 0
-    for route in todo:
+    while todo:
+        route = todo.pop(0)
         try:
             listed(route.target)
             # Expired leases stay: after an outage, live ones look expired until their workers renew them.
-            sent = sum(counts.runs for counts in transfer.send_runs(route, IS_UNCLAIMED))
-            total += sent
-            if sent and (onward := route.onward()) and onward not in todo:
+            steps = begun.pop(route, None) or transfer.send_runs(route, IS_UNCLAIMED)
+            turn = [counts.runs for counts in islice(steps, _TURN)]
+            total += sum(turn)
+            if any(turn) and (onward := route.onward()) and onward not in todo:
                 todo.append(onward)
+            if len(turn) == _TURN:
+                # Only after progress, or tenants whose runs must stay would call each other back for ever.
+                waiting = pending(route.source) if any(turn) else []
+                known = {route, *todo}
+                todo += [each for each in waiting if each.target == route.target and each not in known]
+                todo.append(route)
+                begun[route] = steps
         except Exception as error:
             if databases.is_unreachable(error):
                 raise

@@ -34,7 +34,8 @@ class MoveResult:
 
     `held` says that the tenant waits on the target, and `moved` that it is released there and nothing had to
     stay. What is still on the source is counted in `running` (runs with a lease), `key_taken` (runs whose
-    unique key another run has on the target) and `protected` (rows that foreign keys refer to).
+    unique key another run has on the target, and batches that have yet to arrive whole from an earlier
+    database) and `protected` (rows that foreign keys refer to).
     """
 
     moved: bool = False
@@ -173,7 +174,7 @@ class _Move:
             policy.synchronize(alias)
         if earlier := route.onward():
             transfer.finish_shipment(earlier)
-            for _ in transfer.finish_batches(earlier, earlier.may_leave()):
+            for _ in transfer.finish_batches(earlier, earlier.may_leave(), set()):
                 self._report()
         self._has_begun = holds.begin(route, hold_only=hold_only)
         self._report(held=route.partition(route.target).filter(moving_from=route.source).exists())
@@ -184,8 +185,10 @@ class _Move:
         spare_leases(self.route.source_database)
         # Counted first: a run that comes back as a retry must be on the target before that is released.
         running = self._count_running()
+        arriving = batches.count_arriving(self.route)
         self._report(running=running, key_taken=0, protected=0)
         self._send_runs()
+        self._report(key_taken=self.result.key_taken + arriving)
         self._add(transfer.send_periodic_tasks(self.route))
         if running:
             return False

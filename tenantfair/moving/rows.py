@@ -32,13 +32,17 @@ def lock(rows: QuerySet[Any]) -> list[Any]:
     return sorted(rows.select_for_update(of=("self",)).values_list("pk", flat=True))
 
 
+def foreign_keys(database: Database, model: type[Model]) -> list[tuple[Any, ...]]:
+    """Return the referring table of each foreign key to `model`, and a query for the keys that it uses."""
+    return database.rows("move_references", {"table": model._meta.db_table, "key": model._meta.pk.column})
+
+
 def referenced(database: Database, model: type[Model], ids: Sequence[K]) -> dict[K, str]:
     """Return those of `ids` that a foreign key in the database refers to, each with a referring table."""
     tables: dict[K, str] = {}
     if ids:
         key = model._meta.pk
-        params = {"table": model._meta.db_table, "key": key.column}
-        for table, query in database.rows("move_references", params):
+        for table, query in foreign_keys(database, model):
             sql = query.replace("%", "%%").replace("$IDS", f"%s::{key.rel_db_type(database.connection)}[]", 1)
             tables |= {pk: table for (pk,) in database.raw(sql, [list(ids)])}
     return tables

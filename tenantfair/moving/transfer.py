@@ -44,18 +44,21 @@ def send_runs(route: Route, may_leave: Q) -> Iterator[Counts]:
         yield Counts(key_taken=len(taken))
         if free := [pk for pk in chosen if pk not in taken]:
             yield from _send(route, free, [], may_leave)
-    yield from finish_batches(route, may_leave)
+    stuck: set[UUID] = set()
+    yield from finish_batches(route, may_leave, stuck)
     for some in rows.chunks(batches.with_unfinished_runs(route), SHIPMENT_SIZE):
         yield Counts(**batches.begin(route, some, may_leave)._asdict())
-        yield from finish_batches(route, may_leave)
+        yield from finish_batches(route, may_leave, stuck)
 
 
-def finish_batches(route: Route, may_leave: Q) -> Iterator[Counts]:
-    """Move the remaining runs of the batches that are being handed over. Yields after each shipment."""
-    while _freeze_members(route, may_leave):
-        yield (counts := finish_shipment(route))
-        if counts.key_taken:
-            return
+def finish_batches(route: Route, may_leave: Q, stuck: set[UUID]) -> Iterator[Counts]:
+    """Move the remaining runs of the batches that are being handed over. Yields after each shipment.
+
+    It leaves out the batches in `stuck`, and adds those to it of which a run has had to stay.
+    """
+    while (members := _freeze_members(route, may_leave, stuck)) is not None:
+        yield finish_shipment(route)
+        stuck |= _batches_of(route, members)
 
 
 def send_periodic_tasks(route: Route) -> Iterator[Counts]:
@@ -132,31 +135,34 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
     return len(kept_runs) + len(kept_tasks)
 
 
-def _freeze_members(route: Route, may_leave: Q) -> bool:
-    """Open a shipment with the next runs of the batches that are leaving. Returns whether one is open."""
-    if not batches.leaving(route.partition(route.source).first()):
-        return False
+def _freeze_members(route: Route, may_leave: Q, stuck: set[UUID]) -> list[int] | None:
+    """Open a shipment with the next runs of the batches that are leaving, unless one is open.
+
+    Returns its runs, or else those whose leases prevent it. Returns None if no batch is left.
+    """
+    if stuck.issuperset(batches.leaving(route.partition(route.source).first())):
+        return None
     with transaction_on(route.source):
         source = route.lock(route.source)
         route.require_left(source)
         if "batch" in state_of(source):
-            return True
-        if not (ids := batches.leaving(source)):
-            return False
+            return []
+        if not (ids := [each for each in batches.leaving(source) if each not in stuck]):
+            return None
         in_order = batches.runs_of(route, ids).order_by("batch_id", "pk")
         with plans.index_scans_only(route.source), plans.without_sorts(route.source):
             page = batches.with_batch_ids(in_order[: SHIPMENT_SIZE + 1])
         members = rows.lock(_runs(route, [pk for pk, _ in page[:SHIPMENT_SIZE]]))
         # A lease that had expired may have been renewed.
-        if _runs(route, members).exclude(may_leave).exists():
-            return False
+        if running := list(_runs(route, members).exclude(may_leave).values_list("pk", flat=True)):
+            return running
         if tables := set(rows.referenced(route.source_database, Run, members).values()):
             raise rows.reference_error(route.source, tables)
         _freeze_runs(route, members)
         # The batches that have no run left after this shipment.
         ends = [str(each) for each in ids if len(page) <= SHIPMENT_SIZE or each < page[-1][1]]
         route.store(source, batch={"id": uuid4().hex, "members": members, "ends": ends, "periodic_tasks": []})
-    return True
+    return members
 
 
 def _freeze_runs(route: Route, ids: Sequence[int]) -> None:
@@ -181,21 +187,21 @@ def _deliver(route: Route) -> dict[str, Any] | None:
         keeps_slots = target.moving_from == route.source and state_of(target).get("keeps_slots")
         reset: rows.Row = dict.fromkeys(["moving_to"] if keeps_slots else ["moving_to", "tenant_admitted_at"])
         if "members" in shipment:
-            refused = _deliver_members(route, shipment, reset)
+            outcome = _deliver_members(route, shipment, reset)
         else:
             _copy_runs(route, shipment["runs"], reset)
-            refused = _missing(route, shipment["runs"])
+            outcome = {"refused": _missing(route, shipment["runs"])}
         rows.insert(
             route.target_database, PeriodicTask, shipment["periodic_tasks"], unless_taken="tenant, name"
         )
-        receipt = {"batch": shipment["id"], "refused": refused}
+        receipt = {"batch": shipment["id"], **outcome}
         route.store(target, received=received | {route.source: receipt})
         wakeups.request(route.target)
     return receipt
 
 
-def _deliver_members(route: Route, shipment: dict[str, Any], reset: rows.Row) -> list[int]:
-    """Insert the runs of batches on the target, and return those that it has refused."""
+def _deliver_members(route: Route, shipment: dict[str, Any], reset: rows.Row) -> dict[str, Any]:
+    """Insert the runs of batches on the target. Returns those that it has refused, and their batches."""
     sent = batches.with_batch_ids(_runs(route, shipment["members"]).order_by("pk"))
     ends = list(map(UUID, shipment["ends"]))
     ids = {*ends, *(batch_id for _, batch_id in sent)}
@@ -203,9 +209,10 @@ def _deliver_members(route: Route, shipment: dict[str, Any], reset: rows.Row) ->
     foreign = batches.of_other_tenants(route, ids)
     _copy_runs(route, [pk for pk, batch_id in sent if batch_id not in foreign], reset)
     batches.cancel_arrivals(route, ids, _runs(route, shipment["members"]))
-    if not (refused := _missing(route, shipment["members"])):
-        batches.complete(route, ends)
-    return refused
+    refused = _missing(route, shipment["members"])
+    stuck = _batches_of(route, refused)
+    batches.complete(route, set(ends) - stuck)
+    return {"refused": refused, "stuck": sorted(map(str, stuck))}
 
 
 def _copy_runs(route: Route, ids: Sequence[int], reset: rows.Row) -> None:
@@ -235,8 +242,8 @@ def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
             raise rows.reference_error(route.source, tables)
         rows.delete_silently(_runs(route, arrived))
         _runs(route, refused).update(moving_to=None)
-        if shipment.get("ends") and not refused:
-            batches.forget(route, source, list(map(UUID, shipment["ends"])))
+        if whole := [UUID(each) for each in shipment.get("ends", ()) if each not in receipt["stuck"]]:
+            batches.forget(route, source, whole)
         route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
     return Counts(runs=len(arrived), periodic_tasks=len(shipment["periodic_tasks"]), key_taken=len(refused))
 
@@ -248,6 +255,11 @@ def _open_shipment(route: Route) -> dict[str, Any] | None:
 def _runs(route: Route, ids: Sequence[int]) -> QuerySet[Run]:
     runs = Run.objects.using(route.source)
     return runs.filter(plans.pk_in(ids)) if ids else runs.none()
+
+
+def _batches_of(route: Route, ids: Sequence[int]) -> set[UUID]:
+    """Return the batches of those of the runs that are on the source."""
+    return {batch_id for _, batch_id in batches.with_batch_ids(_runs(route, ids))}
 
 
 def _insert_runs(database: Database, exported: Sequence[rows.Row]) -> None:

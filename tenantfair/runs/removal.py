@@ -14,7 +14,7 @@ from itertools import count
 from typing import Any, Final
 
 from django.db import IntegrityError, OperationalError
-from django.db.models import F, Q, QuerySet
+from django.db.models import Exists, F, OuterRef, Q, QuerySet
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, placement, policy
@@ -106,7 +106,7 @@ class _Everywhere:
         self.aliases = aliases
         self.progress = progress
         # A partition is deleted after those that it links to, so that a resumed call still finds them.
-        self.parts = [_Removal(scope_key, Database(alias), self._report) for alias in reversed(aliases)]
+        self.parts = [_Removal(scope_key, Database(alias), aliases, self._report) for alias in aliases[::-1]]
 
     def is_in_transaction(self) -> bool:
         """Return whether the caller has a transaction open on one of the databases."""
@@ -183,11 +183,14 @@ def _remaining(scope_key: str, covered: list[str], records: placement.Records) -
 
 
 class _Removal:
-    """One call's work on one tenant and one database, and its audit entry."""
+    """One call's work on one tenant and one database, and its audit entry. The call covers `aliases`."""
 
-    def __init__(self, scope_key: str, database: Database, progress: Callable[[], None]) -> None:
+    def __init__(
+        self, scope_key: str, database: Database, aliases: list[str], progress: Callable[[], None]
+    ) -> None:
         self.scope_key = scope_key
         self.database = database
+        self.aliases = aliases
         self.progress = progress
         self.result = RemovalResult()
         self.partition = Partition.objects.using(database.alias).filter(scope_key=self.scope_key)
@@ -268,20 +271,26 @@ class _Removal:
                     policy.pause(self.scope_key or None, using=self.database.alias)
 
     def _drop_handover(self) -> None:
-        """Give up the runs and batches that a move is handing over, so that they can be cancelled."""
-        partition = self.partition.filter(move_state__has_any_keys=["batch", "batches"])
+        """Give up the runs and batches that a move is handing over, so that they can be cancelled.
+
+        Batches that are on their way to a database outside the removal are left to arrive.
+        """
+        partition = self.partition.filter(
+            Q(moved_to__in=self.aliases) | Q(moved_to=None) | ~Q(move_state__has_key="batches"),
+            move_state__has_any_keys=["batch", "batches"],
+        )
         if state := partition.select_for_update(no_key=True).values_list("move_state", flat=True).first():
             state.pop("batches", None)
             shipment = state.pop("batch", {})
             frozen = plans.pk_in(shipment.get("runs") or shipment.get("members", ()))
             Run.objects.using(self.database.alias).filter(frozen).update(moving_to=None)
             partition.update(move_state=state)
-        halves = self._batches().exclude(moving_to=None)
+        halves = self._batches().filter(moving_to__in=self.aliases)
         halves.update(moving_to=None, moving_from=None, cancelled_at=Coalesce("cancelled_at", Now()))
 
     def _delete_batches(self, limit: int | None) -> None:
         ids = list(self._batches().values_list("pk", flat=True)[:limit])
-        deletion = Deletion(self.database, HAS_NO_RUNS, model=Batch)
+        deletion = Deletion(self.database, Q(moving_to=None) & HAS_NO_RUNS, model=Batch)
         for start in range(0, len(ids), bulk.BATCH_SIZE):
             deletion.delete(ids[start : start + bulk.BATCH_SIZE])
         if deletion.protected:
@@ -299,9 +308,11 @@ class _Removal:
 
     def _delete_runs(self, limit: int | None) -> None:
         earlier = self.result.deleted
+        # A handover can begin at any time.
+        is_moving = Exists(self._batches().filter(pk=OuterRef("batch_id"), moving_to__isnull=False))
         deletion = Deletion(
             self.database,
-            Q(scope_key=self.scope_key) & IS_FINISHED,
+            Q(~is_moving, IS_FINISHED, scope_key=self.scope_key),
             record=lambda deleted: self._record(replace(self.result, deleted=earlier + deleted)),
         )
         last, size = 0, bulk.BATCH_SIZE

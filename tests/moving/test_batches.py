@@ -3,18 +3,20 @@
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from itertools import count
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
 from tenantfair import policy, runs
 from tenantfair.db import Database
 from tenantfair.doctor.batches import miscounts
 from tenantfair.exceptions import MoveRefused, RunBusy, RunExists
 from tenantfair.models import Batch, Run
-from tenantfair.moving import MoveResult, forwarding, transfer
+from tenantfair.moving import MoveResult, batches, forwarding, transfer
 from tenantfair.moving.route import Route
-from tenantfair.runs import NewRun
+from tenantfair.runs import NewRun, removal
 from tenantfair.runs.states import IS_UNCLAIMED
 from tenantfair.testing import drain
 from tests.moving.support import (
@@ -390,3 +392,96 @@ def test_a_tenant_is_removed_with_a_half_moved_batch(step):
 
     assert [(on(alias), Batch.objects.using(alias).count()) for alias in BOTH] == [([], 0)] * 2
     assert_sound()
+
+
+@pytest.mark.parametrize("size", [1, 2, 10])
+def test_a_refused_member_holds_back_no_other_batch(monkeypatch, size):
+    monkeypatch.setattr(transfer, "SHIPMENT_SIZE", size)
+    run_id = runs.enqueue_many([named("theirs", tenant_id="globex")], using=EAST)[0]
+    stuck = runs.enqueue_batch([named("x", run_id=run_id)], tenant_id="acme", batch_id=UUID(int=1))
+    healthy = batch_of(*"abc")
+
+    assert move() == MoveResult(runs=3, key_taken=1)
+    complete(claim(EAST), EAST)
+
+    assert (facts(healthy), Batch.objects.get().pk) == (("open", 1, 1, 3, 0, 0), stuck)
+
+
+@pytest.mark.parametrize("step", ["_stop_starts", "_cancel"])
+def test_a_removal_from_the_source_leaves_a_handover_that_begins_meanwhile(monkeypatch, step):
+    move()
+    batch_id, proceed = batch_of(*"abc"), getattr(removal._Removal, step)
+
+    def forward_first(*arguments):
+        forward_one_shipment()
+        proceed(*arguments)
+
+    monkeypatch.setattr(removal._Removal, step, forward_first)
+    assert not runs.remove_tenant("acme", timeout=0, using="default").removed
+    forward()
+
+    assert (on(EAST), runs.get_batch(batch_id).total) == ([*"abc"], 3)
+    assert_sound()
+
+
+@pytest.mark.parametrize("whole_tenant", [False, True])
+def test_a_failed_batch_stays_failed_during_its_handover(whole_tenant):
+    batch_id = batch_of(*"abc")
+    for fails in (True, False, False):
+        finish_next(fails=fails)
+    ended = runs.get_batch(batch_id)
+    move_until("_delete")
+
+    if whole_tenant:
+        runs.cancel_many(tenant_id="acme")
+    else:
+        with pytest.raises(RunBusy):
+            runs.cancel_batch(batch_id)
+
+    assert move().moved
+    assert runs.get_batch(batch_id, using=EAST) == ended
+
+
+def test_a_move_does_not_retry_a_refused_stage():
+    batch_id = batch_of("a")
+    Database("default").raw("""ALTER TABLE tenantfair_run ADD CONSTRAINT host CHECK (args <> '["next"]')""")
+    try:
+        finish_next()
+    finally:
+        Database("default").raw("ALTER TABLE tenantfair_run DROP CONSTRAINT host")
+
+    assert move().moved
+
+    assert (on(EAST), runs.get_batch(batch_id).stage_error) == (["a", "report"], "23514")
+
+
+def test_a_large_backlog_delays_no_other_tenant(monkeypatch):
+    for tenant in ("acme", "globex", "late"):
+        move(tenant)
+    batch_of(*map(str, range(12)))
+    runs.enqueue_many([named("globex", tenant_id="globex")], using="default")
+    routes = sorted(forwarding.pending("default"), key=lambda route: route.tenant)
+    runs.enqueue_many([named("late", tenant_id="late")], using="default")
+    monkeypatch.setattr(forwarding, "_TURN", 4)
+
+    assert forwarding.forward(routes) == 14
+
+    arrived = Run.objects.using(EAST).order_by("pk").values_list("scope_key", flat=True)
+    assert list(arrived)[-6:] == ["acme"] * 6
+
+
+def test_the_members_are_not_listed_if_no_foreign_key_can_refer_to_them():
+    batch_id = batch_of("a")
+    with CaptureQueriesContext(connection) as queries:
+        assert batches.referring_tables(Route("acme", "default", EAST), [batch_id]) == {}
+    assert not [query for query in queries if 'FROM "tenantfair_run"' in query["sql"]]
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_a_tenant_has_not_moved_on_while_a_batch_is_still_arriving(is_idle):
+    batch_id = batch_of("a")
+    if is_idle:
+        runs.cancel_batch(batch_id)
+    Batch.objects.update(moving_from="west", moving_to="default")
+
+    assert move() == MoveResult(key_taken=1)

@@ -101,7 +101,10 @@ def _obstacle(result: MoveResult, options: Mapping[str, Any]) -> str:
     if result.protected:
         return f"foreign keys of other tables keep {counted(result.protected, 'row')} on {source}"
     if result.key_taken:
-        return f"{counted(result.key_taken)} must stay on {source} until the unique key is free on {target}"
+        return (
+            f"{counted(result.key_taken)} must stay on {source} until the unique key is free on {target},"
+            " or the rest of the batch has arrived"
+        )
     if options["hold_only"]:
         return "the tenant is not held, because other sessions hold locks or the move is past that step"
     return "other sessions hold locks"

@@ -94,10 +94,11 @@ def _read(database: Database, batch_id: UUID) -> tuple[BatchView, str | None, st
 def read_settled(database: Database, batch_id: UUID, *, whole: bool = False) -> BatchView:
     """Return a batch for a caller that changes it. Raises `InTransit` if a move takes it from here.
 
-    Its members can start on the target before all have arrived. That is enough, unless it must be `whole`.
+    Its members can start on the target before all have arrived. That is enough, unless it must be `whole`
+    or has ended, because then its state depends on the source's counts.
     """
     batch, moving_from, moving_to = _read(database, batch_id)
-    if moving_to is not None and (whole or moving_from is None):
+    if moving_to is not None and (whole or moving_from is None or batch.finished_at):
         raise databases.InTransit(batch_id)
     return batch
 

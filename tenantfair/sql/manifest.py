@@ -64,6 +64,7 @@ INSTALLED_BY: Final = {
         "tenantfair_hold.v1",
     ),
     "0013_functions": (
+        "tenantfair_new_run_id.v2",
         "tenantfair_admission.v2",
         "tenantfair_work.v2",
         "tenantfair_park.v2",

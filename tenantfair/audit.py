@@ -39,6 +39,11 @@ def acting_as_given(actor: str | None) -> AbstractContextManager[None]:
     return nullcontext() if actor is None else acting_as(actor)
 
 
+def current_actor() -> str | None:
+    """Return the actor of the innermost `acting_as()` block, if any."""
+    return _actor.get() or None
+
+
 def validate_actor(actor: object) -> str:
     """Return `actor` if it is printable text of at most 255 characters; else raise `InvalidOption`."""
     if (

@@ -11,6 +11,10 @@ from django.utils.translation import gettext_lazy as _
 
 from tenantfair.run_ids import new_run_id
 
+# How many batches one commit of a bulk action or a sweep may end. It inserts their next stages
+# while it holds the tenant's count.
+BATCHES_PER_COMMIT: Final = 10
+
 # The first condition that holds gives the state.
 BATCH_STATE: Final = Case(
     When(cancelled_at__isnull=False, then=Value("cancelled")),
@@ -41,7 +45,7 @@ class Batch(models.Model):
     allow_failures = models.BooleanField(_("allows failures"), db_default=False)
     # The setting LISTEN at the enqueue: whether a new stage wakes the workers.
     notifies = models.BooleanField(db_default=True)
-    # The SQLSTATE with which the project's constraints or triggers have refused the next stage.
+    # The SQLSTATE with which the project's constraints or triggers refused the next stage or `on_failure`.
     stage_error = models.TextField(null=True)  # noqa: DJ001 - NULL unless refused
 
     enqueued_at = models.DateTimeField(_("enqueued at"), db_default=Now())

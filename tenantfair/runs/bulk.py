@@ -7,14 +7,14 @@ batch locks those of its runs that still match, and never waits for a run's lock
 from __future__ import annotations
 
 import time
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from django.db import IntegrityError, OperationalError
+from django.db import IntegrityError, OperationalError, transaction
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
@@ -23,6 +23,7 @@ from tenantfair.compat import AnyTask, Task
 from tenantfair.core import values
 from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import AuditEntry, Run
+from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import selection, unique_keys
 from tenantfair.runs.batches import marking
@@ -41,7 +42,8 @@ _FILTERS_FOR_TENANTS: Final = ("task", "state", "queue", "before")
 class BulkResult:
     """How many runs matched at the start, were changed, stayed locked, or had their unique key taken.
 
-    Any other matched run had stopped matching when its turn came. A dry run counts what it would change.
+    Any other matched run had stopped matching when its turn came, or is not retried because its batch is
+    cancelled. A dry run counts what it would change.
     """
 
     matched: int = 0
@@ -102,7 +104,7 @@ def retry_many(
     """Queue the failed and poisoned runs that match all the given filters again, as `retry()` does.
 
     The arguments are those of `cancel_many()`. A failed run is skipped while an unfinished run has its unique
-    key. Of several failed runs with one key, the oldest is retried.
+    key. Of several failed runs with one key, the oldest is retried. Runs of a cancelled batch are skipped.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
     return _change_matching(RETRY, filters, dry_run, progress, actor, using)
@@ -135,7 +137,7 @@ def _change_matching(
         database = databases.get(alias)
         runs, described = chosen.on(database)
         ends_batches = transition is CANCEL and not (dry_run or described)
-        if ends_batches and not marking.mark_cancelled(database, chosen.scope_key or ""):
+        if ends_batches and not cancel_batches(database, None, scope_key=chosen.scope_key, filters=described):
             note(all_locked(transition, runs))
             return
         so_far[alias] = change_all(
@@ -145,6 +147,37 @@ def _change_matching(
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)
     return _total(so_far.values())
+
+
+def cancel_batches(
+    database: Database,
+    batch_ids: Collection[UUID] | None,
+    *,
+    scope_key: str | None,
+    filters: Mapping[str, Any],
+) -> bool:
+    """Cancel the given open batches, or else all of the tenant's. Return False if the count stays locked.
+
+    Call it before cancelling all runs of a tenant or a batch, or their end inserts what follows them.
+    `scope_key` and `filters` are those of `change_all()`.
+    """
+    marked = marking.mark_cancelled(database, scope_key, batch_ids)
+    if marked is None:
+        return False
+    actor, swept = audit.current_actor(), batch_ids or marked
+
+    def cancel_latecomers() -> None:
+        runs = Run.objects.using(database.alias).filter(batch_id__in=swept)
+        if ids_in_states(runs, CANCEL.states):
+            # The commit itself can have opened a batch again, by inserting a stage that was refused before.
+            marking.mark_cancelled(database, scope_key, swept)
+            with audit.acting_as_given(actor):
+                change_all(CANCEL, runs, scope_key=scope_key, filters=filters)
+
+    if swept and database.connection.in_atomic_block:
+        # Until the caller commits the mark, other commits can still add runs.
+        transaction.on_commit(cancel_latecomers, using=database.alias, robust=True)
+    return True
 
 
 def all_locked(transition: Transition, runs: QuerySet[Run]) -> BulkResult:
@@ -200,6 +233,7 @@ class _Row(NamedTuple):
     task_path: str
     unique_key: str | None
     status: str
+    batch_id: UUID | None
 
     @property
     def needed_key(self) -> unique_keys.Key | None:
@@ -229,13 +263,16 @@ class _Action:
 
     def rehearse(self, ids: Sequence[int]) -> None:
         """Count what `perform()` would do, without a lock or a write."""
-        key_taken = 0
+        changed, key_taken = len(ids), 0
         if self.transition is RETRY:
             taken: set[unique_keys.Key] = set()
             for start in range(0, len(ids), BATCH_SIZE):
                 rows = self._matching(ids[start : start + BATCH_SIZE])
-                key_taken += len(rows) - len(self._with_free_keys(rows, taken))
-        self.result = replace(self.result, changed=len(ids) - key_taken, key_taken=key_taken)
+                allowed = self._allowed(rows)
+                free = self._with_free_keys(allowed, taken)
+                changed -= len(rows) - len(free)
+                key_taken += len(allowed) - len(free)
+        self.result = replace(self.result, changed=changed, key_taken=key_taken)
         self._report()
 
     def perform(self, ids: Sequence[int], record: Record) -> None:
@@ -244,7 +281,8 @@ class _Action:
         for pause in (*PAUSES, None):
             locked: list[int] = []
             for start in range(0, len(ids), BATCH_SIZE):
-                locked += self._try(ids[start : start + BATCH_SIZE], record)
+                for part in self._parts(ids[start : start + BATCH_SIZE]):
+                    locked += self._try(part, record)
                 self._report()
             ids = sorted(locked)
             if not ids or pause is None:
@@ -258,6 +296,24 @@ class _Action:
     def _report(self) -> None:
         if self.progress is not None:
             self.progress(self.result)
+
+    def _parts(self, ids: Sequence[int]) -> Iterator[Sequence[int]]:
+        """Split `ids`, so that a commit that can insert stages has a few batches of one tenant only."""
+        can_end_batches = self.transition is CANCEL and self.database.value("has_batches")
+        rows = self._matching(ids) if can_end_batches else []
+        cancelled = marking.cancelled_among(self.database, [row.batch_id for row in rows])
+        members: dict[str, dict[UUID, list[int]]] = defaultdict(lambda: defaultdict(list))
+        others = set(ids)
+        for row in rows:
+            if row.batch_id is not None and row.batch_id not in cancelled:
+                members[row.scope_key][row.batch_id].append(row.pk)
+                others.remove(row.pk)
+        if others:
+            yield sorted(others)
+        for of_tenant in members.values():
+            batches = list(of_tenant.values())
+            for start in range(0, len(batches), BATCHES_PER_COMMIT):
+                yield [pk for batch in batches[start : start + BATCHES_PER_COMMIT] for pk in batch]
 
     def _try(self, ids: Sequence[int], record: Record) -> list[int]:
         """Change one batch, and return the ids that must be tried again."""
@@ -285,6 +341,7 @@ class _Action:
         with self.database.short_transaction():
             rows = self._matching(ids, lock=True)
             skipped = self._matching(sorted(set(ids).difference(row.pk for row in rows)))
+            rows = self._allowed(rows)
             free = self._with_free_keys(rows, set())
             if free:
                 with plans.index_scans_only(alias):
@@ -313,6 +370,13 @@ class _Action:
             runs = runs.select_for_update(skip_locked=True, no_key=True, of=("self",))
         with plans.index_scans_only(self.database.alias):
             return sorted(map(_Row._make, set(runs.values_list(*_Row._fields))))
+
+    def _allowed(self, rows: list[_Row]) -> list[_Row]:
+        """Return the rows without those that a retry would revive in a cancelled batch."""
+        if self.transition is not RETRY:
+            return rows
+        cancelled = marking.cancelled_among(self.database, [row.batch_id for row in rows])
+        return [row for row in rows if row.batch_id not in cancelled]
 
     def _with_free_keys(self, rows: list[_Row], taken: set[unique_keys.Key]) -> list[_Row]:
         """Return the rows that need no key or can have theirs, and add those keys to `taken`."""

@@ -14,6 +14,7 @@ from django.db import DatabaseError
 
 from tenantfair import metrics
 from tenantfair.db import Database, sqlstates, wakeups
+from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.runs.outcomes import EXPIRY_ERROR
 
 _BATCH_RUNS: Final = 500
@@ -44,7 +45,8 @@ def expire_in_batches(database: Database, now: datetime | None = None) -> Iterat
                     if not is_busy and sqlstates.is_unavailable(error):
                         raise
                     expired, refusal = 0, refusal if is_busy else error
-                has_more |= expired == _BATCH_RUNS
+                # Only such a step can have stopped at one of its two limits.
+                has_more |= expired >= min(_BATCH_RUNS, BATCHES_PER_COMMIT)
                 yield expired
             yield 0
     if refusal is not None:
@@ -65,7 +67,7 @@ def _late_tenants(database: Database, now: datetime | None) -> Iterator[list[str
 def _expire(database: Database, scope_key: str, now: datetime | None) -> int:
     params = {"scope_key": scope_key, "now": now, "limit": _BATCH_RUNS, "error": json.dumps(EXPIRY_ERROR)}
     with database.short_transaction():
-        if expired := database.execute("expire_runs", params):
+        if expired := database.execute("expire_runs", {**params, "batches": BATCHES_PER_COMMIT}):
             # A slot may be free now, or a batch may go on.
             wakeups.request(database.alias)
     metrics.increment("tenantfair_expired_runs_total", expired)

@@ -333,7 +333,7 @@ def _sentences(why: Explanation) -> Iterator[str]:
 def _batch(why: Explanation) -> Iterator[str]:
     if why.status == "failed" and why.stage_error:
         yield (
-            _("This batch has failed: the database refused its next stage with the error %s.")
+            _("This batch has failed: the database refused the runs that follow with the error %s.")
             % why.stage_error
         )
         return

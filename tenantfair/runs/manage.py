@@ -20,9 +20,17 @@ from tenantfair import databases
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
 from tenantfair.db import Database, sqlstates, wakeups
-from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
+from tenantfair.exceptions import (
+    BatchClosed,
+    InvalidPayload,
+    RunBusy,
+    RunNotActive,
+    RunNotFound,
+    UniqueKeyTaken,
+)
 from tenantfair.models import Run
 from tenantfair.runs import unique_keys
+from tenantfair.runs.batches import marking
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.reading import RunView, views
 from tenantfair.runs.states import CANCEL, QUEUED, RETRY, STATE_EXPRESSION, State
@@ -89,14 +97,19 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
 def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
     """Queue a poisoned or failed run again, due now, and reset its counts of attempts and failures.
 
-    Any other unfinished run is unchanged. Raises `RunNotActive` for a completed or cancelled run, and
-    `UniqueKeyTaken` while another unfinished run has the failed run's unique key.
+    Any other unfinished run is unchanged. Raises `RunNotActive` for a completed or cancelled run,
+    `UniqueKeyTaken` while another unfinished run has the failed run's unique key, and `BatchClosed` if the
+    run's batch is cancelled.
     """
 
     def decide(run: Run, state: State) -> Changes:
         if state in {"completed", "cancelled"}:
             raise RunNotActive(run.run_id, state)
-        return RETRY.columns if state in RETRY.states else None
+        if state not in RETRY.states:
+            return None
+        if run.batch_id and marking.cancelled_among(databases.get(run._state.db), [run.batch_id]):
+            raise BatchClosed(run.batch_id, "cancelled")
+        return RETRY.columns
 
     return _change(run_id, using, decide)
 

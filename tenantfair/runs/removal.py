@@ -224,7 +224,7 @@ class _Removal:
         try:
             self._stop_starts()
             # Or cancelling the last member would insert what follows it.
-            if not marking.mark_cancelled(self.database, self.scope_key):
+            if marking.mark_cancelled(self.database, self.scope_key) is None:
                 return self.result
             self._cancel(limit)
             self._report(running=self.running.count())

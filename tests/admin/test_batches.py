@@ -14,6 +14,7 @@ from tenantfair import runs
 from tenantfair.admin import RunAdmin
 from tenantfair.admin.base import counts
 from tenantfair.admin.runs import listing
+from tenantfair.admin.runs.filters import BATCH, SCOPE
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import AuditEntry, Batch, Run
 from tenantfair.runs import NewRun
@@ -209,3 +210,44 @@ def test_a_list_reads_no_more_rows_than_its_pages_reach(staff, monkeypatch):
         with index_scans_only("default"):
             for statement in (each for each in statements if 'FROM "tenantfair_' in each):
                 assert most_rows_read(statement) <= 61, (url, statement)
+
+
+def cancel_matching(client, query, meanwhile=lambda: None):
+    address = f"{reverse('admin:tenantfair_run_cancel_matching')}?{query}"
+    asked = page_of(client.get(address))
+    meanwhile()
+    client.post(address, asked.fields)
+    fold()
+
+
+@pytest.mark.parametrize(
+    ("query", "state"),
+    [("{scope}=acme", "cancelled"), ("{batch}={id}", "cancelled"), ("{scope}=acme&state=queued", "failed")],
+)
+def test_cancelling_all_runs_of_a_tenant_or_a_batch_cancels_the_batch_first(staff, query, state):
+    batch, later = batch_of({}, on_failure=MEMBER), []
+
+    query = query.format(scope=SCOPE, batch=BATCH, id=batch)
+    cancel_matching(staff, query, lambda: later.append(batch_of({})))
+
+    assert [runs.get_batch(each).state for each in (batch, *later)] == [state, "open"]
+    assert Run.objects.filter(batch_id=batch).count() == 1 + (state == "failed")
+
+
+def test_cancelling_all_matching_runs_spares_the_batches_of_runs_that_the_user_cannot_see(staff, monkeypatch):
+    batch, get_queryset = batch_of({}), RunAdmin.get_queryset
+    monkeypatch.setattr(RunAdmin, "get_queryset", lambda *args: get_queryset(*args).filter(scope_key="own"))
+
+    cancel_matching(staff, f"{SCOPE}=acme")
+    cancel_matching(staff, f"{BATCH}={batch}")
+
+    assert runs.get_batch(batch).state == "open"
+
+
+def test_a_chosen_run_of_a_cancelled_batch_is_not_retried(staff):
+    runs.cancel_batch(batch_of(FAILED, {}))
+
+    address, failed = reverse("admin:tenantfair_run_changelist"), Run.objects.get(status="failed")
+    response = act(staff, "retry_runs", failed.pk, url=address, post="yes")
+
+    assert messages_of(response) == ["1 run was left alone: its state does not allow it."]

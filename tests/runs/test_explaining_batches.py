@@ -76,7 +76,7 @@ def test_a_batch_that_has_ended_says_how(end, sentence):
 
 def test_a_stage_that_the_database_refused_is_named():
     batch = Batch.objects.create(scope_key="acme", finished_at=Now(), stage_error="23505")
-    assert str(runs.explain(batch.pk)).endswith("refused its next stage with the error 23505.")
+    assert str(runs.explain(batch.pk)).endswith("refused the runs that follow with the error 23505.")
 
 
 def test_a_batch_is_open_until_the_end_of_its_last_member_is_committed():

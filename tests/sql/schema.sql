@@ -467,7 +467,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 bc01e7219d4972f60d2110ac684dcd13
+--     body md5 b459cd0aa48223284016c3102e8beb88
 
 -- FUNCTION tenantfair_after(p_delay interval)
 --     RETURNS timestamp with time zone
@@ -511,11 +511,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 150a99e148ed17d73d4e04223712b0cd
 
--- FUNCTION tenantfair_cancel_batches(p_scope_key text, p_batch_id uuid)
---     RETURNS void
+-- FUNCTION tenantfair_cancel_batches(p_scope_key text, p_batch_ids uuid[])
+--     RETURNS SETOF uuid
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
---     body md5 c731dff8f7338cf0f5641fc49b69bb65
+--     body md5 f5c46c10f2f87580f8a004a0c85974e2
 
 -- FUNCTION tenantfair_charge_groups(p_picks tenantfair_pick[],
 --         p_served tid[],
@@ -720,7 +722,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 9f7ae1e70ee3098f5ada974537db0ead
+--     body md5 33cb2ce3b223c5f8409ce8de140b2066
 
 -- FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
 --     RETURNS record
@@ -811,7 +813,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS record
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 3f1855d2c7bcba082cb6afc052c4309e
+--     body md5 32e9d684b7279b16cbe1265262f8f04b
 
 -- FUNCTION tenantfair_is_covered(p_absorbed bigint)
 --     RETURNS boolean
@@ -935,7 +937,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS uuid
 --     plpgsql, kind f, VOLATILE, PARALLEL SAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 8ce4e394bf8e7c32bb2c9fe6b9583d3d
+--     body md5 fe55b02a8061ab6b99ded34639947934
 
 -- FUNCTION tenantfair_next_claim_at(p_now timestamp with time zone, p_queues text[])
 --     RETURNS timestamp with time zone
@@ -984,6 +986,14 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
 --     body md5 747d09a73e08e10195cfd07d18f80793
+
+-- FUNCTION tenantfair_own_batch_cancels()
+--     RETURNS SETOF uuid
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY DEFINER
+--     SET enable_bitmapscan=off
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 c56ebe5921029d0a23a068a8b8b4c9a9
 
 -- FUNCTION tenantfair_own_batch_notes(p_batch_id uuid,
 --         OUT unfinished bigint,

@@ -8,6 +8,7 @@ from typing import LiteralString
 import pytest
 from psycopg import errors
 
+from tests.runs.batches.support import batch_of, facts, named
 from tests.support.db.rows import (
     FINISH_ALL,
     Session,
@@ -206,6 +207,9 @@ OVERLOADS: list[tuple[LiteralString, LiteralString]] = [
     ("same(varchar, varchar) RETURNS boolean", "RETURN $1::text = $2::text"),
     ("same(varchar, text) RETURNS boolean", "RETURN $1::text = $2"),
     ("tenantfair_turn_of(varchar) RETURNS TABLE (ring_position bigint, scope_key text)", "RETURN NEXT"),
+    ("times(numeric, integer) RETURNS numeric", "RETURN $1 * $2::numeric"),
+    ("set_bit(bytea, integer, integer) RETURNS bytea", "RETURN $1"),
+    ("quote_ident(name) RETURNS text", "RETURN $1"),
     ("seen_timestamptz(timestamptz[], timestamptz) RETURNS timestamptz[]", "RETURN array_append($1, $2)"),
     ("seen_text(text[], text) RETURNS text[]", "RETURN array_append($1, $2)"),
     ("seen_bigint(bigint[], bigint) RETURNS bigint[]", "RETURN array_append($1, $2)"),
@@ -223,8 +227,10 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
         " TO tf_outsider",
         "CREATE TABLE seen (who text)",
         "GRANT INSERT ON seen TO PUBLIC",
+        "ALTER TABLE tenantfair_run ADD CONSTRAINT host UNIQUE (id) DEFERRABLE INITIALLY DEFERRED",
     )
     try:
+        batch = batch_of("member", tenant_id="b", then=[named("next"), named("last")])
         for head, body in OVERLOADS:
             outsider.execute(
                 f"CREATE FUNCTION {schema}.{head} LANGUAGE plpgsql AS"
@@ -236,6 +242,7 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
             ("<>", "differs", "varchar", "varchar"),
             ("=", "same", "varchar", "varchar"),
             ("=", "same", "varchar", "text"),
+            ("*", "times", "numeric", "integer"),
         ):
             outsider.execute(
                 f"CREATE OPERATOR {schema}.{sign}"
@@ -259,12 +266,19 @@ def test_nothing_of_somebody_who_may_create_in_the_schema_runs_as_the_owner(
             "UPDATE tenantfair_policy SET admission_mode = 'tenant_fair'",
             "UPDATE tenantfair_policy SET queue_caps = '{\"slow\": 1}', burst = 2",
             f"{FINISH_ALL} WHERE scope_key = 'b'",
+            "BEGIN",
+            "SELECT tenantfair_cancel_batches('b', NULL)",
+            f"SELECT tenantfair_review_batch('{batch}', 1), tenantfair_own_batch_notes('{batch}')",
+            f"{FINISH_ALL} WHERE batch_stage = 1",
+            "COMMIT",
         )
 
+        assert facts(batch)[:2] == ("cancelled", 1)
         assert conn.execute("SELECT DISTINCT who FROM seen WHERE who <> 'tf_outsider'").fetchall() == []
         assert counts(conn) == {"a": 1, "b": 0, "c": 3, "d": 1}
     finally:
         script(conn, "DROP TABLE seen", "DROP OWNED BY tf_outsider")
+        conn.execute("ALTER TABLE tenantfair_run DROP CONSTRAINT host")
 
 
 def test_direct_write_from_a_trigger_of_the_host_is_refused(conn: Session) -> None:

@@ -7,13 +7,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
+from uuid import UUID
 
 from django.contrib import messages
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ERROR_FLAG, ORDER_VAR, PAGE_VAR
 from django.core import signing
 from django.core.exceptions import BadRequest, PermissionDenied
-from django.db.models import Q, QuerySet
+from django.db.models import Exists, OuterRef, Q, QuerySet
 from django.db.models.lookups import IsNull, LessThanOrEqual
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.formats import number_format
@@ -21,16 +22,16 @@ from django.utils.functional import Promise
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
-from tenantfair import runs
+from tenantfair import databases, runs
 from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
 from tenantfair.admin.base.markup import code, scope_label, state_badge
 from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed, selects_all
-from tenantfair.admin.runs.filters import PARAMETERS, SEARCH, RunFilters
-from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
-from tenantfair.models import Run
+from tenantfair.admin.runs.filters import BATCH, PARAMETERS, SCOPE, SEARCH, RunFilters
+from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
+from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FAILED_AT
 from tenantfair.runs import states
-from tenantfair.runs.bulk import PartialResult, change_all
+from tenantfair.runs.bulk import PartialResult, all_locked, cancel_batches, change_all
 from tenantfair.runs.states import database_now
 
 # How many runs one request changes at most, so that it ends within a proxy's timeout.
@@ -169,7 +170,7 @@ def _change_chosen(
             counted["busy"] += 1
         except UniqueKeyTaken:
             counted["taken"] += 1
-        except (RunNotActive, RunNotFound):
+        except (BatchClosed, RunNotActive, RunNotFound):
             counted["unfit"] += 1
         else:
             counted["done"] += 1
@@ -297,15 +298,15 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
 
     matching = _confirmed_runs(visible, filters, progress.asked_at)
     list_url = page.url("changelist", query=_query(request))
+    batch_ids = _whole_batches(matching, filters) if action is CANCEL else []
     if request.method == "POST":
-        outcome = change_all(
-            action.transition,
-            matching,
-            scope_key=filters.scope_key,
-            filters=_for_audit(filters, action),
-            limit=RUNS_PER_REQUEST,
-            after=progress.after,
-        )
+        described: dict[str, Any] = {"scope_key": filters.scope_key, "filters": _for_audit(filters, action)}
+        if batch_ids and not cancel_batches(databases.get(current_alias()), batch_ids, **described):
+            outcome = all_locked(action.transition, matching)
+        else:
+            outcome = change_all(
+                action.transition, matching, limit=RUNS_PER_REQUEST, after=progress.after, **described
+            )
         report(page, request, action, done=outcome.changed, busy=outcome.locked, taken=outcome.key_taken)
         if not isinstance(outcome, PartialResult):
             if not (outcome.changed or outcome.locked or outcome.key_taken):
@@ -315,6 +316,8 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
 
     remaining = change_all(action.transition, matching, after=progress.after, dry_run=True)
     notes = [action.explanation, _("Runs that are enqueued or fail from now on are left alone.")]
+    if batch_ids:
+        notes.append(_("Their batches are cancelled too, so nothing follows them."))
     if remaining.key_taken:
         text = ngettext(
             "%d more run matches, but another run has its unique key.",
@@ -340,6 +343,17 @@ def _confirmed_runs(visible: QuerySet[Run], filters: RunFilters, asked_at: datet
     """Return the runs that match, without those that were enqueued or failed after `asked_at`."""
     not_failed_later = Q(IsNull(FAILED_AT, True)) | Q(LessThanOrEqual(FAILED_AT, asked_at))
     return visible.filter(*filters.conditions().values(), not_failed_later, enqueued_at__lte=asked_at)
+
+
+def _whole_batches(matching: QuerySet[Run], filters: RunFilters) -> list[UUID]:
+    """Return the open batches of the matching runs, if the filters name only a tenant or a batch."""
+    conditions = filters.conditions()
+    if not conditions.keys() <= {SCOPE, BATCH} or not databases.get(current_alias()).value("has_batches"):
+        return []
+    # By their runs, because the user may not see all of them, and has confirmed no later ones.
+    has_runs = Exists(matching.filter(batch_id=OuterRef("pk"), finished_at=None))
+    batches = Batch.objects.using(current_alias()).filter(*conditions.values(), has_runs, finished_at=None)
+    return list(batches.values_list("pk", flat=True))
 
 
 def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:

@@ -33,7 +33,8 @@ _LAST_STAGE: Final = 2**31 - 1
 class BatchView:
     """A batch at one moment. The counts cover the members of all stages so far, pruned ones too.
 
-    The first members are stage 0. `stage_error` is the SQLSTATE with which the database refused the next one.
+    The first members are stage 0. `stage_error` is the SQLSTATE with which the database refused the next
+    stage or `on_failure`.
     """
 
     batch_id: UUID

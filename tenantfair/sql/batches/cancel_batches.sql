@@ -1,1 +1,1 @@
-SELECT tenantfair_cancel_batches(%(scope_key)s::text, %(batch_id)s::uuid)
+SELECT tenantfair_cancel_batches(%(scope_key)s::text, %(batch_ids)s::uuid[])

@@ -2,6 +2,7 @@
 --
 -- Only tenantfair_fold() calls these functions, as the owner and while it holds the counts of the batches' tenants. So
 -- the commits of one batch come one at a time, and exactly one of them sees its unfinished members reach zero.
+-- The rule of tenantfair_fold holds here too: arguments match the built-in exactly, or the call names its schema.
 
 -- Inserts runs that enqueue_batch() has stored, and returns how many. If the project's constraints or triggers refuse
 -- one, it inserts none and returns the SQLSTATE, because the outcome that ended the last stage must still commit.
@@ -15,7 +16,7 @@ DECLARE
     c_now      CONSTANT timestamptz := clock_timestamp();
     -- The project's deferred constraints, which would otherwise fail the commit.
     c_deferred CONSTANT text := (
-        SELECT string_agg(connamespace::regnamespace::text || '.'::text || quote_ident(conname), ', '::text)
+        SELECT string_agg(connamespace::regnamespace::text || '.'::text || quote_ident(conname::text), ', '::text)
         FROM pg_constraint
         WHERE conrelid = 'tenantfair_run'::regclass::oid AND condeferred
     );
@@ -99,7 +100,8 @@ BEGIN
             v_batch.stage := v_batch.stage + (NOT v_has_failed)::integer;
         END LOOP;
         IF v_has_failed AND v_batch.reported_at IS NULL AND v_batch.on_failure IS NOT NULL THEN
-            SELECT inserted INTO v_reports FROM tenantfair_insert_stage(v_batch, NULL::integer, v_batch.on_failure);
+            SELECT inserted, coalesce(v_batch.stage_error, refusal) INTO v_reports, v_batch.stage_error
+            FROM tenantfair_insert_stage(v_batch, NULL::integer, v_batch.on_failure);
         END IF;
     END IF;
 
@@ -134,6 +136,8 @@ BEGIN
             coalesce(sum(completed)::bigint, 0) AS completed,
             coalesce(sum(failed)::bigint, 0) AS failed,
             coalesce(sum(cancelled)::bigint, 0) AS cancelled,
+            -- A retry opens a batch that has ended. A new member does not.
+            bool_or(delta > 0::bigint AND completed + failed + cancelled < 0::bigint) AS reopens,
             bool_or(cancels) AS cancels,
             min(adds_to) AS adds_to
         FROM pg_catalog.unnest(p_notes)
@@ -143,7 +147,7 @@ BEGIN
         IF v_sum.adds_to IS NOT NULL THEN
             PERFORM FROM tenantfair_batch
             WHERE batch_id = v_sum.batch_id
-                AND (stage = v_sum.adds_to AND finished_at IS NULL AND cancelled_at IS NULL) IS TRUE
+                AND (stage = v_sum.adds_to AND (finished_at IS NULL OR v_sum.reopens) AND cancelled_at IS NULL) IS TRUE
                 AND (moving_to IS NULL OR moving_from IS NOT NULL)
             FOR NO KEY UPDATE;
             IF NOT FOUND THEN
@@ -158,7 +162,9 @@ BEGIN
             completed = completed + v_sum.completed,
             failed = failed + v_sum.failed,
             cancelled = cancelled + v_sum.cancelled,
-            cancelled_at = coalesce(cancelled_at, CASE WHEN v_sum.cancels AND finished_at IS NULL THEN clock_timestamp() END),
+            cancelled_at = coalesce(
+                cancelled_at, CASE WHEN v_sum.cancels AND (finished_at IS NULL OR v_sum.reopens) THEN clock_timestamp() END
+            ),
             finished_at = CASE WHEN unfinished + v_sum.unfinished <= 0::bigint THEN finished_at END
         -- A run of another tenant is no member. IS TRUE keeps the lookup off the tenant's index.
         WHERE batch_id = v_sum.batch_id AND (scope_key = v_sum.scope_key) IS TRUE

@@ -1,4 +1,5 @@
 -- Cancels the first runs of one tenant that have not started in time. It skips those that are locked or moving.
+-- Of the runs of batches, it takes those of `batches` batches at most.
 --
 -- It does not name claim_token, so the enqueues that a run has absorbed are not withdrawn (tenantfair_follow_up).
 
@@ -16,12 +17,16 @@ SET
     finished_at = statement_timestamp(),
     updated_at = statement_timestamp()
 WHERE id = ANY (ARRAY (
-    SELECT id FROM tenantfair_run
-    WHERE scope_key = %(scope_key)s::text
-        AND expires_at <= coalesce(%(now)s::timestamptz, statement_timestamp())
-        AND started_at IS NULL AND finished_at IS NULL
-        AND claim_token IS NULL AND moving_to IS NULL
-    ORDER BY expires_at
-    LIMIT %(limit)s::integer
-    FOR NO KEY UPDATE SKIP LOCKED
+    WITH late AS (
+        SELECT id, batch_id FROM tenantfair_run
+        WHERE scope_key = %(scope_key)s::text
+            AND expires_at <= coalesce(%(now)s::timestamptz, statement_timestamp())
+            AND started_at IS NULL AND finished_at IS NULL
+            AND claim_token IS NULL AND moving_to IS NULL
+        ORDER BY expires_at
+        LIMIT %(limit)s::integer
+        FOR NO KEY UPDATE SKIP LOCKED
+    )
+    SELECT id FROM late
+    WHERE batch_id IS NULL OR batch_id IN (SELECT DISTINCT batch_id FROM late ORDER BY batch_id LIMIT %(batches)s::integer)
 ))

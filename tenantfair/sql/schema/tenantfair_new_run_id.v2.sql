@@ -2,6 +2,8 @@
 -- inserted without one; the package makes its own the same way (tenantfair/run_ids.py, decision 0016).
 --
 -- A random UUID of version 4 with the time laid over its first six bytes; bits 52 and 53 make its version a 7.
+--
+-- The fold and the audit trigger call it as the owner, so its arguments match the built-ins exactly (tenantfair_fold).
 
 CREATE OR REPLACE FUNCTION tenantfair_new_run_id()
     RETURNS uuid
@@ -11,11 +13,11 @@ CREATE OR REPLACE FUNCTION tenantfair_new_run_id()
     SET search_path FROM CURRENT
 AS $tenantfair_new_run_id$
 DECLARE
-    v_milliseconds CONSTANT bigint := floor(extract(epoch FROM clock_timestamp()) * 1000);
+    v_milliseconds CONSTANT bigint := floor(extract(epoch FROM clock_timestamp()) * 1000::numeric);
     v_bytes        CONSTANT bytea := overlay(
         uuid_send(gen_random_uuid()) PLACING substring(int8send(v_milliseconds) FROM 3) FROM 1 FOR 6
     );
 BEGIN
-    RETURN encode(set_bit(set_bit(v_bytes, 52, 1), 53, 1), 'hex')::uuid;
+    RETURN encode(set_bit(set_bit(v_bytes, 52::bigint, 1), 53::bigint, 1), 'hex'::text)::uuid;
 END
 $tenantfair_new_run_id$;

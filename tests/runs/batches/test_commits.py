@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from datetime import timedelta
 from queue import Queue
 
@@ -14,8 +15,8 @@ from tenantfair import runs
 from tenantfair.claim import claim_due
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import BatchClosed
-from tenantfair.models import Batch, Run
-from tenantfair.runs import BulkResult, Completed, Retry, Snoozed
+from tenantfair.models import AuditEntry, Batch, Run
+from tenantfair.runs import BulkResult, Completed, Retry, Snoozed, expiring
 from tenantfair.runs.batches import marking
 from tenantfair.testing import drain
 from tests.runs.batches.support import ERROR, batch_of, facts, named, names, row
@@ -272,7 +273,7 @@ def test_an_open_transaction_that_uses_a_batch_keeps_no_outcome_waiting(session)
     def use():
         runs.enqueue_many([named("c")], batch_id=batch)
         runs.cancel(row("b").run_id)
-        marking.mark_cancelled(Database("default"), "acme", batch)
+        marking.mark_cancelled(Database("default"), "acme", [batch])
         runs.get_batch(batch)
 
     request = OpenRequest(use)
@@ -419,3 +420,114 @@ def test_the_last_outcome_of_a_stage_takes_as_many_statements_as_any_other(sessi
 
     assert statements == [1, 1]
     assert names() == ["a", "plain", "next"]
+
+
+def test_one_transaction_can_retry_a_failed_batch_and_add_members(session):
+    batch = batch_of("a")
+    end(session(), "a", "failed")
+
+    with transaction.atomic():
+        runs.retry_batch(batch)
+        runs.enqueue_many([named("b")], batch_id=batch)
+
+    assert facts(batch) == ("open", 0, 2, 0, 0, 0)
+
+
+@pytest.mark.parametrize("cancel", CANCELS)
+def test_one_transaction_can_retry_a_failed_batch_and_cancel_it(session, cancel):
+    batch = batch_of("a", on_failure=None)
+    end(session(), "a", "failed")
+
+    with transaction.atomic():
+        runs.retry_batch(batch)
+        cancel(batch)
+
+    assert facts(batch) == ("cancelled", 0, 0, 0, 0, 1)
+
+
+@pytest.mark.parametrize("state", ["completed", "failed"])
+def test_cancelling_a_tenant_in_a_transaction_reaches_what_follows_before_its_commit(session, state):
+    batch_of("a")
+    last = session()
+
+    def end_before_the_lock(so_far):
+        if not last.closed:
+            end(last, "a", state)
+            last.close()
+
+    with transaction.atomic():
+        runs.cancel_many(tenant_id="acme", progress=end_before_the_lock, actor="ada")
+        batch_of("afterwards")
+
+    assert len(names(status="cancelled")) == 1
+    assert names(finished_at=None) == ["afterwards"]
+    assert {entry.actor for entry in AuditEntry.objects.filter(action="cancel_many")} == {"ada"}
+
+
+def test_an_on_failure_run_that_the_project_refuses_is_named_and_can_be_retried(session):
+    batch, raw = batch_of("a"), session()
+    raw.execute("ALTER TABLE tenantfair_run ADD CONSTRAINT host CHECK (args ->> 0 <> 'report')")
+    try:
+        end(raw, "a", "cancelled")
+    finally:
+        raw.execute("ALTER TABLE tenantfair_run DROP CONSTRAINT host")
+    assert (names(), runs.get_batch(batch).stage_error) == (["a"], "23514")
+
+    runs.retry_batch(batch)
+
+    assert (names(), runs.get_batch(batch).stage_error) == (["a", "report"], None)
+
+
+@pytest.mark.parametrize(
+    "end_all",
+    [
+        pytest.param(lambda: runs.cancel_many(task=echo), id="cancel_many"),
+        pytest.param(lambda: expiring.expire_all(Database("default")), id="expiry"),
+    ],
+)
+def test_a_commit_that_ends_many_runs_inserts_the_stages_of_a_few_batches_of_one_tenant(session, end_all):
+    for tenant in ["acme"] * 12 + ["globex"]:
+        members = [named("member", expires=LONG_AGO)] * 2
+        runs.enqueue_batch(members, then=[named("next")], allow_failures=True, tenant_id=tenant)
+    runs.enqueue_many([named("plain", expires=LONG_AGO, tenant_id="initech")])
+
+    end_all()
+
+    commits = session().execute(
+        "SELECT array_agg(DISTINCT scope_key), count(*) FROM tenantfair_run"
+        " WHERE status = 'cancelled' GROUP BY xmin::text ORDER BY 1, 2"
+    )
+    assert commits.fetchall() == [(["acme"], 4), (["acme"], 20), (["globex"], 2), (["initech"], 1)]
+    assert names(finished_at=None) == ["next"] * 13
+
+
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+def test_no_run_of_a_cancelled_batch_is_retried(session, block):
+    batch, raw = batch_of("a", "b"), session()
+    batch_of("c", "d")
+    for name in "ac":
+        end(raw, name, "failed")
+
+    with block():
+        runs.cancel_batch(batch)
+        with pytest.raises(BatchClosed, match="is cancelled"):
+            runs.retry(row("a").run_id)
+        results = [runs.retry_many(tenant_id="acme", dry_run=dry_run) for dry_run in (True, False)]
+
+    assert results == [BulkResult(matched=2, changed=1)] * 2
+    assert names(finished_at=None) == ["c", "d"]
+
+
+def test_a_cancel_holds_although_its_transaction_has_retried_a_refused_stage(session):
+    batch, raw = batch_of("a"), session()
+    raw.execute("ALTER TABLE tenantfair_run ADD CONSTRAINT host CHECK (args ->> 0 = 'a')")
+    try:
+        end(raw, "a")
+    finally:
+        raw.execute("ALTER TABLE tenantfair_run DROP CONSTRAINT host")
+
+    with transaction.atomic():
+        runs.retry_batch(batch)
+        runs.cancel_batch(batch)
+
+    assert (names(finished_at=None), facts(batch)[0]) == ([], "cancelled")

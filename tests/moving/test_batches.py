@@ -264,6 +264,15 @@ def test_a_reader_that_a_move_overtakes_misses_and_repeats_no_member(monkeypatch
     assert [run.args[0] for run in (first, *reader)] == [*"abcde"]
 
 
+def test_a_reader_tells_apart_ids_that_overlap_when_packed(monkeypatch):
+    monkeypatch.setattr("tenantfair.runs.batches.reading._BUCKETS", 1)
+    ids = [UUID(int=1), UUID(int=2), UUID(int=256)]
+    batch_id = runs.enqueue_batch([named("a", run_id=each) for each in ids], tenant_id="acme")
+    move_until("_delete")
+
+    assert [run.run_id for run in runs.batch_runs(batch_id)] == ids
+
+
 @pytest.mark.parametrize("step", ["_freeze_members", "_deliver", "_delete"])
 def test_a_killed_move_of_a_batch_can_be_reversed(step):
     batch_id = batch_of(*"abcde")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
@@ -26,6 +27,7 @@ _COUNTS: Final = ("unfinished", "completed", "failed", "cancelled")
 _STORED: Final = ("batch_id", "stage", *_COUNTS, "stage_error", "enqueued_at", "finished_at")
 _MOVE: Final = ("moving_from", "moving_to")
 _PAGE_ROWS: Final = 500
+_BUCKETS: Final = 1_024
 _LAST_STAGE: Final = 2**31 - 1
 
 
@@ -151,18 +153,34 @@ def _holders(batch_id: UUID, using: str | None) -> list[str]:
     return databases.search(find, using)
 
 
+class _Seen:
+    """Holds run ids in 16 bytes each. After a move, nothing else tells which members have been read."""
+
+    def __init__(self) -> None:
+        self._buckets: defaultdict[int, bytearray] = defaultdict(bytearray)
+
+    def add(self, run_id: UUID) -> bool:
+        """Add an id, and return whether it is new."""
+        packed = run_id.bytes
+        bucket = self._buckets[hash(packed) % _BUCKETS]
+        at = bucket.find(packed)
+        while at > 0 and at % len(packed):  # the end of one id and the start of the next
+            at = bucket.find(packed, at + 1)
+        if at < 0:
+            bucket += packed
+        return at < 0
+
+
 def _members(batch_id: UUID, runs: QuerySet[Run], holders: list[str], using: str | None) -> Iterator[RunView]:
     """Yield the batch's `runs`, and follow the batch for as long as it moves."""
     can_move = placement.is_one_of_many(holders[0])
-    seen: set[int] = set()
+    seen = _Seen()
     while True:
         # The target twice, because a member can pass to it while the source is read.
         for alias in [*holders, *holders[:-1]]:
             for run in _pages(databases.get(alias), batch_id, runs.using(alias)):
-                if run.run_id.int not in seen:
+                if not can_move or seen.add(run.run_id):
                     yield run
-                if can_move:
-                    seen.add(run.run_id.int)
         before, holders = holders, _holders(batch_id, using)
         if holders == before:
             return

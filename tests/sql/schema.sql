@@ -364,7 +364,7 @@ CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();
 CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 CREATE TRIGGER tenantfair_run_truncated AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_forget_absorbed();
-CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id) OR (new.batch_stage IS DISTINCT FROM old.batch_stage) OR ((old.batch_stage IS NOT NULL) AND ((new.batch_id IS DISTINCT FROM old.batch_id) OR ((new.finished_at IS NOT NULL) AND (new.status <> old.status)))))) EXECUTE FUNCTION tenantfair_run_updated();
+CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id) OR (COALESCE(old.batch_stage, new.batch_stage) IS NOT NULL))) EXECUTE FUNCTION tenantfair_run_updated();
 CREATE TRIGGER tenantfair_run_updated_end AFTER UPDATE OF finished_at ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_updated();
 
 CREATE TABLE tenantfair_schedule (
@@ -1251,7 +1251,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
 --     SET search_path=<schema>, pg_temp
---     body md5 bf2ba44de3029de429b993f3103ee65a
+--     body md5 06466b0e6bf209184b91cf0eff04638b
 
 -- FUNCTION tenantfair_running(p_scope text, p_request tenantfair_request)
 --     RETURNS integer

@@ -67,6 +67,9 @@ BEGIN
                 RAISE EXCEPTION 'a run never changes its batch or its stage'
                     USING ERRCODE = 'integrity_constraint_violation';
             END IF;
+            IF v_delta = 0 AND (NEW.finished_at IS NULL OR NEW.status = OLD.status) THEN
+                RETURN NULL;
+            END IF;
             INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, completed, failed, cancelled)
             VALUES (
                 NEW.scope_key, v_delta, v_due, NEW.batch_id,
@@ -105,8 +108,6 @@ CREATE OR REPLACE TRIGGER tenantfair_run_updated
     WHEN (
         (NEW.finished_at IS NULL) <> (OLD.finished_at IS NULL)
         OR NEW.tenant_id IS DISTINCT FROM OLD.tenant_id
-        OR NEW.batch_stage IS DISTINCT FROM OLD.batch_stage
-        OR OLD.batch_stage IS NOT NULL
-            AND (NEW.batch_id IS DISTINCT FROM OLD.batch_id OR NEW.finished_at IS NOT NULL AND NEW.status <> OLD.status)
+        OR coalesce(OLD.batch_stage, NEW.batch_stage) IS NOT NULL
     )
     EXECUTE FUNCTION tenantfair_run_updated();

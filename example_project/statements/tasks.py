@@ -1,5 +1,7 @@
 """The work that is done in the background: the parts of a statement, and the two ways in which it ends."""
 
+from functools import lru_cache
+
 from django.core.mail import send_mail
 from django.utils import timezone
 
@@ -12,6 +14,8 @@ from tenantfair.compat import task
 from tenantfair.exceptions import DoNotRetry
 
 LINES_PER_PART = 500
+# Every part needs the whole file, which decides the formats of its cells. A worker parses it only once.
+_read_statement = lru_cache(maxsize=4)(read_statement)
 
 
 @task_options(timeout=60)
@@ -22,7 +26,7 @@ def book_part(import_id: int, start: int) -> None:
     A run whose worker died starts again, so a line that is booked already is skipped.
     """
     try:
-        lines = read_statement(Import.objects.get(pk=import_id).content)
+        lines = _read_statement(Import.objects.get(pk=import_id).content)
     except BadStatement as error:
         Import.objects.filter(pk=import_id).update(problem=str(error)[:200])
         raise DoNotRetry("the statement is refused") from error

@@ -9,7 +9,8 @@ import pytest
 from django.db import connection, transaction
 from django.utils import timezone
 
-from tenantfair import runs
+from tenantfair import policy, runs
+from tenantfair.exceptions import RunNotFound, WaitTimeout
 from tenantfair.models import Policy, Progress, Run
 from tenantfair.runs.progress import checked
 from tenantfair.worker import Worker, progress
@@ -87,6 +88,31 @@ def test_others_see_the_progress_until_the_outcome(task, event_loop, settings, m
     with running(worker()):
         until_shown(run_id, 3, 10, "booking")
         complete(run_id, gate)
+        until(lambda: not Progress.objects.exists(), "the row is deleted")
+
+
+def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
+    run_id, gate = start(worker_tasks.report_in_thread)
+    with running(worker()):
+        until_shown(run_id, 3, 10, "booking")
+        policy.pause("acme")
+        with pytest.raises(WaitTimeout):
+            runs.wait(run_id, timeout=0)
+        assert runs.status(run_id, tenant_id="acme").done == 3
+
+        runs.cancel(run_id)
+        gate.set()
+        assert runs.wait(run_id, timeout=0) == runs.Status(id=run_id, state="cancelled")
+
+
+def test_no_progress_of_a_removed_tenant_is_left():
+    run_id, gate = start(worker_tasks.report_in_thread)
+    with running(worker()):
+        until_shown(run_id, 3, 10, "booking")
+        gate.set()
+        assert runs.remove_tenant("acme").removed
+        with pytest.raises(RunNotFound):
+            runs.status(run_id, tenant_id="acme")
         until(lambda: not Progress.objects.exists(), "the row is deleted")
 
 

@@ -38,6 +38,7 @@ class CallControl:
         "delay",
         "is_abandoned",
         "is_asked",
+        "is_cut_off",
         "is_stranded",
         "loop_thread",
         "on_deadline",
@@ -62,6 +63,8 @@ class CallControl:
         self.is_asked = False
         # The worker has recorded an outcome without waiting for the call to end.
         self.is_abandoned = False
+        # The call was interrupted because the worker ends. That costs its run no attempt.
+        self.is_cut_off = False
         # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
         self._lock = threading.Lock()
@@ -118,6 +121,8 @@ class CallControl:
         except BaseException as error:
             if self.is_overdue:
                 raise timeout_error(self.timeout) from error
+            if self.is_cut_off:
+                raise TaskInterrupted from error
             raise
         finally:
             if self._is_interrupted:
@@ -126,6 +131,9 @@ class CallControl:
                 self.on_deadline(0.0)
         if self.is_overdue:
             raise timeout_error(self.timeout)
+        if self.is_cut_off:
+            # Its queries and processes were stopped, so it may have returned with its work half done.
+            raise TaskInterrupted
         return value
 
     def _interruptible(self, function: Callable[[], Any]) -> Any:
@@ -192,6 +200,14 @@ class CallControl:
         if (cancel := self._cancel) is not None:
             with suppress(RuntimeError):  # its loop has closed
                 cancel()
+
+    def cut_off(self) -> bool:
+        """Make a call that lasts raise `TaskInterrupted`, however it ends. Return True the first time."""
+        with self._lock:
+            if self.is_cut_off or not self.is_calling:
+                return False
+            self.is_cut_off = True
+        return True
 
     @property
     def is_interruptible(self) -> bool:

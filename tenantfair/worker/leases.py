@@ -45,8 +45,6 @@ class HeldLease:
     has_jobs: Callable[[], bool] = lambda: False
     # Whether the task was waiting for a lock when it was asked to stop.
     was_locked_out: bool = False
-    # Whether the task was interrupted because the worker ends. That costs its run no attempt.
-    is_cut_off: bool = False
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
     harm: Harm | None = None
     concluded: threading.Lock = field(default_factory=threading.Lock)
@@ -127,7 +125,7 @@ class HeldLeases:
         if isinstance(error, TaskTimeout) and held is not None and self.was_held_up(held):
             held.harm = held.harm or "suspected"
             return True
-        if held is not None and held.is_cut_off and not isinstance(error, TaskTimeout):
+        if held is not None and held.monitor.control.is_cut_off and not isinstance(error, TaskTimeout):
             return True
         return self._availability.excuses(lease, began, error)
 

@@ -3,6 +3,8 @@
 import pytest
 
 from tenantfair import runs
+from tenantfair.compat import signals
+from tenantfair.execution.control import CallControl
 from tenantfair.worker import EXIT_UNDRAINED, Worker
 from tenantfair.worker.services import timeouts
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
@@ -56,8 +58,24 @@ def test_a_task_cleans_up_while_the_run_is_still_its_own(patient, cut_off, name,
     assert (run.state, run.claim_attempts, run.failures) == ("ready", 0, 0)
 
 
-def test_a_task_that_returns_when_it_is_interrupted_completes(patient, cut_off):
-    assert cut_off(worker_tasks.return_when_interrupted).state == "completed"
+def test_a_task_that_swallows_the_interruption_has_not_completed(patient, cut_off):
+    run = cut_off(worker_tasks.return_when_interrupted)
+
+    assert (run.state, run.claim_attempts, run.failures) == ("ready", 0, 0)
+
+
+def test_a_task_that_has_returned_before_the_cut_completes(patient, cut_off, name, monkeypatch):
+    def hold_up(task_result, **_):
+        GATES[f"{name} started"].set()
+        GATES.wait(name)
+
+    attempt = CallControl.cut_off
+    monkeypatch.setattr(CallControl, "cut_off", lambda control: (attempt(control), GATES[name].set())[0])
+    signals.task_finished.connect(hold_up)
+    try:
+        assert cut_off(worker_tasks.echo).state == "completed"
+    finally:
+        signals.task_finished.disconnect(hold_up)
 
 
 def test_a_task_that_was_blocked_does_not_go_on_after_its_run_is_given_back(cut_off, name):

@@ -130,6 +130,11 @@ async def endless_async(context: Any, name: str) -> None:
 
 
 @task
+def echo(name: str) -> str:
+    return name
+
+
+@task
 def return_when_interrupted(name: str) -> None:
     with suppress(TaskInterrupted):
         _work_for_ever(name)

@@ -120,13 +120,12 @@ class Timeouts(Service):
     def _cut_off(self) -> None:
         """Interrupt the tasks before their runs are given back, so that none goes on beside its next attempt.
 
-        Those that end now store their own outcome, so a task that has returned does not start again.
+        Those that end now store their own outcome, so a task that had returned does not start again.
         """
         deadline = time.monotonic() + _UNWINDING_SECONDS
         while True:
             for held in self._leases.unconcluded():
-                if held.monitor.control.is_calling and not held.is_cut_off:
-                    held.is_cut_off = True
+                if held.monitor.control.cut_off():
                     held.monitor.control.ask()
                     interrupt(held.monitor.control)
             if self.are_all_stuck or time.monotonic() > deadline:

@@ -16,7 +16,6 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair import runs
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import current_alias
@@ -33,12 +32,14 @@ from tenantfair.admin.base.markup import (
 )
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed, require_tables
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
-from tenantfair.admin.runs.actions import CANCEL, RETRY, RunAction, report
+from tenantfair.admin.runs.actions import CANCEL, RETRY, RUNS_PER_REQUEST, RunAction, report
 from tenantfair.admin.runs.filters import SCOPE, STATE, STATE_CHOICES, ScopeFilter, StateFilter, parse_scope
 from tenantfair.db.plans import OneOf, index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotFound
 from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
+from tenantfair.runs.batches import actions as batch_actions
+from tenantfair.runs.bulk import BulkResult, PartialResult
 
 _STATES: Final = {
     "open": gettext_lazy("open"),
@@ -52,7 +53,7 @@ class _Action(NamedTuple):
     """An operation on batches, what it does to their runs, and which batches it can change."""
 
     name: str
-    operation: Callable[..., runs.BulkResult]
+    operation: Callable[..., BulkResult]
     of_runs: RunAction
     fits: Callable[[Batch], bool]
     tool: Promise
@@ -62,7 +63,7 @@ class _Action(NamedTuple):
 
 _CANCEL: Final = _Action(
     name="cancel_batches",
-    operation=runs.cancel_batch,
+    operation=batch_actions.cancel,
     of_runs=CANCEL,
     fits=lambda batch: batch.finished_at is None,
     tool=gettext_lazy("Cancel this batch"),
@@ -73,7 +74,7 @@ _CANCEL: Final = _Action(
 )
 _RETRY: Final = _Action(
     name="retry_batches",
-    operation=runs.retry_batch,
+    operation=batch_actions.retry,
     of_runs=RETRY,
     fits=lambda batch: vars(batch)["derived"] in {"open", "failed"},
     tool=gettext_lazy("Retry this batch"),
@@ -134,7 +135,7 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
     def get_queryset(self, request: HttpRequest) -> QuerySet[Batch]:
         batches, access = super().get_queryset(request), Access(self.admin_site, request)
         if access.is_limited:
-            batches = batches.filter(scope_key__in=access.unhidden_tenants.values("pk"))
+            batches = batches.filter(scope_key__in=access.tenants_of_unhidden_runs.values("pk"))
         return batches.annotate(derived=BATCH_STATE).defer("stages", "on_failure")
 
     def get_ordering(self, request: HttpRequest) -> list[Any]:
@@ -212,9 +213,12 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
 
     def _change(self, request: HttpRequest, chosen: list[Batch], action: _Action) -> None:
         done = busy = 0
+        is_partial = False
         for batch in filter(action.fits, chosen):
+            if is_partial := done >= RUNS_PER_REQUEST:
+                break
             try:
-                result = action.operation(batch.pk, using=current_alias())
+                result = action.operation(batch.pk, current_alias(), limit=RUNS_PER_REQUEST - done)
             except RunBusy:
                 text = _("The batch %s is being moved, or is held by another session. Try again.")
                 self.message_user(request, text % batch.pk, messages.WARNING)
@@ -223,7 +227,12 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
             else:
                 done, busy = done + result.changed, busy + result.locked
                 self.log_change(request, batch, action.of_runs.log)
+                if is_partial := isinstance(result, PartialResult):
+                    break
         report(self, request, action.of_runs, done=done, busy=busy)
+        if is_partial:
+            text = _("One request cannot change more runs. Repeat the action for the others.")
+            self.message_user(request, text, messages.WARNING)
         if not done and not busy:
             self.message_user(request, _("No run was changed."), messages.INFO)
 

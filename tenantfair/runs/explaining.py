@@ -180,6 +180,8 @@ def _explain_batch(batch_id: UUID, database: Database) -> Explanation:
     try:
         batch = batches.read(database, batch_id)
     except databases.InTransit as frozen:
+        if frozen.copy is None:
+            raise  # the source answers until the batch has arrived
         batch, is_frozen = frozen.copy, True
     except BatchNotFound:
         raise RunNotFound(batch_id) from None

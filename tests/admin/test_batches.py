@@ -11,7 +11,7 @@ from django.urls import reverse
 from django.utils import translation
 
 from tenantfair import runs
-from tenantfair.admin import RunAdmin
+from tenantfair.admin import PartitionAdmin, RunAdmin
 from tenantfair.admin.base import counts
 from tenantfair.admin.runs import listing
 from tenantfair.admin.runs.filters import BATCH, SCOPE
@@ -251,3 +251,31 @@ def test_a_chosen_run_of_a_cancelled_batch_is_not_retried(staff):
     response = act(staff, "retry_runs", failed.pk, url=address, post="yes")
 
     assert messages_of(response) == ["1 run was left alone: its state does not allow it."]
+
+
+def test_the_page_of_an_arriving_batch_opens(staff):
+    batch_id = batch_of({})
+    Batch.objects.update(moving_from="east", moving_to="default")
+
+    assert staff.get(batch_url(batch_id)).status_code == 200
+
+
+def test_staff_who_see_a_tenant_but_none_of_its_runs_do_not_see_its_batches(staff, monkeypatch):
+    own, hidden = batch_of({}), batch_of({}, tenant_id="globex")
+    all_runs, all_tenants = RunAdmin.get_queryset, PartitionAdmin.get_queryset
+    monkeypatch.setattr(RunAdmin, "get_queryset", lambda *args: all_runs(*args).filter(scope_key="acme"))
+    monkeypatch.setattr(PartitionAdmin, "get_queryset", lambda *args: all_tenants(*args).exclude(pk="other"))
+
+    assert [staff.get(batch_url(each)).status_code for each in (own, hidden)] == [200, 404]
+
+
+def test_one_request_changes_a_bounded_number_of_runs_and_can_be_repeated(staff, monkeypatch):
+    monkeypatch.setattr("tenantfair.admin.batches.RUNS_PER_REQUEST", 3)
+    chosen = [batch_of({}, {}) for _ in range(2)]
+
+    first = messages_of(act(staff, "cancel_batches", *chosen, post="yes"))
+    assert Run.objects.filter(status="cancelled").count() == 3
+    assert first[-1] == "One request cannot change more runs. Repeat the action for the others."
+
+    act(staff, "cancel_batches", *chosen, post="yes")
+    assert Run.objects.filter(status="cancelled").count() == 4

@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 from io import StringIO
+from uuid import uuid4
 
 import pytest
 from django.core.management import call_command
@@ -11,6 +12,7 @@ from django.test.utils import CaptureQueriesContext
 
 from tenantfair import policy, runs
 from tenantfair.db.plans import index_scans_only
+from tenantfair.exceptions import RunBusy
 from tenantfair.models import Batch, Run
 from tenantfair.runs import NewRun
 from tenantfair.testing import drain
@@ -117,3 +119,14 @@ def test_a_frozen_copy_counts_only_if_no_database_has_another(east):
     Batch.objects.create(batch_id=batch_id, scope_key="emca", unfinished=7, moving_to=east)
     assert runs.explain(batch_id).run_id == member
     assert runs.explain(batch_id, using="default").unfinished == 7
+
+
+@pytest.mark.django_db(transaction=True)
+def test_the_source_explains_a_batch_until_it_has_arrived(east):
+    batch = {"batch_id": uuid4(), "scope_key": "emca", "moving_to": east}
+    Batch.objects.create(**batch, unfinished=7)
+    Batch.objects.using(east).create(**batch, moving_from="default")
+
+    assert runs.explain(batch["batch_id"]).unfinished == 7
+    with pytest.raises(RunBusy):
+        runs.explain(batch["batch_id"], using=east)

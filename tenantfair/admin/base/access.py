@@ -94,8 +94,13 @@ class Access:
     @cached_property
     def unhidden_tenants(self) -> QuerySet[Partition]:
         """The tenants that no `get_queryset()` hides, for a page with permissions of its own."""
+        return self._queryset(Partition) if self._is_filtered(Partition) else self.tenants_of_unhidden_runs
+
+    @cached_property
+    def tenants_of_unhidden_runs(self) -> QuerySet[Partition]:
+        """The unhidden tenants, without those whose runs are all hidden."""
         tenants = self._queryset(Partition)
-        if self._is_filtered(Run) and not self._is_filtered(Partition):
+        if self._is_filtered(Run):
             runs = self._queryset(Run).filter(scope_key=OuterRef("pk"))
             return tenants.filter(reduce(or_, (Exists(runs.filter(index)) for index in INDEXED_BY_TENANT)))
         return tenants

@@ -40,7 +40,7 @@ from tenantfair.admin.base.databases import (
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
-from tenantfair.exceptions import InvalidOption, InvalidTenant, RunNotFound, StaleVersion
+from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
 from tenantfair.models import Batch, Partition, Run
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
@@ -282,10 +282,10 @@ def _pause_notes(scope_key: str | None = None) -> list[str]:
 def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | None:
     """Return why a run, a batch or a tenant waits, as far as the user may know.
 
-    Return None if the run has just been deleted, or if the database role lacks a privilege.
+    Return None for a deleted run or an arriving batch, and if the database role lacks a privilege.
     """
     explanation = None
-    with suppress(InvalidTenant, RunNotFound), unless_denied(access.using):
+    with suppress(InvalidTenant, RunBusy, RunNotFound), unless_denied(access.using):
         if isinstance(obj, Run):
             explanation = runs.explain(obj.run_id, using=access.using)
         elif isinstance(obj, Batch):

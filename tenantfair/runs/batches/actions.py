@@ -23,12 +23,7 @@ def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str |
     `locked`. Raises `BatchNotFound`, and `RunBusy` as a move begins to hand the batch over.
     """
     with audit.acting_as_given(actor):
-        database, batch = locate(batch_id, using)
-        runs = Run.objects.using(database.alias).filter(batch_id=batch.batch_id)
-        described = _described(batch)
-        if not bulk.cancel_batches(database, [batch.batch_id], **described):
-            return bulk.all_locked(CANCEL, runs)
-        return bulk.change_all(CANCEL, runs, **described)
+        return cancel(batch_id, using)
 
 
 def retry_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
@@ -37,12 +32,27 @@ def retry_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | 
     A stage or an `on_failure` run that the database has refused is tried again too. Raises `BatchClosed` for
     a cancelled batch, `BatchNotFound`, and `RunBusy` while a move hands the batch over.
     """
+    with audit.acting_as_given(actor):
+        return retry(batch_id, using)
+
+
+def cancel(batch_id: UUID | str, using: str | None, *, limit: int | None = None) -> BulkResult:
+    """Do what `cancel_batch()` does. `limit` is that of `change_all()`."""
+    database, batch = locate(batch_id, using)
+    runs = Run.objects.using(database.alias).filter(batch_id=batch.batch_id)
+    described = _described(batch)
+    if not bulk.cancel_batches(database, [batch.batch_id], **described):
+        return bulk.all_locked(CANCEL, runs)
+    return bulk.change_all(CANCEL, runs, limit=limit, **described)
+
+
+def retry(batch_id: UUID | str, using: str | None, *, limit: int | None = None) -> BulkResult:
+    """Do what `retry_batch()` does. `limit` is that of `change_all()`."""
     database, batch = locate(batch_id, using, whole=True)
     if batch.state == "cancelled":
         raise BatchClosed(batch.batch_id, batch.state)
     members = Run.objects.using(database.alias).filter(batch_id=batch.batch_id, batch_stage__isnull=False)
-    with audit.acting_as_given(actor):
-        result = bulk.change_all(RETRY, members, **_described(batch))
+    result = bulk.change_all(RETRY, members, limit=limit, **_described(batch))
     if batch.stage_error is not None and not marking.review(database, batch.batch_id):
         raise RunBusy(batch.batch_id)
     return result

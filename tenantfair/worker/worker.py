@@ -127,9 +127,10 @@ class Worker:
         self.config = preflight.limit_to_pools(config)
         # Set once `run()` has ended.
         self.finished = threading.Event()
-        # For the command: when a drain has to end by `time.monotonic()`, and what to call as it begins.
+        # For the command: when a drain has to end by `time.monotonic()`, and what is told how many seconds
+        # the drain may still take.
         self.drain_deadline: float | None = None
-        self.on_drain: Callable[[], None] = lambda: None
+        self.on_drain: Callable[[float], None] = lambda seconds: None
         # Also for the command: called many times a second while the worker waits for its last tasks.
         self.while_ending: Callable[[], None] = lambda: None
         # Whether tasks were cut off: their outcomes are stored, but they run until the process ends.
@@ -320,7 +321,7 @@ class Worker:
         while True:
             if deadline is None and (self.is_asked_to_stop or self._databases.fatal is not None):
                 deadline = self.drain_deadline = time.monotonic() + self.config.drain_timeout
-                self.on_drain()
+                self.on_drain(self.config.drain_timeout)
                 self._ask_tasks_to_yield()
                 self._log.info("worker_draining", "Worker %s drains", self.config.worker_id)
             if self._wait_until_drained(_DRAIN_STEP_SECONDS) and not self._databases.has_failed:
@@ -378,6 +379,8 @@ class Worker:
 
     def _cut_off(self) -> int:
         """Store outcomes for the tasks that still run, so that their runs lose nothing with the process."""
+        if self.drain_deadline is not None:
+            self.on_drain(_CUT_OFF_SECONDS)
         for runtime in self._runtimes:
             runtime.timeouts.cut_off()
         if not self._wait_until_drained(_CUT_OFF_SECONDS):

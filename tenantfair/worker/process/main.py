@@ -93,7 +93,7 @@ class WorkerProcess:
         # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         self._worker = worker
-        worker.on_drain = lambda: abort_if_frozen(worker.config.drain_timeout)
+        worker.on_drain = abort_if_frozen
         if self.is_replaceable:
             worker.isolate_with(Launcher(command_line(), self._environment))
         if self.link is not None:

@@ -14,7 +14,7 @@ from tests.long.soak import record
 PATIENCE_SECONDS = 120
 COMMANDS = {"lone": ["--concurrency=6"], "supervised": ["--processes=2", "--concurrency=3", "--event-loop"]}
 # What a worker or its watchdog says before the process is replaced.
-_HAS_ENDED = re.compile(r"Worker \S+ (stopped|ends its process)|; ending the process")
+_HAS_ENDED = re.compile(r"Worker \S+ (stopped|ends its process|leaves)|; ending the process")
 
 
 def children(pid):

@@ -33,6 +33,7 @@ class Execution:
     claimed: float
     # Whether this claim gave the run its slot. A run that yields or loses its worker keeps the one it has.
     is_admission: bool
+    is_isolated: bool
     facts: dict
     started: float
     ended: float | None = None
@@ -111,8 +112,10 @@ class History:
                 return line.pid in (one.pid, *one.ancestors)
             if line.kind == "terminate":  # it can only cut off what runs at the end of the drain
                 exits = self.lines("exit", pid=line.pid)
-                is_interrupted = one.outcome == "raised" and one.ended > line.began + DRAIN_SECONDS
-                return (one.outcome is None or is_interrupted) and any(end.at >= one.started for end in exits)
+                # The process of an isolated task is killed, perhaps before it has sent its outcome.
+                may_be_cut = one.outcome == "raised" or one.is_isolated
+                is_cut = one.ended is None or (may_be_cut and one.ended > line.began + DRAIN_SECONDS)
+                return is_cut and any(end.at >= one.started for end in exits)
             return line.at >= one.claimed
 
         return {line.kind for line in self.lines("disturbance") if is_cause(line)}

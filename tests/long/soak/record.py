@@ -47,16 +47,16 @@ def execution(context, **facts):
         claimed=lease.claimed_at.timestamp(),
         first_claimed=lease.started_at.timestamp(),
         is_admission=lease.work_class == "queued_ready",
+        is_isolated=ledger.is_isolated(),
         facts=facts,
     )
-    outcome = "returned"
     try:
         yield
+        write("end", execution=number, outcome="returned")
     except BaseException as error:
-        outcome = str(error) if isinstance(error, AttemptEnded) else "raised"
+        # An interruption can also arrive during the write above. The later line counts.
+        write("end", execution=number, outcome=str(error) if isinstance(error, AttemptEnded) else "raised")
         raise
-    finally:
-        write("end", execution=number, outcome=outcome)
 
 
 def _ancestors():

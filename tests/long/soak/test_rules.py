@@ -34,6 +34,7 @@ def ran(run, started, ended, task="work", *, outcome="returned", facts=None, **c
         "claimed": started - 0.01,
         "first_claimed": started - 0.01,
         "is_admission": True,
+        "is_isolated": False,
         "facts": facts or {},
     }
     end = line("end", ended, execution=number, outcome=outcome) if ended else []
@@ -112,6 +113,12 @@ CASES = [
     ),
     ("a_repeat_has_a_cause", disturbed("terminate", 1, 4) + exited(4, 75), CUT_OFF, REPEAT),
     # The drain ends at 4.
+    (
+        "a_repeat_has_a_cause",
+        disturbed("terminate", 1, 5) + exited(5, 75) + ran("a", 6, 7),
+        ran("a", 0.5, 4.1, is_isolated=True),
+        ran("a", 0.5, 3.9, is_isolated=True),
+    ),
     (
         "a_repeat_has_a_cause",
         disturbed("terminate", 1, 5) + exited(5, 75) + ran("a", 6, 7),

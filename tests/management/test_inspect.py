@@ -89,6 +89,7 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "held_by": None,
         "held_until": None,
         "parked": False,
+        "max_backlog": None,
     }
     assert wait > 0
     assert position > 0

@@ -199,7 +199,8 @@ def test_a_tenant_can_have_a_higher_quota_or_none(settings):
         assert policy.configure("acme", max_backlog=option).max_backlog == option
         assert room() == expected
         assert policy.inspect("acme").max_backlog == (None if option == policy.UNLIMITED else expected)
-    changes = AuditEntry.objects.filter(action="limits").order_by("pk").values_list("after", flat=True)
+    entries = AuditEntry.objects.filter(action="limits", after__has_key="max_backlog")
+    changes = entries.order_by("pk").values_list("after", flat=True)
     assert list(changes) == [{"max_backlog": each} for each in (5, policy.UNLIMITED, None)]
 
 

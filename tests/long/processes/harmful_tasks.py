@@ -211,4 +211,4 @@ def apart_reporting(context):
     with ledger.execution(context):
         for done in range(9000):
             context.progress(done)
-            time.sleep(0.01)
+            time.sleep(0.01)  # the work between two reports

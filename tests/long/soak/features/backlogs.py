@@ -20,7 +20,7 @@ def act_flood(soak, rng):
     for tenant in soak.rounds(rng, LIMITED, pause=1):
         for size in (rng.randint(2, QUOTA + 1), 1, 1, 1):
             offer(soak, tenant, [uuid.uuid4() for _ in range(size)])
-            time.sleep(rng.uniform(0, 0.1))
+            time.sleep(rng.uniform(0, 0.1))  # so that some offers find room and others none
 
 
 def offer(soak, tenant, ids):

@@ -22,7 +22,7 @@ PLANS = ("completes", "completes", "fails", "allows failures", "is cancelled")
 def staged(context, name, *, after, fails=False):
     """`after` says by run how an execution must have ended before this one starts."""
     with record.execution(context, name=name, after=after):
-        time.sleep(0.1)
+        time.sleep(0.1)  # the work, which a disturbance can hit
         results = {run.result for run in runs.batch_runs(context.batch_id)} if after else set()
         if fails or not results >= {run for run, outcome in after.items() if outcome == "returned"}:
             raise DoNotRetry
@@ -63,11 +63,11 @@ def act_enqueue(soak, rng):
     for plan in soak.rounds(rng, PLANS, pause=1):
         batch, ids = enqueue(soak, rng, rng.choice(QUIET), plan)
         if batch and plan == "is cancelled":
-            time.sleep(rng.uniform(0, 1))
+            time.sleep(rng.uniform(0, 1))  # so that cancels meet different stages
             # It may have completed and been pruned.
             with record.during("cancel", runs=ids), suppress(BatchNotFound):
                 while soak.persist(runs.cancel_batch, batch).locked:
-                    time.sleep(0.2)
+                    time.sleep(0.2)  # between tries, while a run is locked
 
 
 def rule_a_stage_follows_the_members_before_it(history):

@@ -16,7 +16,7 @@ from tests.long.soak.tenants import MOVING, SETTLED
 @task(takes_context=True, priority=100)
 def debounced(context, key):
     with record.execution(context, key=key):
-        time.sleep(0.3)
+        time.sleep(0.3)  # so that enqueues commit during the call
 
 
 def act_enqueue(soak, rng):
@@ -26,7 +26,7 @@ def act_enqueue(soak, rng):
         with soak.trying():
             with transaction.atomic("default"), transaction.atomic("east"):
                 runs.enqueue(debounced, args=[key], tenant_id=tenant)
-                time.sleep(rng.choice([0, 0, 0.1, 0.5]))
+                time.sleep(rng.choice([0, 0, 0.1, 0.5]))  # so that some commit after the run has started
                 committing = time.time()
             record.write("debounced", tenant=tenant, key=key, committing=committing)
 

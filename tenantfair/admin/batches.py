@@ -46,7 +46,16 @@ _STATES: Final = {
     **{state: STATE_LABELS[state] for state in ("completed", "failed", "cancelled")},
 }
 # The lists of its runs that a batch's page links to, besides the one of all.
-_MEMBER_STATES: Final = ("claimed", "due", "scheduled", "waiting", "poisoned", "failed", "cancelled")
+_MEMBER_STATES: Final = (
+    "claimed",
+    "due",
+    "scheduled",
+    "retrying",
+    "waiting",
+    "poisoned",
+    "failed",
+    "cancelled",
+)
 
 
 class _Action(NamedTuple):

@@ -1,6 +1,9 @@
 """The states of a run: how its columns determine them, which indexes hold them, and how they change.
 
 The state is not stored. `status` is a column with fewer values, and `state` is the task's saved state.
+
+Code sees a `State`. People see a `Word`, which hides whether a due run has a slot and shows whether its last
+attempts went wrong. A filter takes both.
 """
 
 from __future__ import annotations
@@ -25,6 +28,18 @@ State = Literal[
 ]
 UNFINISHED: Final[tuple[State, ...]] = ("queued", "ready", "claimed", "scheduled", "waiting", "poisoned")
 
+Word = Literal[
+    "running", "due", "scheduled", "retrying", "waiting", "poisoned", "failed", "completed", "cancelled"
+]
+# The filters that are not states, with the states of their runs. A retrying run is also due or scheduled, so
+# those two filters select it as well.
+GROUPS: Final[Mapping[str, tuple[State, ...]]] = {
+    "running": ("claimed",),
+    "due": ("queued", "ready"),
+    "retrying": ("queued", "scheduled"),
+    "failed_or_poisoned": ("failed", "poisoned"),
+}
+
 # The conditions of the run table's partial indexes. A query uses an index only if it repeats the condition.
 IS_UNADMITTED: Final = Q(wake_at__isnull=False, tenant_admitted_at__isnull=True)
 IS_ADMITTED: Final = Q(wake_at__isnull=False, tenant_admitted_at__isnull=False)
@@ -36,6 +51,11 @@ IS_FINISHED: Final = Q(finished_at__isnull=False)
 INDEXED_BY_TENANT: Final = (IS_FINISHED, IS_UNADMITTED, IS_ADMITTED, IS_CLAIMED, IS_WAITING, IS_POISONED)
 
 IS_UNCLAIMED: Final = Q(claim_token__isnull=True)
+# An attempt raised, lost its process or could not be started, and another will follow. Each frees the slot.
+IS_RETRYING: Final = IS_UNADMITTED & (Q(failures__gt=0) | Q(claim_attempts__gt=0) | Q(claim_abandons__gt=0))
+IS_NOT_IMPORTABLE: Final = IS_UNADMITTED & Q(
+    claim_abandons__gt=0, **{"errors__-1__exception_class_path": "builtins.ImportError"}
+)
 
 
 class DatabaseClock(Func):
@@ -62,6 +82,25 @@ STATE_EXPRESSION: Final = Case(
     default=Value("queued"),
     output_field=CharField(),
 )
+WORD_EXPRESSION: Final = Case(
+    When(~Q(status="running"), then=F("status")),
+    When(IS_POISONED, then=Value("poisoned")),
+    When(IS_CLAIMED, then=Value("running")),
+    When(IS_RETRYING, then=Value("retrying")),
+    When(wake_at__gt=DatabaseClock(), then=Value("scheduled")),
+    default=Value("due"),
+    output_field=CharField(),
+)
+
+
+def states_named(name: str) -> tuple[State, ...]:
+    """Return the states of the runs that a filter selects. `name` is a state or a key of `GROUPS`."""
+    return GROUPS.get(name, (cast(State, name),))
+
+
+def is_named(name: str) -> Q:
+    """Return the condition of the filter `name`, for rows that an index has found."""
+    return IS_RETRYING if name == "retrying" else Q(In(STATE_EXPRESSION, states_named(name)))
 
 
 def state_of(row: Run, *, now: datetime | None = None) -> State:
@@ -156,10 +195,14 @@ SLICES: Final[Mapping[State, Slice]] = {
 }
 
 
+def indexes_of(states: Collection[State]) -> list[Q]:
+    """Return the conditions of the partial indexes that hold the runs of `states`."""
+    return list(dict.fromkeys(index for state in states for index in SLICES[state].indexes))
+
+
 def in_states(states: Collection[State]) -> Q:
     """Return the condition that a run is in one of `states`, in a form that the partial indexes can serve."""
-    indexes = (index for state in states for index in SLICES[state].indexes)
-    return reduce(operator.or_, indexes) & Q(In(STATE_EXPRESSION, list(states)))
+    return reduce(operator.or_, indexes_of(states)) & Q(In(STATE_EXPRESSION, list(states)))
 
 
 def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
@@ -169,8 +212,7 @@ def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
     of them or for an order by id. It is one statement, so it cannot miss a run that changes its state.
     """
     matching = runs.filter(In(STATE_EXPRESSION, list(states))).order_by().values_list("pk", flat=True)
-    indexes = dict.fromkeys(index for state in states for index in SLICES[state].indexes)
-    first, *others = (matching.filter(index) for index in indexes)
+    first, *others = (matching.filter(index) for index in indexes_of(states))
     with plans.index_scans_only(runs.db):
         return sorted(set(first.union(*others, all=True) if others else first))
 

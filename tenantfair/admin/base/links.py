@@ -52,15 +52,9 @@ def _is_dots(text: str) -> bool:
     return set(text) == {"."}
 
 
-# Maps the words on the pages to values of the parameter `state`. In a URL, `waiting` and `failed` name single
-# states, as they did in 0.1.0.
-_STATE_PARAMETERS: Final = {
-    "running": "claimed",
-    "waiting": "due",
-    "failed": "failed_or_poisoned",
-    "awaiting_signal": "waiting",
-    "failed_only": "failed",
-}
+# The values of the parameter `state` that differ from the words on the pages. In a URL, `failed` is a single
+# state, as it was in 0.1.0.
+_STATE_PARAMETERS: Final = {"running": "claimed", "failed": "failed_or_poisoned", "failed_only": "failed"}
 
 
 def runs_query(
@@ -72,7 +66,7 @@ def runs_query(
 ) -> str:
     """Return the query string of a filtered list of runs. A filter that is None is left out.
 
-    `state` is a key of `_STATE_PARAMETERS` or a state. `tenant` is a scope key, which is empty for the
+    `state` is a `Word` or a key of `_STATE_PARAMETERS`. `tenant` is a scope key, which is empty for the
     tenantless scope. `period` is "hour", "day", or a start and an end. `others` are parameters of the list,
     such as `task`.
     """

@@ -27,12 +27,13 @@ TENANTLESS_LABEL: Final = gettext_lazy("(tenantless)")
 # A payload of the largest permitted size would make a page of a megabyte.
 LONGEST_TEXT: Final = 20_000
 
+# By `runs.states.Word`.
 STATE_LABELS: Final = {
-    "queued": gettext_lazy("queued"),
-    "ready": gettext_lazy("ready"),
-    "claimed": gettext_lazy("running"),
+    "running": gettext_lazy("running"),
+    "due": gettext_lazy("due"),
     "scheduled": gettext_lazy("scheduled"),
-    "waiting": gettext_lazy("awaiting a signal"),
+    "retrying": gettext_lazy("retrying"),
+    "waiting": gettext_lazy("waiting for a signal"),
     "poisoned": gettext_lazy("poisoned"),
     "completed": gettext_lazy("completed"),
     "failed": gettext_lazy("failed"),
@@ -65,9 +66,9 @@ def badge(kind: str, label: object) -> SafeString:
     return format_html('<span class="tenantfair-state tenantfair-{}">{}</span>', kind, label)
 
 
-def state_badge(state: str) -> SafeString:
+def state_badge(word: str) -> SafeString:
     """Return the badge of a run's state."""
-    return badge(state, STATE_LABELS[state])
+    return badge(word, STATE_LABELS[word])
 
 
 def cause_badge(cause: Cause) -> SafeString:

@@ -77,7 +77,7 @@ def _tenant_alerts(figures: Figures, links: Links) -> list[Alert]:
     alerts = []
     if wait := figures.worst_waits().get("no_worker"):
         detail = _("A run has waited for %s.") % duration(wait.wait)
-        url = links.runs(state="waiting", tenant=wait.scope_key)
+        url = links.runs(state="due", tenant=wait.scope_key)
         headline = _("No worker serves some of your runs.")
         alerts.append(Alert("no_worker", "error", headline, detail, _("Show waiting runs"), url))
     if expired := sum(int(tenant.counts["expired"]) for tenant in figures.tenants):
@@ -223,7 +223,7 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
             [_("with unfinished runs")],
         ),
         Tile(_("running"), number(total(running, expired)), links.runs(state="running"), overdue),
-        Tile(_("waiting"), number(due), links.runs(state="waiting"), waits),
+        Tile(_("waiting"), number(due), links.runs(state="due"), waits),
     ]
 
 

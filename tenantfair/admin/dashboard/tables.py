@@ -43,7 +43,7 @@ def waits(figures: Figures, links: Links) -> Table:
                 "tenant": links.tenant(tenant.scope_key),
                 "cause": cause_badge(worst.cause),
                 "wait": duration(tenant.wait),
-                "backlog": link(number(tenant.backlog), links.runs(state="waiting", tenant=tenant.scope_key)),
+                "backlog": link(number(tenant.backlog), links.runs(state="due", tenant=tenant.scope_key)),
             }
             for tenant in figures.rank("wait", cause=worst.cause, limit=MAX_ROWS_PER_CAUSE)
         ]

@@ -26,7 +26,7 @@ from tenantfair import databases, runs
 from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
 from tenantfair.admin.base.markup import code, scope_label, state_badge
 from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed, selects_all
-from tenantfair.admin.runs.filters import BATCH, PARAMETERS, SCOPE, SEARCH, RunFilters
+from tenantfair.admin.runs.filters import BATCH, PARAMETERS, RETRYING, SCOPE, SEARCH, RunFilters
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FAILED_AT
@@ -145,7 +145,7 @@ def _confirm_chosen(
                 "object_id": run.pk,
                 "cells": [
                     run.run_id,
-                    state_badge(listed_state(run)),
+                    state_badge(vars(run)["word"]),
                     scope_label(run.scope_key),
                     code(run.task_path),
                 ],
@@ -357,8 +357,9 @@ def _whole_batches(matching: QuerySet[Run], filters: RunFilters) -> list[UUID]:
 
 
 def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
+    states = [state for state in filters.states if state in action.states]
     values = {
-        "state": filters.state and [state for state in filters.states if state in action.states],
+        "state": filters.state and ([RETRYING] if filters.state == RETRYING else states),
         "task": filters.task,
         "queue": filters.queue,
         "error": filters.error,

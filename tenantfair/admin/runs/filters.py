@@ -17,7 +17,7 @@ from django.contrib.admin.views.main import PAGE_VAR
 from django.db.models import Case, F, Q, QuerySet, TextField, When
 from django.db.models.fields.json import KeyTextTransform, KeyTransform
 from django.db.models.functions import Cast, Coalesce, Right
-from django.db.models.lookups import Exact, GreaterThanOrEqual, In, LessThan
+from django.db.models.lookups import Exact, GreaterThanOrEqual, LessThan
 from django.http import HttpRequest, QueryDict
 from django.utils import timezone
 from django.utils.translation import gettext as _
@@ -34,8 +34,7 @@ from tenantfair.admin.base.markup import (
 )
 from tenantfair.core.display import printable
 from tenantfair.models import Run
-from tenantfair.runs import STATE_EXPRESSION
-from tenantfair.runs.states import IS_CLAIMED, SLICES
+from tenantfair.runs.states import IS_CLAIMED, SLICES, is_named, states_named
 
 STATE: Final = "state"
 SCOPE: Final = "scope"
@@ -54,12 +53,13 @@ OLDER: Final = "id__lt"
 
 DUE: Final = "due"
 UNSUCCESSFUL: Final = "failed_or_poisoned"
-GROUPS: Final = {DUE: ("queued", "ready"), UNSUCCESSFUL: ("failed", "poisoned")}
+RETRYING: Final = "retrying"
+# The label of each value of `state`.
 STATE_CHOICES: Final = {
-    "claimed": STATE_LABELS["claimed"],
-    DUE: gettext_lazy("waiting to start"),
+    **{"claimed" if word == "running" else word: label for word, label in STATE_LABELS.items()},
     UNSUCCESSFUL: gettext_lazy("failed or poisoned"),
-    **STATE_LABELS,
+    "queued": gettext_lazy("due, without a slot"),
+    "ready": gettext_lazy("due, with a slot"),
 }
 PERIODS: Final = {"hour": timedelta(hours=1), "day": timedelta(days=1)}
 PERIOD_LABELS: Final = {"hour": gettext_lazy("last hour"), "day": gettext_lazy("last 24 hours")}
@@ -117,7 +117,7 @@ class RunFilters:
     @property
     def states(self) -> tuple[str, ...]:
         """The states that match."""
-        return GROUPS.get(self.state, (self.state,)) if self.state else tuple(SLICES)
+        return states_named(self.state) if self.state else tuple(SLICES)
 
     @property
     def is_id_search(self) -> bool:
@@ -127,7 +127,7 @@ class RunFilters:
     def conditions(self) -> dict[str, Q]:
         """Return the condition of each filter that is set, by its parameter."""
         conditions = {
-            STATE: self.state and Q(In(STATE_EXPRESSION, self.states)),
+            STATE: self.state and is_named(self.state),
             SCOPE: self.scope_key is not None and Q(scope_key=self.scope_key),
             TASK: self.task and Q(task_path=self.task),
             QUEUE: self.queue and Q(queue_name=self.queue),
@@ -264,7 +264,9 @@ class StateFilter(_Filter):
         self.used_parameters = {key: value for key, value in self.query.items() if key == self.parameter_name}
 
     def labels(self, changelist: Any) -> dict[str, Any]:
-        return dict(STATE_CHOICES)
+        # "Due" covers both parts, so they are offered only to an address that names one.
+        hidden = set(states_named(DUE)) - {self.query.get(STATE)}
+        return {value: label for value, label in STATE_CHOICES.items() if value not in hidden}
 
 
 class TimeFilter(_Filter):

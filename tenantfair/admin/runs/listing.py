@@ -30,6 +30,7 @@ from tenantfair.admin.runs.filters import (
     LAST_ERROR,
     OLDER,
     PARAMETERS,
+    RETRYING,
     SCOPE,
     SEARCH,
     STATE,
@@ -121,9 +122,9 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
         running = _source(queryset, "claimed", filters)
         order = F("last_attempted_at").asc()
         return _scan(queryset, [running], filters, order, _("The longest running first."))
-    if state == DUE:
+    if state in {DUE, RETRYING}:
         due = [_source(queryset, name, filters) for name in filters.states]
-        return _scan(queryset, due, filters, F("wake_at").asc(), _("The longest waiting first."))
+        return _scan(queryset, due, filters, F("wake_at").asc(), _NEXT_FIRST)
     if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
         failed = [failed_runs(queryset, filters)]
         note = _("The latest failure first.")

@@ -54,8 +54,8 @@ from tenantfair.admin.runs.listing import RunChangeList, search_by_id
 from tenantfair.core.display import printable
 from tenantfair.db import Database
 from tenantfair.models import Batch, Partition, Run
-from tenantfair.runs import STATE_EXPRESSION
 from tenantfair.runs.progress import stored_report
+from tenantfair.runs.states import STATE_EXPRESSION, WORD_EXPRESSION
 
 PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
 # Lists do not load these columns. The claim token authorizes writes to a run, so no page loads it.
@@ -150,7 +150,8 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
     # Rows
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[Run]:
-        return super().get_queryset(request).annotate(derived=STATE_EXPRESSION).defer(*UNLISTED)
+        runs = super().get_queryset(request).defer(*UNLISTED)
+        return runs.annotate(derived=STATE_EXPRESSION, word=WORD_EXPRESSION)
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[RunChangeList]:
         return RunChangeList
@@ -312,7 +313,7 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
 
     @admin.display(description=gettext_lazy("state"))
     def standing(self, obj: Run) -> SafeString:
-        state = state_badge(listed_state(obj))
+        state = state_badge(vars(obj)["word"])
         if obj.claimed_by is None:
             return state
         where = format_html(

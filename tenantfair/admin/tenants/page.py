@@ -89,7 +89,7 @@ _TECHNICAL: Final = (
 # The states without a tile, by their names in `runs_query()`.
 _OTHER_STATES: Final = {
     "scheduled": STATE_LABELS["scheduled"],
-    "awaiting_signal": STATE_LABELS["waiting"],
+    "waiting": STATE_LABELS["waiting"],
     "completed": STATE_LABELS["completed"],
     "cancelled": STATE_LABELS["cancelled"],
 }
@@ -449,7 +449,7 @@ class PartitionAdminMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Parti
 
     @admin.display(description=gettext_lazy("waiting"), ordering="pk")
     def backlog(self, obj: Partition) -> SafeString:
-        return _linked(obj, backlog_of(inspection_of(obj)), "waiting")
+        return _linked(obj, backlog_of(inspection_of(obj)), "due")
 
     @admin.display(description=gettext_lazy("cause"))
     def cause(self, obj: Partition) -> str | SafeString:
@@ -531,7 +531,7 @@ def _summary(access: Access, tenant: Partition) -> dict[str, Any]:
     waited = [_("longest for %s") % duration(inspection.oldest_due_wait)] if backlog else []
     tiles = [
         Tile(_("running"), number(inspection.admitted_claimed), links.runs(tenant=key, state="running"), cap),
-        Tile(_("waiting"), number(backlog), links.runs(tenant=key, state="waiting"), waited),
+        Tile(_("waiting"), number(backlog), links.runs(tenant=key, state="due"), waited),
     ]
     if inspection.max_backlog is not None:
         notes = [_("backlog quota %s") % number(inspection.max_backlog)]
@@ -549,7 +549,7 @@ def _summary(access: Access, tenant: Partition) -> dict[str, Any]:
         "tiles": tiles,
         "other_states": [link(label, url) for label, url in others.items() if url],
         "runs_url": links.runs(tenant=key),
-        "cancel_url": links.bulk("cancel", tenant=key, state="waiting") if backlog else "",
+        "cancel_url": links.bulk("cancel", tenant=key, state="due") if backlog else "",
         "retry_url": links.bulk("retry", tenant=key, state="failed") if failed else "",
     }
 

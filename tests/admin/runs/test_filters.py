@@ -82,9 +82,9 @@ def test_every_combination_selects_exactly_the_runs_that_match(reader):
     ("word", "states"),
     [
         ("running", {"claimed"}),
-        ("waiting", {"queued", "ready"}),
+        ("due", {"queued", "ready"}),
         ("failed", {"failed", "poisoned"}),
-        ("awaiting_signal", {"waiting"}),
+        ("waiting", {"waiting"}),
         ("scheduled", {"scheduled"}),
     ],
 )
@@ -132,9 +132,9 @@ def test_a_list_that_looked_at_only_some_runs_says_so(reader, monkeypatch):
     for number in range(3):
         run_in("queued", wake_at=ago(minutes=9 - number), queue_name=f"q{number}")
 
-    assert INCOMPLETE not in page_of(show(reader, state="waiting", queue="q2")).text
+    assert INCOMPLETE not in page_of(show(reader, state="due", queue="q2")).text
     monkeypatch.setattr(listing, "WINDOW", 2)
-    response = show(reader, state="waiting", queue="q2")
+    response = show(reader, state="due", queue="q2")
 
     assert rows(response) == []
     assert INCOMPLETE in page_of(response).text
@@ -195,3 +195,14 @@ def test_the_message_is_found_in_the_traceback(error, message):
     record = errors.error_record(error)
 
     assert message_of(record["exception_class_path"], record["traceback"]) == message
+
+
+def test_retrying_runs_are_listed_and_named_whether_due_or_not(reader):
+    made = {state: run_in(state, failures=1) for state in STATES}
+    fresh = run_in("queued")
+
+    retrying = rows(show(reader, state="retrying"))
+
+    assert retrying == [made["queued"], made["scheduled"]]
+    words = [(run, run.word) for run in rows(show(reader, state="due"))]
+    assert words == [(made["queued"], "retrying"), (made["ready"], "due"), (fresh, "due")]

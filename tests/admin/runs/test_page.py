@@ -69,7 +69,7 @@ class TestList:
 
         html = reader.get(runs_url()).content.decode()
 
-        words = {"claimed": "running", "waiting": "awaiting a signal"}
+        words = {"queued": "due", "ready": "due", "claimed": "running", "waiting": "waiting for a signal"}
         badges = re.findall(r'class="tenantfair-state [^>]*>([^<]*)', html)
         assert badges == [words.get(name, name) for name in reversed(STATES)]
 

@@ -56,6 +56,9 @@ class Migration(migrations.Migration):
         migrations.AddField("workerstatus", "retention", models.JSONField(editable=False, null=True)),
         migrations.AddField("periodictick", "absent", models.JSONField(null=True)),
         migrations.AddField("periodictick", "progress", models.JSONField(null=True)),
+        migrations.AddField("periodictick", "last_error", models.TextField(null=True)),
+        migrations.AddField("periodictick", "last_runs", models.JSONField(null=True)),
+        migrations.AddField("periodictask", "last_runs", models.JSONField(editable=False, null=True)),
         migrations.AddField("periodictask", "found_at", models.DateTimeField(editable=False, null=True)),
         migrations.AddField(
             model_name="partition",

@@ -97,6 +97,14 @@ class Migration(migrations.Migration):
             ),
         ),
         ReplaceIndexConcurrently(
+            model_name="periodictask",
+            index=models.Index(
+                name="tenantfair_periodic_error",
+                fields=["id"],
+                condition=models.Q(enabled=True) & ~models.Q(last_error=""),
+            ),
+        ),
+        ReplaceIndexConcurrently(
             model_name="partition",
             index=models.Index(
                 models.F("group_key"),

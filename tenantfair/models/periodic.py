@@ -26,6 +26,9 @@ class PeriodicTick(models.Model):
     absent = models.JSONField(null=True)
     # How far a tick has come that some tenants have not had yet.
     progress = models.JSONField(null=True)
+    last_error = models.TextField(null=True)  # noqa: DJ001 - workers of 0.2.0 do not write it
+    # The ids of its last ten runs, the newest first. No index of runs leads from a schedule to them.
+    last_runs = models.JSONField(null=True)
 
     class Meta:
         default_permissions = ()
@@ -60,6 +63,8 @@ class PeriodicTask(models.Model):
     found_at = models.DateTimeField(null=True, editable=False)
     last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)
     last_error = models.TextField(_("last error"), blank=True, default="", editable=False)
+    # As in `PeriodicTick`.
+    last_runs = models.JSONField(null=True, editable=False)
 
     # Set when the app is ready: a row is valid if it can be enqueued, and that code imports the models.
     validate_row: ClassVar[Callable[[Mapping[str, Any], str], None]]
@@ -71,6 +76,9 @@ class PeriodicTask(models.Model):
             models.Index(name="tenantfair_periodic_due", fields=["check_at"], condition=Q(enabled=True)),
             models.Index(
                 name="tenantfair_periodic_turn", fields=["tenant", "check_at"], condition=Q(enabled=True)
+            ),
+            models.Index(
+                name="tenantfair_periodic_error", fields=["id"], condition=Q(enabled=True) & ~Q(last_error="")
             ),
         ]
         constraints: ClassVar = [

@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from django.db import Error
 
 from tenantfair import databases, placement
-from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database
 from tenantfair.db.deadlines import Deadline
 from tenantfair.exceptions import RunBusy
@@ -30,7 +30,7 @@ from tenantfair.periodic.entries import GRACE, LONGEST_CRON, Entry, InvalidEntry
 from tenantfair.periodic.inserting import Outcome, insert_some, is_lock_timeout, without_waiting
 from tenantfair.periodic.rows import read_row
 from tenantfair.periodic.schedules import INSTANT
-from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, summary
+from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
 from tenantfair.run_ids import derived_run_id
 from tenantfair.runs.new import Columns
 
@@ -46,7 +46,6 @@ _RETRY_LOCKED: Final = timedelta(seconds=1)
 _MARK_FOUND_EVERY: Final = GRACE / 4
 # How long rows stay locked while another database does not answer.
 _DELIVERY_SECONDS: Final = 3.0
-_ERROR_BYTES: Final = 1024
 _LOCKED: Final = "another transaction has locked the unique key or the tenant"
 
 
@@ -83,6 +82,7 @@ class _Change(NamedTuple):
     open_from: datetime | None = None
     last_tick_at: datetime | None = None
     found_at: datetime | None = None
+    run_id: UUID | None = None
 
 
 class RowTicker(Ticker):
@@ -289,9 +289,8 @@ class RowTicker(Ticker):
         ]
         with Deadline(lambda: home.connection.connection, _DELIVERY_SECONDS), without_waiting(home):
             stored = Run.objects.using(home.alias).filter(run_id__in=[run.run_id for run in runs])
-            return insert_some(
-                home, runs, dict.fromkeys(stored.values_list("run_id", flat=True), Outcome("new"))
-            )
+            settled = {run_id: Outcome("new", run_id) for run_id in stored.values_list("run_id", flat=True)}
+            return insert_some(home, runs, settled)
 
     def _report(self, due: _Due) -> None:
         is_busy = due.outcome is not None and due.outcome.result == "busy"
@@ -328,9 +327,11 @@ def _change(due: _Due, now: datetime) -> _Change:
         return _Change(pk, now + delay, _LOCKED, found_at=now)
     if outcome.error is not None:
         delay = _RETRY_UNREACHABLE if databases.is_unreachable(outcome.error) else _RETRY
-        return _Change(pk, now + delay, safe_error_text(summary(outcome.error), _ERROR_BYTES))
+        return _Change(pk, now + delay, stored_error(outcome.error))
     error = {
         "blocked": f"the poisoned run {outcome.holder} has the unique key",
         "full": "the tick was skipped, because the tenant's backlog was full",
     }.get(outcome.result, "")
-    return _Change(pk, due.following, error, open_from=due.following, last_tick_at=due.tick)
+    return _Change(
+        pk, due.following, error, open_from=due.following, last_tick_at=due.tick, run_id=outcome.holder
+    )

@@ -7,12 +7,14 @@ import math
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent import futures
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
 from typing import Any, Final
 
 from django.core.exceptions import ObjectDoesNotExist
+from django.db import Error
 
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
@@ -24,7 +26,7 @@ from tenantfair.periodic.entries import Entry, InvalidEntry, read_named, read_sc
 from tenantfair.periodic.fan_out import Pass, Progress
 from tenantfair.periodic.inserting import is_lock_timeout, without_waiting
 from tenantfair.periodic.schedules import INSTANT
-from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker
+from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
 from tenantfair.tenants import TENANTLESS, validate_tenant
 
 _LONGEST_BACKOFF: Final = 60
@@ -121,6 +123,8 @@ class SettingsTicker(Ticker):
             else:
                 longest = _LONGEST_BACKOFF_IF_VALID if databases.is_unreachable(error) else _LONGEST_BACKOFF
                 failures, wait = failures + 1, min(2**failures, longest)
+                if isinstance(name, str) and name.isprintable() and not databases.is_unreachable(error):
+                    self._store_error(name, stored, stored_error(error))
             wait = jittered(wait)
             self._failures[name] = failures, time.monotonic() + wait
             self._report_failure(repr(name), error)
@@ -129,9 +133,16 @@ class SettingsTicker(Ticker):
                 self._failures.pop(name, None)
         return wait
 
+    def _store_error(self, name: str, stored: dict[str, Any] | None, text: str | None) -> None:
+        """Tell operators why the entry cannot be fired, or that it can. If that fails, the next look does."""
+        if text != (stored and stored["last_error"]):
+            with suppress(Error), without_waiting(self._database):
+                self._fetch("periodic_store_error", name=name, last_error=text)
+
     def _fire_entry(self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime) -> float:
         """Go on with the entry's due tick, if any, and return the seconds until it should be looked at."""
         if self._using not in entry.aliases():
+            self._store_error(name, stored, None)
             return math.inf
         since = self._scheduled_since(name, entry, stored, now)
         last = None if stored is None else stored["last_tick_at"]
@@ -147,6 +158,9 @@ class SettingsTicker(Ticker):
             del self._works[name]  # another worker has fired it, or a later tick takes its place
             work = None
         if tick is None:
+            # An entry that skips has no open tick either while its callable keeps failing.
+            if not (entry.skips_missed and entry.tenants):
+                self._store_error(name, stored, None)
             return until_next
         if work is None and tick >= start and entry.skips(tick, self._seen_at(name, now)):
             return until_next if self._skip(name, entry, tick, since) else SOON
@@ -198,7 +212,8 @@ class SettingsTicker(Ticker):
             rows = self._fetch("periodic_lock_tick", name=name)
             if not rows or not _may_begin(tick, rows[0], former := _progress(rows[0], entry, since)):
                 return False
-            self._fetch("periodic_store_tick", name=name, tick=tick, progress=None)
+            kept = {"last_error": rows[0]["last_error"], "run_ids": []}
+            self._fetch("periodic_store_tick", name=name, tick=tick, progress=None, **kept)
         self._report_end(name, entry, former)
         if self._using == entry.aliases()[0]:
             self._report_skip(repr(name), tick)
@@ -217,7 +232,15 @@ class SettingsTicker(Ticker):
                 del self._works[name]  # another worker has ended this pass
                 return True
             outcomes = tenants.insert_piece(self._database, progress)
-            self._fetch("periodic_store_tick", name=name, tick=work.tick, progress=progress.dumps())
+            errors = (stored_error(each.error) for each in outcomes if each.result == "failed" and each.error)
+            self._fetch(
+                "periodic_store_tick",
+                name=name,
+                tick=work.tick,
+                progress=progress.dumps(),
+                last_error=next(errors, None),
+                run_ids=[each.holder for each in outcomes if each.holder],
+            )
         if former is not progress:
             self._report_end(name, entry, former)
         self._report_runs(repr(name), outcomes)

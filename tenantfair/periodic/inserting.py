@@ -35,9 +35,9 @@ _LONGEST_HOLD: Final = 0.1
 class Outcome(NamedTuple):
     """What became of one run.
 
-    It is `absorbed` if the run `holder` has its unique key, and `blocked` if that run is poisoned. It is
-    `full` if its tenant's backlog quota keeps it out. It is `busy` after a lock timeout and `failed` after
-    any other `error`; only these two are tried again.
+    If it is `new`, `holder` is its id. It is `absorbed` if the run `holder` has its unique key, and `blocked`
+    if that run is poisoned. It is `full` if its tenant's backlog quota keeps it out. It is `busy` after a
+    lock timeout and `failed` after any other `error`; only these two are tried again.
     """
 
     result: Literal["new", "absorbed", "blocked", "full", "busy", "failed"]
@@ -148,6 +148,6 @@ def _insert_all(database: Database, runs: Sequence[Columns]) -> list[Outcome]:
         stored = Run.objects.using(database.alias).filter(run_id__in=[each for each in holders if each])
         poisoned = {run_id for run_id, since in stored.values_list("run_id", "poisoned_at") if since}
     return [
-        Outcome("new") if holder is None else Outcome("blocked" if holder in poisoned else "absorbed", holder)
-        for holder in holders
+        Outcome("new" if holder is None else "blocked" if holder in poisoned else "absorbed", run_id)
+        for holder, run_id in zip(holders, run_ids, strict=True)
     ]

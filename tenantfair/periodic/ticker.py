@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from django.db import DataError, IntegrityError
 
 from tenantfair import metrics
-from tenantfair.core.errors import bounded
+from tenantfair.core.errors import bounded, safe_error_text
 from tenantfair.db import Database
 from tenantfair.periodic.entries import GRACE, InvalidEntry
 from tenantfair.periodic.inserting import Outcome, run_without_waiting
@@ -31,6 +31,7 @@ SOON: Final = 0.1
 # How long a step waits for the calls that it has just started. Most return sooner.
 PATIENCE: Final = 0.05
 _STALL_SECONDS: Final = 60.0
+_ERROR_BYTES: Final = 1024
 
 
 class Start(Protocol):
@@ -170,6 +171,11 @@ def fulfil(future: Future[T], function: Callable[[], T]) -> None:
 def summary(error: BaseException) -> str:
     """Describe an error without text from the project's code or the database, which may quote payloads."""
     return str(error) if isinstance(error, InvalidEntry) else type(error).__name__
+
+
+def stored_error(error: BaseException) -> str:
+    """Return the value of a column `last_error`."""
+    return safe_error_text(summary(error), _ERROR_BYTES)
 
 
 def with_aware_times(row: dict[str, Any]) -> dict[str, Any]:

@@ -205,12 +205,14 @@ CREATE TABLE tenantfair_periodictask (
     check_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     last_tick_at timestamp with time zone,
     last_error text NOT NULL,
+    last_runs jsonb,
     found_at timestamp with time zone,
     CONSTRAINT tenantfair_periodictask_every_check CHECK ((every >= 0)),
     CONSTRAINT tenantfair_periodictask_pkey PRIMARY KEY (id),
     CONSTRAINT tenantfair_periodic_name UNIQUE (tenant, name)
 );
 CREATE INDEX tenantfair_periodic_due ON tenantfair_periodictask USING btree (check_at) WHERE enabled;
+CREATE INDEX tenantfair_periodic_error ON tenantfair_periodictask USING btree (id) WHERE (enabled AND (NOT (last_error = ''::text)));
 CREATE INDEX tenantfair_periodic_turn ON tenantfair_periodictask USING btree (tenant, check_at) WHERE enabled;
 
 CREATE TABLE tenantfair_periodictick (
@@ -219,6 +221,8 @@ CREATE TABLE tenantfair_periodictick (
     schedules jsonb NOT NULL,
     absent jsonb,
     progress jsonb,
+    last_error text,
+    last_runs jsonb,
     CONSTRAINT tenantfair_periodictick_pkey PRIMARY KEY (name)
 );
 CREATE INDEX tenantfair_periodictick_name_99e7d74f_like ON tenantfair_periodictick USING btree (name text_pattern_ops);

@@ -52,6 +52,7 @@ from tenantfair.core.values import supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.quantities import is_integer, shown
+from tenantfair.spelling import unknown_keys
 from tenantfair.tenant_task import TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
@@ -96,9 +97,8 @@ class Options:
         where = f"TASKS[{alias!r}]['OPTIONS']"
         if not isinstance(raw, Mapping):
             raise InvalidTaskBackend(f"{where} must be a mapping, not {shown(raw)}")
-        unknown = sorted(map(str, raw.keys() - {each.name for each in fields(cls)}))
-        if unknown:
-            raise InvalidTaskBackend(f"{where} has unknown keys: {', '.join(unknown)}")
+        if unknown := unknown_keys(raw, [each.name for each in fields(cls)]):
+            raise InvalidTaskBackend(f"{where}: {unknown}")
         tenant, limit, database = raw.get("tenant"), raw.get("retry_limit"), raw.get("database")
         if isinstance(tenant, str):
             try:

@@ -18,7 +18,8 @@ from django.conf import settings as django_settings
 from django.db import DEFAULT_DB_ALIAS
 
 from tenantfair.exceptions import ConfigurationError, InvalidOption
-from tenantfair.quantities import MAX_BURST, RATE_FORM, as_seconds, is_integer, parse_rate, shown
+from tenantfair.quantities import HOUR, MAX_BURST, is_integer, parse_rate, read_seconds, shown, spell_duration
+from tenantfair.spelling import unknown_keys
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
@@ -128,6 +129,17 @@ def require_default_cap(settings: Settings) -> int:
     return settings.default_max_active_runs
 
 
+def doubtful_retention() -> list[str]:
+    """Return a warning for each age of RETENTION that is a number so small that it may mean days."""
+    ages = getattr(django_settings, SETTING)["RETENTION"] if get_settings().retention else {}
+    return [
+        f"{SETTING}['RETENTION'][{state!r}] = {age:g} is seconds, so workers delete {state} runs after"
+        f" {spell_duration(age)}. Write '{age:g}d' for days, or '{age:g}s' if you mean seconds"
+        for state, age in ages.items()
+        if isinstance(age, int | float) and 0 < age < HOUR
+    ]
+
+
 def is_queue_name(value: object) -> bool:
     """Return whether `value` is text that PostgreSQL can store as the name of a queue."""
     if not isinstance(value, str) or not value:
@@ -138,10 +150,8 @@ def is_queue_name(value: object) -> bool:
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
         raise ConfigurationError(f"{SETTING} must be a dictionary, not {shown(raw)}")
-    if unknown := sorted(str(key) for key in raw if key not in _RULES):
-        raise ConfigurationError(
-            f"{SETTING} has unknown keys: {', '.join(unknown)}. Known: {', '.join(sorted(_RULES))}"
-        )
+    if unknown := unknown_keys(raw, _RULES):
+        raise ConfigurationError(f"{SETTING}: {unknown}")
     values = {
         key.lower(): rule(key, raw[key])
         for key, rule in _RULES.items()
@@ -201,16 +211,18 @@ def _integer(low: int, high: int, key: str, value: object) -> int:
 
 
 def _seconds(low: float, high: float, key: str, value: object) -> float:
-    if (seconds := as_seconds(value, low, high)) is None:
-        wanted = f"a number of seconds in {low}..{high}"
-        raise _refused(key, wanted, value, "convert it with float(), or give a timedelta")
-    return seconds
+    try:
+        return read_seconds(value, low, high)
+    except ValueError as error:
+        raise ConfigurationError(f"{SETTING}[{key!r}] {error}") from None
 
 
 def _lease(key: str, value: object) -> int:
-    if isinstance(value, timedelta) and not value.microseconds:
-        value = int(value.total_seconds())
-    return _integer(1, 86_400, key, value)
+    if not isinstance(value, timedelta | str):
+        return _integer(1, 86_400, key, value)
+    if not (seconds := _seconds(1, 86_400, key, value)).is_integer():
+        raise _refused(key, "whole seconds", value)
+    return int(seconds)
 
 
 def _choice(literal: object, key: str, value: object) -> object:
@@ -255,8 +267,8 @@ def _aliases(key: str, value: object) -> tuple[str, ...]:
 def _rate(key: str, value: object) -> str:
     try:
         return parse_rate(value).text
-    except InvalidOption:
-        raise _refused(key, RATE_FORM, value) from None
+    except InvalidOption as error:
+        raise ConfigurationError(f"{SETTING}[{key!r}]: {error}") from None
 
 
 def _queue_caps(key: str, value: object) -> dict[str, int]:
@@ -280,12 +292,20 @@ def _periodic(key: str, value: object) -> dict[str, Any]:
 
 
 def _retention(key: str, value: object) -> dict[str, float]:
-    if not isinstance(value, Mapping) or not value.keys() <= {"completed", "failed", "cancelled"}:
+    if not isinstance(value, Mapping):
         wanted = "a dictionary with an age for any of 'completed', 'failed' and 'cancelled'"
         raise _refused(key, wanted, value, "convert it with json.loads()")
-    return {
-        state: _seconds(0, _LONGEST_RETENTION, key, age) for state, age in value.items() if age is not None
-    }
+    if unknown := unknown_keys(value, ("completed", "failed", "cancelled")):
+        raise ConfigurationError(f"{SETTING}[{key!r}]: {unknown}")
+    return {state: _age(key, state, age) for state, age in value.items() if age is not None}
+
+
+def _age(key: str, state: str, value: object) -> float:
+    try:
+        # Text needs a unit, because a wrong guess deletes runs. See `doubtful_retention()` for numbers.
+        return read_seconds(value, 0, _LONGEST_RETENTION, unit_required=isinstance(value, str))
+    except ValueError as error:
+        raise ConfigurationError(f"{SETTING}[{key!r}][{state!r}] {error}") from None
 
 
 _RULES: Final[dict[str, Callable[[str, object], Any]]] = {

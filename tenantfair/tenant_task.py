@@ -14,6 +14,7 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast
 from django.utils.module_loading import import_string
 
 from tenantfair.compat import AnyTask, InvalidTask, Task
+from tenantfair.core import values
 from tenantfair.core.task_options import (
     OPTION_NAMES,
     Backoff,
@@ -59,6 +60,11 @@ class TenantTask(AnyTask):
 
     def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
         """Return a copy with other defaults, as `Task.using()`, or for another tenant."""
+        if isinstance(changes.get("run_after"), str):
+            try:
+                changes["run_after"] = values.delay(changes["run_after"], what="run_after")
+            except InvalidRun as error:
+                raise InvalidTask(str(error)) from error
         changed = super().using(**changes)
         return cast("TenantTask", changed if tenant is None else for_tenant(changed, tenant))
 
@@ -119,7 +125,7 @@ def task_options(
     - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
     - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
 
-    Durations are seconds or timedeltas. `InvalidTask` names an option that cannot work.
+    Durations are seconds, timedeltas or text such as "5m". `InvalidTask` names an option that cannot work.
     """
     given = {
         "retry_limit": retry_limit,

@@ -51,7 +51,7 @@ def drain(
     using: str | None = None,
     limit: int = 1000,
     queues: Iterable[str] | None = None,
-    now: datetime | timedelta | None = None,
+    now: datetime | timedelta | str | None = None,
 ) -> list[Outcome]:
     """Claim and run all that is due, by the same claim and policy as a worker; return the outcomes in order.
 
@@ -149,7 +149,7 @@ def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
     assert_enqueued(task, count=0, **filters)
 
 
-def _moment(now: datetime | timedelta | None, database: Database) -> datetime | None:
+def _moment(now: datetime | timedelta | str | None, database: Database) -> datetime | None:
     """Return drain's `now` in UTC. Raises `InvalidRun` unless it is a time or a delay."""
     moment, delay = values.due(now, what="now")
     return moment if delay is None else database.now() + delay

@@ -51,7 +51,7 @@ def test_no_tenants_means_the_legacy_engine_unless_another_is_named() -> None:
         ("RETRY_LIMIT", [-1, 32_768]),
         ("MAX_PAYLOAD_BYTES", [1, 64 * 1024 * 1024 + 1]),
         ("MAX_PAYLOAD_DEPTH", [0, 257]),
-        ("POLL_INTERVAL", [0, 3601, "1", True, float("nan")]),
+        ("POLL_INTERVAL", [0, 3601, "2h", "", True, float("nan")]),
         ("DRAIN_TIMEOUT", [-1, 86_401]),
         ("HEARTBEAT_INTERVAL", [0, 28_801, True]),
         ("TENANT_MODE", ["some", None]),
@@ -78,7 +78,7 @@ def test_a_value_that_cannot_work_is_refused_by_its_key(key: str, values: list[A
         ("CONCURRENCY", "4", "int()"),
         ("DEFAULT_MAX_ACTIVE_RUNS", "", "leave the key out"),
         ("LEASE_SECONDS", 60.0, "not a float"),
-        ("POLL_INTERVAL", "0.5", "float()"),
+        ("POLL_INTERVAL", "0,5", "write a number and a unit"),
         ("LISTEN", "false", '== "true"'),
         ("TASK_MODULES", "a,b", 'split(",")'),
     ],
@@ -96,6 +96,47 @@ def test_seconds_may_be_a_timedelta():
     assert (found.lease_seconds, found.poll_interval) == (120, 0.5)
     with pytest.raises(ConfigurationError, match="LEASE_SECONDS"):
         reading(LEASE_SECONDS=timedelta(seconds=60.5))
+
+
+def test_durations_and_rates_may_be_text():
+    found = reading(
+        LEASE_SECONDS="2 minutes",
+        POLL_INTERVAL="0.5",
+        DEFAULT_RATE="10 per minute",
+        RETENTION={"failed": "7d"},
+    )
+
+    assert found == reading(
+        LEASE_SECONDS=120, POLL_INTERVAL=0.5, DEFAULT_RATE="10/m", RETENTION={"failed": 604_800}
+    )
+    assert type(found.lease_seconds) is int
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"CONCURENCY": 4}, "TENANTFAIR: 'CONCURENCY' is not a key. Did you mean 'CONCURRENCY'?"),
+        ({"retention": {}}, "Did you mean 'RETENTION'?"),
+        (
+            {"BURST": 1, "SHAER": 1},
+            "Did you mean 'DEFAULT_BURST'? 'SHAER' is not a key. Did you mean 'SHARE'?",
+        ),
+        ({"COLOUR": 1}, "'COLOUR' is not a key. See the settings reference."),
+        (
+            {"RETENTION": {"canceled": "7d"}},
+            "['RETENTION']: 'canceled' is not a key. Did you mean 'cancelled'?",
+        ),
+        ({"RETENTION": {"done": "7d"}}, "Known: completed, failed, cancelled."),
+        ({"RETENTION": {"failed": "7"}}, "'7' has no unit"),
+        ({"LEASE_SECONDS": "60.5s"}, "must be whole seconds"),
+        ({"DEFAULT_RATE": "10/M"}, "minutes or months"),
+    ],
+)
+def test_a_mistake_gets_its_likely_remedy(values, message):
+    with pytest.raises(ConfigurationError) as caught:
+        reading(**values)
+
+    assert message in str(caught.value)
 
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.binary() | st.timedeltas()

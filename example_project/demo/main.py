@@ -13,7 +13,8 @@ from example_project.demo.certificate import Verdicts
 from example_project.devserver.database import server
 from example_project.devserver.postgres import PostgresError
 from example_project.devserver.processes import ChildFailed, Stopped, stoppable
-from tenantfair.management.values import MINUTE, duration, integer
+from tenantfair.management.values import duration, integer
+from tenantfair.quantities import MINUTE
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

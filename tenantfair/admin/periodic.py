@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from uuid import uuid4
 
 from django import forms
-from django.contrib import admin
+from django.contrib import admin, messages
 from django.contrib.auth import get_permission_codename
 from django.core.exceptions import ValidationError
 from django.db import transaction
@@ -19,11 +19,12 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base.databases import current_alias, require_current_database
-from tenantfair.admin.base.forms import TenantField, WholeNumberField, typed_tenant
+from tenantfair.admin.base.forms import SecondsField, TenantField, typed_tenant
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin
 from tenantfair.admin.base.theme import ThemedModelAdmin, dropdown, text_area, text_input
 from tenantfair.core import payloads
+from tenantfair.core.cron import misleading_step
 from tenantfair.core.display import printable, quoted
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask
@@ -89,9 +90,9 @@ class PeriodicTaskForm(_PeriodicTaskForm):
         max_length=LONGEST_CRON,
         widget=text_input(),
     )
-    every = WholeNumberField(
-        label=gettext_lazy("Interval in seconds"),
-        help_text=gettext_lazy("Instead of a cron expression."),
+    every = SecondsField(
+        label=gettext_lazy("Interval"),
+        help_text=gettext_lazy("Instead of a cron expression: seconds, or a duration such as 15m."),
         required=False,
         min_value=1,
         max_value=2**31 - 1,
@@ -204,6 +205,12 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     def save_model(self, request: HttpRequest, obj: PeriodicTask, form: Any, change: bool) -> None:
         obj.save(using=current_alias())
+        if "cron" in form.changed_data and misleading_step(obj.cron):
+            text = _(
+                "A step such as */90 starts again with each hour, day, week, month or year, so the ticks are"
+                " not that far apart. For even ticks, enter an interval instead."
+            )
+            self.message_user(request, text, messages.WARNING)
         if "tenant" in form.changed_data and obj.tenant and not is_known(obj.tenant, using=current_alias()):
             text = _("No run has named the tenant %s so far.") % quoted(obj.tenant)
             self.warn_with_near_matches(request, text, obj.tenant)

@@ -22,7 +22,8 @@ from tenantfair import schema
 from tenantfair.backend import Options, TenantFairBackend
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
-from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.conf import Settings, doubtful_retention, get_settings, require_default_cap
+from tenantfair.core.cron import misleading_step
 from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
 from tenantfair.db import Database
@@ -62,14 +63,14 @@ def _settings() -> Settings | None:
 
 
 def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Check the settings, the default cap and the tenant middleware (E001, E002, E004)."""
+    """Check the settings, the default cap and the tenant middleware (E001, E002, E004, W007)."""
     try:
         settings = get_settings()
         if settings.database_for_tenant is not None:
             load_map(settings.database_for_tenant)
     except ConfigurationError as error:
         return [_error("tenantfair.E001", str(error))]
-    messages: list[CheckMessage] = []
+    messages: list[CheckMessage] = [_warning("tenantfair.W007", each) for each in doubtful_retention()]
     if settings.engine == "tenant_fair" and not _is_dormant(settings):
         try:
             require_default_cap(settings)
@@ -183,7 +184,7 @@ def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
 
 
 def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Check the schedule, task, tenants and arguments of each entry of PERIODIC (E011)."""
+    """Check the schedule, task, tenants and arguments of each entry of PERIODIC (E011, W008)."""
     settings = _settings()
     messages: list[CheckMessage] = []
     for name, raw in ({} if settings is None else settings.periodic).items():
@@ -191,6 +192,9 @@ def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
             read_named(name, raw).run()
         except InvalidEntry as error:
             messages.append(_error("tenantfair.E011", f"TENANTFAIR['PERIODIC'][{name!r}]: {error}"))
+        else:
+            if doubt := misleading_step(raw.get("cron") or ""):
+                messages.append(_warning("tenantfair.W008", f"TENANTFAIR['PERIODIC'][{name!r}]: {doubt}"))
     return messages
 
 

@@ -108,5 +108,15 @@ CHECKS: Final = {
             "QUEUE_CAPS names a queue that no backend accepts runs for, so that cap limits nothing.",
             "Correct the name, or add it to QUEUES of the entry of TASKS.",
         ),
+        Check(
+            "tenantfair.W007",
+            "An age of RETENTION is a number below 3600, which is seconds and not days.",
+            'Write it with a unit, such as "7d".',
+        ),
+        Check(
+            "tenantfair.W008",
+            "A step of a cron expression in PERIODIC does not give ticks that far apart.",
+            'For an interval, replace "cron" with "every", such as "every": "90m".',
+        ),
     )
 }

@@ -12,12 +12,13 @@ from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair.exceptions import DoNotRetry, InvalidRun
-from tenantfair.quantities import as_seconds, is_integer, shown
+from tenantfair.quantities import is_integer, read_seconds, shown
 
 if sys.version_info >= (3, 14):
     from annotationlib import Format
 
-Seconds: TypeAlias = float | timedelta
+# Seconds, a timedelta, or text such as "90s" or "7 days".
+Seconds: TypeAlias = float | timedelta | str
 Backoff: TypeAlias = Seconds | Callable[[int], Seconds]
 ExceptionTypes: TypeAlias = type[BaseException] | tuple[type[BaseException], ...]
 UniqueKey: TypeAlias = str | int | UUID
@@ -79,9 +80,10 @@ def options_of(task: object) -> TaskOptions:
 
 
 def _seconds(value: object, what: str) -> float:
-    if (seconds := as_seconds(value, 0, _MAX_SECONDS)) is None:
-        raise InvalidRun(f"{what} is seconds or a timedelta, from 0 to 365 days, not {shown(value)}")
-    return seconds
+    try:
+        return read_seconds(value, 0, _MAX_SECONDS)
+    except ValueError as error:
+        raise InvalidRun(f"{what} {error}") from None
 
 
 def _retry_limit(value: object) -> int:

@@ -14,7 +14,7 @@ from django.utils import timezone
 from tenantfair.compat import AnyTask, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.quantities import as_seconds, is_integer, shown
+from tenantfair.quantities import is_integer, read_seconds, shown
 
 T = TypeVar("T")
 
@@ -39,21 +39,17 @@ def run_id(value: object, *, what: str = "a run id") -> UUID:
 
 
 def delay(value: object, *, what: str) -> timedelta:
-    """Return `value`. Raises `InvalidRun` unless it is a timedelta of zero to 36,525 days."""
-    if not isinstance(value, timedelta):
-        raise InvalidRun(f"{what} is a timedelta, not {type(value).__name__}")
-    if not timedelta(0) <= value <= MAX_DELAY:
-        raise InvalidRun(f"{what} is a timedelta of zero to {MAX_DELAY.days} days, not {value}")
-    return value
+    """Return a timedelta, or text with a unit, of zero to 36,525 days. Raises `InvalidRun` for others."""
+    checked = seconds(value, what=what, unit_required=True)
+    return value if isinstance(value, timedelta) else timedelta(seconds=checked)
 
 
-def seconds(value: object, *, what: str) -> float:
-    """Return a timedelta or a number as seconds. Raises `InvalidRun` unless it is zero to 36,525 days."""
-    if isinstance(value, timedelta):
-        value = value.total_seconds()  # the error shows the seconds too
-    if (checked := as_seconds(value, 0, MAX_DELAY.total_seconds())) is None:
-        raise InvalidRun(f"{what} is a timedelta or seconds, zero or more, not {shown(value)}")
-    return checked
+def seconds(value: object, *, what: str, unit_required: bool = False) -> float:
+    """Return a duration as seconds. Raises `InvalidRun` unless it is zero to 36,525 days."""
+    try:
+        return read_seconds(value, 0, MAX_DELAY.total_seconds(), unit_required=unit_required)
+    except ValueError as error:
+        raise InvalidRun(f"{what} {error}") from None
 
 
 def moment(value: object, *, what: str) -> datetime:
@@ -80,7 +76,7 @@ def due(value: object, *, what: str) -> tuple[datetime | None, timedelta | None]
     """
     if value is None:
         return None, None
-    if isinstance(value, timedelta):
+    if isinstance(value, timedelta | str):
         return None, delay(value, what=what)
     return moment(value, what=what), None
 

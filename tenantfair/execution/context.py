@@ -33,7 +33,7 @@ from tenantfair.compat import (
     copy_task,
 )
 from tenantfair.conf import get_settings
-from tenantfair.core import payloads
+from tenantfair.core import payloads, values
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
@@ -227,12 +227,13 @@ class RunContext(AnyTaskContext):
         return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_overdue
 
     def snooze(
-        self, *, until: datetime | None = None, delay: timedelta | None = None, state: Any = UNSET
+        self, *, until: datetime | None = None, delay: timedelta | str | None = None, state: Any = UNSET
     ) -> NoReturn:
         """End the attempt; the run starts again at `until` or after `delay`, not as a failure.
 
         Raises `InvalidRun`, and the attempt continues, unless exactly one valid time is given.
         """
+        delay = None if delay is None else values.delay(delay, what="delay")
         raise AttemptEnded(
             runs.Snoozed(
                 self.running.lease, until=until, delay=delay, state=_state(state), consumed=self.running.taken

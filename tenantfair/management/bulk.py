@@ -31,7 +31,8 @@ from tenantfair.management.base import (
     unknown_tenant_warning,
 )
 from tenantfair.management.output import counted
-from tenantfair.management.values import DAY, duration, time_or_age
+from tenantfair.management.values import duration, time_or_age
+from tenantfair.quantities import DAY
 from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs.selection import databases_with_runs, scope_key_of
 from tenantfair.runs.states import Transition

@@ -14,36 +14,11 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from django.utils import timezone
-from django.utils.dateparse import parse_datetime, parse_duration
+from django.utils.dateparse import parse_datetime
 
-MINUTE: Final = 60
-HOUR: Final = 60 * MINUTE
-DAY: Final = 24 * HOUR
+from tenantfair.quantities import DAY, THOUSANDS, parse_duration, spell_duration
 
-_UNITS: Final = {
-    name: seconds
-    for seconds, names in (
-        (0.001, "ms millisecond milliseconds"),
-        (1, "s sec secs second seconds"),
-        (MINUTE, "m min mins minute minutes"),
-        (HOUR, "h hr hrs hour hours"),
-        (DAY, "d day days"),
-        (7 * DAY, "w wk wks week weeks"),
-    )
-    for name in names.split()
-}
-_CALENDAR_UNITS: Final = frozenset(
-    ("mo", "mon", "mons", "month", "months", "y", "yr", "yrs", "year", "years")
-)
-_TERM: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?) *([A-Za-z]+)(?:,? +(?:and +)?)?")
-# What Django's parser may see: ISO 8601 and H:MM:SS. It would also take "P" for zero and guess at "1:30".
-_STANDARD_FORM: Final = re.compile(r"P.*[WDHMS]|([0-9]+ (days?,? )?)?[0-9]+:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?")
-_THOUSANDS: Final = re.compile(r"(?<![0-9:])[1-9][0-9]{0,2}[.,][0-9]{3}(?![0-9])")
 _SIZE: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) *(?:([KMG])(?:i?B)?)?", re.IGNORECASE | re.ASCII)
-_ADVICE: Final = (
-    "write a number and a unit, such as 7d or '7 days': s (seconds), m (minutes), h (hours), d (days),"
-    " w (weeks)"
-)
 
 
 def duration(low: float, high: float, *, unit_required: bool = False) -> Callable[[str], float]:
@@ -95,7 +70,7 @@ def integer(low: int | None = None, high: int | None = None) -> Callable[[str], 
 def size(text: str) -> int:
     """Read an amount of memory as bytes. Units are powers of 1024, and a bare number is megabytes."""
     match = _SIZE.fullmatch(text.strip())
-    if match is None or _THOUSANDS.search(text):
+    if match is None or THOUSANDS.search(text):
         raise ArgumentTypeError(f"{text!r} is not a size; write a number and a unit, such as 512M or 1.5G")
     amount = int(float(match[1]) * 1024 ** " KMG".index((match[2] or "M").upper()))
     if not 1024**2 <= amount <= 1024**4:
@@ -103,48 +78,11 @@ def size(text: str) -> int:
     return amount
 
 
-def spell_duration(seconds: float) -> str:
-    """Return a duration in words, such as "1 day 12 hours"."""
-    words = []
-    rest = round(seconds, 6)
-    for unit, size in (("day", DAY), ("hour", HOUR), ("minute", MINUTE)):
-        count, rest = divmod(rest, size)
-        if count:
-            words.append(_counted(count, unit))
-    if rest or not words:
-        words.append(_counted(rest, "second"))
-    return " ".join(words)
-
-
-def _counted(count: float, unit: str) -> str:
-    return f"{count:g} {unit}" if count == 1 else f"{count:g} {unit}s"
-
-
 def _seconds(text: str, unit_required: bool) -> float:
-    with suppress(ValueError):
-        number = float(text)
-        if unit_required:
-            raise ArgumentTypeError(f"{text!r} has no unit; {_ADVICE}")
-        return number
-    words = " ".join(text.split())
-    if ambiguous := _THOUSANDS.search(words):
-        raise ArgumentTypeError(
-            f"{ambiguous[0]!r} can be a fraction or thousands; write thousands without a separator"
-        )
-    if _STANDARD_FORM.fullmatch(words):
-        with suppress(OverflowError):
-            if (parsed := parse_duration(words)) is not None:
-                return parsed.total_seconds()
-    if not words or _TERM.sub("", words):
-        raise ArgumentTypeError(f"{text!r} is not a duration; {_ADVICE}")
-    return sum(float(number) * _unit(name) for number, name in _TERM.findall(words))
-
-
-def _unit(name: str) -> float:
-    if name == "M":
-        raise ArgumentTypeError("'M' can be minutes or months; write 'minutes', or days such as 180d")
-    if name.lower() in _CALENDAR_UNITS:
-        raise ArgumentTypeError("months and years differ in length; write days, such as 30d or 365d")
-    if name.lower() not in _UNITS:
-        raise ArgumentTypeError(f"{name!r} is not a unit; {_ADVICE}")
-    return _UNITS[name.lower()]
+    if not unit_required:
+        with suppress(ValueError):
+            return float(text)  # also 1.500, as scripts print it
+    try:
+        return parse_duration(text, unit_required=unit_required)
+    except ValueError as error:
+        raise ArgumentTypeError(str(error)) from None

@@ -13,6 +13,7 @@ from django.utils.translation import gettext_lazy as _
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload
+from tenantfair.models.fields import CronField, IntervalField
 
 
 class PeriodicTick(models.Model):
@@ -48,8 +49,8 @@ class PeriodicTask(models.Model):
     tenant = models.TextField(_("tenant"), blank=True, db_collation="C")
     name = models.CharField(_("name"), max_length=200)
     task = models.TextField(_("task"))
-    cron = models.TextField(_("cron expression"), blank=True)
-    every = models.PositiveIntegerField(_("interval in seconds"), null=True, blank=True)
+    cron = CronField(_("cron expression"), blank=True)
+    every = IntervalField(_("interval in seconds"), null=True, blank=True)
     timezone = models.TextField(_("time zone"), blank=True)
     missed = models.TextField(_("after an outage"), choices=Missed, default="once")
     args = models.JSONField(_("arguments"), default=list, blank=True)

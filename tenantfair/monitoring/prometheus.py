@@ -20,6 +20,7 @@ from prometheus_client.registry import Collector
 
 from tenantfair import databases
 from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
+from tenantfair.core.task_options import Seconds
 from tenantfair.db.dedicated import reading_within
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics import CONTENT_TYPE
@@ -27,7 +28,7 @@ from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.survey import LEADERS
-from tenantfair.quantities import is_integer, shown
+from tenantfair.quantities import is_integer, read_seconds, shown
 from tenantfair.telemetry.logs import EventLog
 
 __all__ = ["DomainCollector", "metrics_view"]
@@ -128,22 +129,21 @@ class DomainCollector(Collector):
     """
 
     def __init__(
-        self, *, using: str | Iterable[str] | None = None, top_tenants: int = 0, timeout: float = 5.0
+        self, *, using: str | Iterable[str] | None = None, top_tenants: int = 0, timeout: Seconds = 5.0
     ) -> None:
         if not is_integer(top_tenants, 0, LEADERS):
             raise ConfigurationError(
                 f"top_tenants must be an integer in 0..{LEADERS}, not {shown(top_tenants)}"
             )
-        if type(timeout) not in (int, float) or not 0 < timeout <= _LONGEST_TIMEOUT:
-            raise ConfigurationError(
-                f"timeout must be more than 0 and at most {_LONGEST_TIMEOUT} seconds, not {shown(timeout)}"
-            )
+        try:
+            self._timeout = read_seconds(timeout, 0.001, _LONGEST_TIMEOUT)
+        except ValueError as error:
+            raise ConfigurationError(f"timeout {error}") from None
         self._aliases = None if using is None else [using] if isinstance(using, str) else list(using)
         for alias in self._aliases or ():
             if alias not in connections:
                 raise ConfigurationError(f"using must name keys of DATABASES, not {shown(alias)}")
         self._top_tenants = top_tenants
-        self._timeout = timeout
         self._readings = Readings(self._read, "tenantfair-gauges")
         self._down: set[str] = set()
 

@@ -52,7 +52,7 @@ def move_tenant(
     *,
     source: str,
     target: str,
-    timeout: timedelta | float = 60,
+    timeout: timedelta | float | str = 60,
     hold_only: bool = False,
     dry_run: bool = False,
     progress: Callable[[MoveResult], object] | None = None,

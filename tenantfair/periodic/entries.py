@@ -15,12 +15,14 @@ from django.utils.module_loading import import_string
 from tenantfair import databases
 from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
+from tenantfair.core.cron import normal_form
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.periodic.schedules import Cron, Every, Schedule
-from tenantfair.quantities import as_seconds, shown
+from tenantfair.quantities import read_seconds, shown
 from tenantfair.runs.new import Columns, NewRun, Preparation, run_defaults
+from tenantfair.spelling import suggestion
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
 # A tick that is older than this when a worker finds it was missed.
@@ -97,7 +99,7 @@ def read_named(name: object, raw: object) -> Entry:
         raise InvalidEntry(name, f"must be a dictionary, not a {type(raw).__name__}")
     for key in raw:
         if key not in _KEYS:
-            raise InvalidEntry(str(key), f"is not a key of an entry. Known: {', '.join(_KEYS)}")
+            raise InvalidEntry(str(key), f"is not a key of an entry. {suggestion(key, _KEYS)}")
     return read(raw)
 
 
@@ -127,16 +129,16 @@ def read_schedule(raw: Mapping[str, Any]) -> Schedule:
     if (cron is None) == (every is None):
         raise InvalidEntry("cron", "or 'every' must be given, and not both")
     if every is not None:
-        if (seconds := as_seconds(every, _SHORTEST_INTERVAL, _LONGEST_INTERVAL)) is None:
-            wanted = f"a timedelta or a number of seconds in {_SHORTEST_INTERVAL}..{_LONGEST_INTERVAL}"
-            raise InvalidEntry("every", f"must be {wanted}, not {shown(every)}")
-        return Every(timedelta(seconds=seconds))
+        try:
+            return Every(timedelta(seconds=read_seconds(every, _SHORTEST_INTERVAL, _LONGEST_INTERVAL)))
+        except ValueError as error:
+            raise InvalidEntry("every", str(error)) from None
     if not isinstance(cron, str):
         raise InvalidEntry("cron", f"must be text such as '0 6 * * *', not {shown(cron)}")
     if len(cron) > LONGEST_CRON:
         raise InvalidEntry("cron", f"must have at most {LONGEST_CRON} characters")
     try:
-        return Cron(cron, zone)
+        return Cron(normal_form(cron), zone)
     except ValueError as error:
         raise InvalidEntry("cron", f"cannot be {cron!r}: {error}") from None
 

@@ -17,7 +17,7 @@ from tenantfair.periodic.entries import Entry, InvalidEntry, read, read_schedule
 _MESSAGES: Final = {
     "task": _("Enter the dotted path of a task that workers may run, such as shop.tasks.send_report."),
     "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
-    "every": _("Enter a number of seconds from 1 to 2147483647."),
+    "every": _("Enter whole seconds, 1 or more, or a duration such as 15m, 2h or 7d."),
     "timezone": _("Enter the name of a time zone, such as Europe/Berlin."),
     "tenant": _("Enter a valid tenant id. Leave it empty only if the project has no tenants."),
     "args": _("The arguments must be a JSON list and, with the keyword arguments, fit the task."),

@@ -11,6 +11,8 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
+from tenantfair.core.cron import NICKNAMES
+
 INSTANT: Final = timedelta(microseconds=1)
 _SECOND: Final = timedelta(seconds=1)
 _HOUR: Final = timedelta(hours=1)
@@ -64,6 +66,8 @@ class Cron(Schedule):
     zone: ZoneInfo
 
     def __post_init__(self) -> None:
+        if self.expression.lstrip().startswith("@"):
+            raise ValueError(f"the nicknames are {', '.join(NICKNAMES)}; for an interval, use 'every'")
         # cronsim also takes seconds as a sixth field, but then ignores daylight saving.
         if len(self.expression.split()) != 5:
             raise ValueError("it needs five fields: minute, hour, day of month, month and day of week")

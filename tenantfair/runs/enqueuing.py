@@ -44,7 +44,7 @@ def enqueue(
     kwargs: Mapping[str, Any] | None = None,
     tenant_id: TenantKey | Tenantless | None = None,
     run_id: UUID | str | None = None,
-    run_after: datetime | timedelta | None = None,
+    run_after: datetime | timedelta | str | None = None,
     queue_name: str | None = None,
     retry_limit: int | None = None,
     priority: int | None = None,

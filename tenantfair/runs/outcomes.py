@@ -69,7 +69,7 @@ class Retry:
 
     def __post_init__(self) -> None:
         if self.delay is not None:
-            values.delay(self.delay, what="delay")
+            object.__setattr__(self, "delay", values.delay(self.delay, what="delay"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,7 @@ class Snoozed:
         if self.until is not None:
             values.moment(self.until, what="until")
         else:
-            values.delay(self.delay, what="delay")
+            object.__setattr__(self, "delay", values.delay(self.delay, what="delay"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -54,7 +54,7 @@ class PruneResult:
 
 def prune(
     *,
-    older_than: timedelta,
+    older_than: timedelta | str,
     batch_size: int = 1_000,
     dry_run: bool = False,
     using: str | None = None,
@@ -118,10 +118,10 @@ class Rounds:
                 self._reached[kind] = walk.passed
 
 
-def cutoff(older_than: timedelta, *, using: str | None = None) -> datetime:
+def cutoff(older_than: timedelta | str, *, using: str | None = None) -> datetime:
     """Return the time, in UTC, before which a run must have finished to be pruned now."""
-    values.delay(older_than, what="older_than")
-    return databases.get(using).now() - older_than
+    age = values.delay(older_than, what="older_than")
+    return databases.get(using).now() - age
 
 
 class Deletion:
@@ -272,11 +272,11 @@ class _Members(_Walk):
             Deletion(self.database, is_over, model=Batch).delete(list(passed))
 
 
-def _start(older_than: timedelta, alias: str) -> tuple[datetime, list[type[_Walk]]]:
+def _start(older_than: timedelta | str, alias: str) -> tuple[datetime, list[type[_Walk]]]:
     """Return the cut-off and the walks that the database needs, from one statement."""
-    values.delay(older_than, what="older_than")
+    age = values.delay(older_than, what="older_than")
     now, has_batches = Database(alias).one("prune_start")
-    return now.replace(tzinfo=UTC) - older_than, [_SingleRuns, _Members] if has_batches else [_SingleRuns]
+    return now.replace(tzinfo=UTC) - age, [_SingleRuns, _Members] if has_batches else [_SingleRuns]
 
 
 def _in_utc(moment: datetime) -> Func:

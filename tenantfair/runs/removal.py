@@ -59,7 +59,7 @@ class RemovalResult:
 def remove_tenant(
     tenant_id: TenantKey | Tenantless,
     *,
-    timeout: timedelta | float = 60,
+    timeout: timedelta | float | str = 60,
     dry_run: bool = False,
     progress: Callable[[RemovalResult], object] | None = None,
     actor: str | None = None,

@@ -67,7 +67,7 @@ def select(
     if queue is not None:
         filters["queue"] = values.label(queue, what="queue")
         condition &= Q(queue_name=filters["queue"])
-    if isinstance(before, timedelta):
+    if isinstance(before, timedelta | str):
         before = values.delay(before, what="before")
     elif before is not None:
         before = values.moment(before, what="before")

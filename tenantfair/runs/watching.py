@@ -56,7 +56,7 @@ def status(id: UUID | str, *, tenant_id: TenantKey | Tenantless, using: str | No
     return databases.search(partial(_read, values.run_id(id), scope_key=scope_key), using)
 
 
-def wait(id: UUID | str, *, timeout: float | timedelta, using: str | None = None) -> Status:
+def wait(id: UUID | str, *, timeout: float | timedelta | str, using: str | None = None) -> Status:
     """Return the status of a run or a batch once it has ended. Raises `WaitTimeout` after `timeout`.
 
     Raises `WaitRefused` where the wait could keep the end from coming or from being seen: in a task, in a
@@ -69,7 +69,7 @@ def wait(id: UUID | str, *, timeout: float | timedelta, using: str | None = None
     return found
 
 
-async def await_(id: UUID | str, *, timeout: float | timedelta, using: str | None = None) -> Status:
+async def await_(id: UUID | str, *, timeout: float | timedelta | str, using: str | None = None) -> Status:
     """`wait()` for coroutines. A connection that a poll opens is closed, or returned to its pool, at once."""
     waiter = _Waiter(id, timeout, using)
     while not (found := await sync_to_async(waiter.poll_and_disconnect)()).has_ended:
@@ -80,7 +80,7 @@ async def await_(id: UUID | str, *, timeout: float | timedelta, using: str | Non
 class _Waiter:
     """The polls of one wait, and the pauses between them."""
 
-    def __init__(self, wanted: UUID | str, timeout: float | timedelta, using: str | None) -> None:
+    def __init__(self, wanted: UUID | str, timeout: float | timedelta | str, using: str | None) -> None:
         self._id = values.run_id(wanted)
         self._deadline = time.monotonic() + values.seconds(timeout, what="timeout")
         self._using = using

@@ -10,6 +10,7 @@ from typing import Final
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from tenantfair.conf import doubtful_retention
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
@@ -57,6 +58,12 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
     # A reserve that was too large before stays so, and `check_reserve()` refuses it.
     reserve = min(config.reserve, threads - 1) if config.reserve < config.concurrency else config.reserve
     return replace(config, concurrency=threads, reserve=reserve)
+
+
+def check_retention(config: WorkerConfig) -> None:
+    """Warn of ages that may mean days. A worker runs no system checks, and is about to delete by them."""
+    for problem in doubtful_retention():
+        _warn(config, problem)
 
 
 def check_pools(config: WorkerConfig) -> None:

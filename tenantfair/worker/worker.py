@@ -11,6 +11,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,8 @@ from django.db import connections
 from tenantfair import databases, metrics
 from tenantfair.claim.claiming import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
+from tenantfair.core import values
+from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import pools
@@ -71,8 +74,8 @@ class Worker:
     left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
     caller must end the process. `owns_process` and `supervisor_pid` are for the command.
 
-    `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. Times are seconds; None means what
-    the settings say.
+    `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. A time that is None means what the
+    settings say.
     """
 
     def __init__(
@@ -80,8 +83,8 @@ class Worker:
         *,
         using: str | Iterable[str] | None = None,
         concurrency: int | None = None,
-        interval: float | None = None,
-        drain_timeout: float | None = None,
+        interval: Seconds | None = None,
+        drain_timeout: Seconds | None = None,
         worker_id: str | None = None,
         until_idle: bool = False,
         max_tasks: int | None = None,
@@ -107,8 +110,10 @@ class Worker:
             using=aliases[0],
             aliases=aliases,
             concurrency=concurrency or settings.concurrency,
-            interval=settings.poll_interval if interval is None else interval,
-            drain_timeout=settings.drain_timeout if drain_timeout is None else drain_timeout,
+            interval=settings.poll_interval if interval is None else _seconds(interval, "interval"),
+            drain_timeout=settings.drain_timeout
+            if drain_timeout is None
+            else _seconds(drain_timeout, "drain_timeout"),
             worker_id=worker_id or default_worker_id(),
             until_idle=until_idle,
             max_tasks=max_tasks,
@@ -166,6 +171,7 @@ class Worker:
                 _refuse_open_transaction(alias)
                 # Before anything is connected: another driver would reject our connection options.
                 Database(alias).require_postgresql()
+            preflight.check_retention(self.config)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self.config)
@@ -425,6 +431,10 @@ class Worker:
             runtime.reporter.wait_until_finished()
         if self._ending_file:
             self._ending_file.close()
+
+
+def _seconds(value: Seconds, what: str) -> float:
+    return values.seconds(value, what=what) if isinstance(value, timedelta | str) else value
 
 
 def _until(deadline: float) -> float:

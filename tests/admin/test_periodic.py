@@ -56,7 +56,7 @@ def test_a_row_is_added_fired_shown_and_deleted():
     [
         *(("task", path) for path in ("os.system", f"{HERE}.not_a_task", "nothing", "", "a.tasks.b\0")),
         *(("cron", text) for text in ("61 * * * *", "", "0 0 30 2 *")),
-        *(("every", text) for text in ("0", "ten", "9" * 20)),
+        *(("every", text) for text in ("0", "ten", "9" * 20, "6M", "1.5s", "1.000")),
         ("timezone", "Mars/Base"),
         *(("tenant", text) for text in ("", " acme")),
         *(("args", text) for text in ("[1, 2]", "{}", "[", "[NaN]", '["\\u0000"]', "[" * 100_000)),
@@ -135,3 +135,18 @@ def test_limited_staff_neither_see_nor_enter_another_tenant():
         assert errors_of(client.post(address, TYPED | {"tenant": "globex"})).keys() == {"tenant"}
     assert client.post(url("add"), TYPED | {"name": "second"}).status_code == 302
     assert sorted(PeriodicTask.objects.values_list("tenant", flat=True)) == ["acme", "acme", "globex"]
+
+
+@pytest.mark.parametrize(
+    ("typed", "stored", "warnings"),
+    [
+        ({"cron": "@daily"}, ("0 0 * * *", None), 0),
+        ({"cron": "", "every": "15 min"}, ("", 900), 0),
+        ({"cron": "", "every": "3,600"}, ("", 3600), 0),
+        ({"cron": "*/90 * * * *"}, ("*/90 * * * *", None), 1),
+    ],
+)
+def test_a_schedule_is_taken_as_it_is_typed(typed, stored, warnings):
+    response = person(*ALL).post(url("add"), TYPED | typed, follow=True)
+    assert PeriodicTask.objects.values_list("cron", "every").get() == stored
+    assert sum("enter an interval instead" in message for message in messages_of(response)) == warnings

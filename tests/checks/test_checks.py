@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -374,4 +375,15 @@ def test_w006_names_a_capped_queue_that_no_backend_has(settings: Any) -> None:
     assert "'imports'" in found()["tenantfair.W006"]
     for queues in (["imports"], []):
         settings.TASKS = {"default": backend, "other": {**backend, "QUEUES": queues}}
+        assert found() == {}
+
+
+def test_w007_names_a_retention_that_may_mean_days(settings: Any) -> None:
+    settings.TENANTFAIR = {**FAIR, "RETENTION": {"completed": 7, "failed": None}}
+    assert found() == {
+        "tenantfair.W007": "TENANTFAIR['RETENTION']['completed'] = 7 is seconds, so workers delete completed"
+        " runs after 7 seconds. Write '7d' for days, or '7s' if you mean seconds"
+    }
+    for age in ("7s", "7d", timedelta(seconds=7), 0, 3600):
+        settings.TENANTFAIR = {**FAIR, "RETENTION": {"completed": age}}
         assert found() == {}

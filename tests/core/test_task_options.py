@@ -85,7 +85,7 @@ def test_a_task_that_is_not_at_its_path_cannot_be_pickled():
 def test_task_takes_the_same_keywords():
     assert options_of(task(retry_limit=1, timeout=5)(plain.func)) == TaskOptions(retry_limit=1, timeout=5)
     with pytest.raises(InvalidTask, match="timeout"):
-        task(timeout="5")(plain.func)
+        task(timeout="5M")(plain.func)
 
 
 def test_the_decorator_works_with_any_backend(settings):
@@ -99,8 +99,8 @@ def test_the_decorator_works_with_any_backend(settings):
     [
         *(("retry_limit", value) for value in (-1, 32_768, True, "3", 1.0)),
         *(("retry_on", value) for value in ("OSError", OSError(), (OSError, int))),
-        *(("retry_backoff", value) for value in (True, -1, "5", float("inf"), lambda: 1)),
-        *(("timeout", value) for value in (0, -1, float("nan"), "30", True, timedelta(0), 10**400)),
+        *(("retry_backoff", value) for value in (True, -1, "soon", float("inf"), lambda: 1)),
+        *(("timeout", value) for value in (0, -1, float("nan"), "0s", True, timedelta(0), 10**400)),
         ("unique_key", "invoice"),
     ],
 )

@@ -8,7 +8,8 @@ from django.core.management import get_commands, load_command_class
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from tenantfair.management.values import DAY, HOUR, duration, integer, size, spell_duration
+from tenantfair.management.values import duration, integer, size
+from tenantfair.quantities import DAY, HOUR, spell_duration
 
 read = duration(0, 1000 * DAY)
 

@@ -208,7 +208,7 @@ def test_a_workers_port_serves_its_counters_while_the_database_is_down(silent):
         {"top_tenants": 51},
         {"top_tenants": True},
         {"timeout": 0},
-        {"timeout": "5"},
+        {"timeout": "soon"},
         {"timeout": float("nan")},
     ],
 )

@@ -262,7 +262,7 @@ def test_the_repeated_hour_fires_in_the_zone_of_the_project(settings, use_tz):
         (daily(task=f"{HERE}.keyed_badly"), "ZeroDivisionError"),
         (daily(cron=None), "'every'"),
         (daily() | {"every": 5}, "not both"),
-        *((daily(every=every), "'every'") for every in (0, -1, True, "60", float("nan"), 1e30)),
+        *((daily(every=every), "'every'") for every in (0, -1, True, "6M", float("nan"), 1e30)),
         *((daily(timezone=zone), "'timezone'") for zone in ("Mars/Base", "Europe", "../x", "", 1)),
         (daily(task=f"{HERE}.not_a_task"), "not a Task"),
         (daily(tenant=""), "'tenant'"),
@@ -275,6 +275,9 @@ def test_the_repeated_hour_fires_in_the_zone_of_the_project(settings, use_tz):
         (daily(kwargs={"weeks": 1}), "weeks"),
         (daily(missed="all"), "'missed'"),
         (daily(schedule=5), "'schedule'"),
+        (daily(time_zone="UTC"), "Did you mean 'timezone'?"),
+        (daily(cron="@reboot"), "the nicknames are @hourly"),
+        (daily(cron="0 6 * * MONKEY"), "bad day-of-week"),
         ("text", "dictionary"),
     ],
 )

@@ -165,7 +165,7 @@ def test_an_unknown_tenant_is_removed_already():
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"tenant_id": None}, {"timeout": -1}, {"timeout": "1"}, {"timeout": float("nan")}]
+    "wrong", [{"tenant_id": None}, {"timeout": -1}, {"timeout": "soon"}, {"timeout": float("nan")}]
 )
 def test_bad_arguments_are_refused(wrong):
     with pytest.raises((InvalidRun, InvalidTenant)):
@@ -173,5 +173,5 @@ def test_bad_arguments_are_refused(wrong):
 
 
 def test_a_negative_timeout_is_reported_in_seconds():
-    with pytest.raises(InvalidRun, match=r"zero or more, not -5\.0$"):
+    with pytest.raises(InvalidRun, match=r"from 0 seconds to .*, not -5\.0$"):
         runs.remove_tenant("acme", timeout=timedelta(seconds=-5))

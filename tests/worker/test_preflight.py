@@ -1,10 +1,14 @@
 """Rules about settings that only a starting worker can check."""
 
+from datetime import timedelta
+
 import pytest
 from django.db import connections, transaction
+from django.utils import timezone
 
 from tenantfair.db import internals
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.models import Run
 from tenantfair.worker import Worker, preflight
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -55,3 +59,18 @@ def test_row_level_security_on_the_runs_is_a_warning(caplog):
         transaction.set_rollback(True)
 
     assert "row-level security" in caplog.text
+
+
+def test_a_retention_that_may_mean_days_is_warned_of_before_it_deletes(settings, monkeypatch):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": 7}}
+    long_ago = timezone.now() - timedelta(minutes=1)
+    Run.objects.create(tenant_id="acme", task_path="t.t", status="completed", finished_at=long_ago)
+    warnings = []
+    monkeypatch.setattr(
+        preflight, "_warn", lambda _, problem: warnings.append((problem, Run.objects.count()))
+    )
+
+    Worker(concurrency=1, until_idle=True).run()
+
+    assert [runs for problem, runs in warnings if "Write '7d' for days" in problem] == [1]
+    assert not Run.objects.exists()

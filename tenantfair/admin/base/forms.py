@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from django import forms
@@ -19,7 +20,7 @@ from tenantfair.core.display import printable
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
 from tenantfair.policy.domain import MAX_VERSION, require_scheduler
 from tenantfair.policy.options import CAP, UNLIMITED, UNLIMITED_TEXT
-from tenantfair.quantities import parse_rate
+from tenantfair.quantities import parse_duration, parse_rate
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
 
@@ -61,6 +62,24 @@ class QuotaField(WholeNumberField):
         return UNLIMITED if is_word else super().to_python(value)
 
 
+class SecondsField(WholeNumberField):
+    """Whole seconds, as a number or as a duration such as 15m."""
+
+    default_error_messages = {
+        "invalid": gettext_lazy("Enter whole seconds, 1 or more, or a duration such as 15m, 2h or 7d.")
+    }
+
+    def __init__(self, **kwargs: Any) -> None:
+        super().__init__(**kwargs)
+        del self.widget.attrs["inputmode"]
+
+    def to_python(self, value: Any) -> int | None:
+        with suppress(ValueError):
+            if (seconds := parse_duration(str(value), unit_required=True)).is_integer():
+                return int(seconds)
+        return super().to_python(value)
+
+
 class TenantField(forms.CharField):
     """A tenant id. It is normalized to NFC, because some keyboards send accents as separate characters."""
 
@@ -90,7 +109,7 @@ class RateField(forms.CharField):
     def to_python(self, value: Any) -> str | None:
         text = super().to_python(value)
         try:
-            return text and parse_rate(text).text
+            return text and parse_rate(text, thousands=get_format("THOUSAND_SEPARATOR")).text
         except InvalidOption as error:
             message = _("Enter a whole number per s, m, h or d, such as 100/m.")
             raise ValidationError(message, code="invalid_rate") from error

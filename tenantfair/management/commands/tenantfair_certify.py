@@ -22,7 +22,8 @@ from tenantfair.management.base import (
     row_limit,
 )
 from tenantfair.management.output import as_json, as_table
-from tenantfair.management.values import HOUR, duration, integer
+from tenantfair.management.values import duration, integer
+from tenantfair.quantities import HOUR
 from tenantfair.worker.process.signals import StopRequests
 
 # For a recording that proves nothing, which must not look like a passed certificate.

@@ -13,7 +13,8 @@ from tenantfair import doctor
 from tenantfair.core.display import printable
 from tenantfair.doctor import Change, Limits, Report, Severity
 from tenantfair.management.base import EXIT_CONFIG, Answer, DomainCommand, add_common_arguments
-from tenantfair.management.values import DAY, duration
+from tenantfair.management.values import duration
+from tenantfair.quantities import DAY
 
 seconds: Final = duration(0, 365 * DAY)
 

@@ -16,9 +16,10 @@ from tenantfair.db import Database
 from tenantfair.db.dedicated import reading_within
 from tenantfair.management.base import Answer, DomainCommand, add_common_arguments, exit_codes, row_limit
 from tenantfair.management.output import as_table, json_value
-from tenantfair.management.values import DAY, HOUR, duration
+from tenantfair.management.values import duration
 from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait
 from tenantfair.monitoring.findings import DURATIONS, RECENT_MINUTES
+from tenantfair.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import runs
+from tenantfair.conf import doubtful_retention
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,
@@ -18,7 +19,8 @@ from tenantfair.management.base import (
     checked_alias,
     parse_option,
 )
-from tenantfair.management.values import age, integer, spell_duration
+from tenantfair.management.values import age, integer
+from tenantfair.quantities import spell_duration
 from tenantfair.runs.pruning import cutoff
 
 positive: Final = integer(1)
@@ -51,6 +53,8 @@ class Command(DomainCommand):
         older_than = parse_option(options["older_than"], age)
         if older_than is None:
             raise CommandError("--older-than is required", returncode=EXIT_USAGE)
+        for problem in doubtful_retention():
+            self.warn(f"{problem}.")
         self.on_each(options, partial(self._prune, older_than, options))
 
     def _prune(self, older_than: timedelta, options: dict[str, Any], alias: str) -> Answer:

@@ -17,7 +17,8 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from tenantfair.conf import get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.management.base import EXIT_CONFIG, command_error, exit_codes, require_alias
-from tenantfair.management.values import DAY, HOUR, duration, integer, size
+from tenantfair.management.values import duration, integer, size
+from tenantfair.quantities import DAY, HOUR
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.isolated import launcher

@@ -2,9 +2,11 @@
 
 import pytest
 from django.contrib.admin.models import LogEntry
-from django.utils import timezone
+from django.core.exceptions import ValidationError
+from django.utils import timezone, translation
 
 from tenantfair import policy
+from tenantfair.admin.base.forms import RateField
 from tenantfair.admin.tenants import page as tenant_page
 from tenantfair.admin.tenants.forms import OverrideForm
 from tenantfair.models import Partition, Policy, Run
@@ -224,3 +226,13 @@ def test_limited_staff_neither_see_nor_change_groups_of_other_tenants(staff):
     policy.configure("acme", parent=None)
     policy.configure("secret", parent="acme")
     assert b"secret" not in staff.get(ACME).content
+
+
+@pytest.mark.parametrize(
+    ("language", "thousands", "fraction"), [("en", "1,500", "1.500"), ("de", "1.500", "1,500")]
+)
+def test_a_rate_has_the_thousands_separator_of_the_readers_language(language, thousands, fraction):
+    with translation.override(language):
+        assert RateField().clean(f"{thousands} per hour") == "1500/h"
+        with pytest.raises(ValidationError):
+            RateField().clean(f"{fraction}/h")

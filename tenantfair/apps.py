@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import threading
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
@@ -13,6 +14,8 @@ from django.apps import AppConfig
 from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.utils.translation import gettext_lazy as _
+
+from tenantfair.exceptions import ConfigurationError
 
 
 def _obey_sigterm_as_init() -> None:
@@ -43,7 +46,7 @@ class TenantFairConfig(AppConfig):
         super().__init__(*args, **kwargs)
 
     def ready(self) -> None:
-        from tenantfair import checks, compat, metrics, policy, schema
+        from tenantfair import checks, compat, frameworks, metrics, policy, schema
         from tenantfair.db import integrations
         from tenantfair.models import PeriodicTask
         from tenantfair.periodic.rows import validate_row
@@ -54,6 +57,9 @@ class TenantFairConfig(AppConfig):
         compat.register_checks()
         checks.register_checks()
         metrics.connect()
+        with suppress(ConfigurationError):  # the system checks report it
+            for framework in frameworks.enabled().values():
+                framework.ready()
         pre_migrate.connect(schema.prepare_unmigrated, sender=self, dispatch_uid="tenantfair.schema")
         post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
         pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")

@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, field
 from datetime import timedelta
-from functools import partial
+from functools import cache, partial
+from importlib.metadata import EntryPoint, entry_points
 from typing import Any, Final, Literal, get_args
 
 from django.conf import settings as django_settings
@@ -72,6 +73,8 @@ class Settings:
     # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
     periodic: dict[str, Any] = field(default_factory=dict, hash=False)
     retention: dict[str, float] = field(default_factory=dict, hash=False)
+    # By name, the options of each enabled framework, which validates them itself. See `frameworks.py`.
+    frameworks: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
 
     @property
     def aliases(self) -> tuple[str, ...]:
@@ -147,15 +150,30 @@ def is_queue_name(value: object) -> bool:
     return not any(char == "\0" or "\ud800" <= char <= "\udfff" for char in value)
 
 
+@cache
+def installed_frameworks() -> dict[str, EntryPoint]:
+    """Return the entry points of other task frameworks, by name."""
+    return {entry.name: entry for entry in entry_points(group="tenantfair.frameworks")}
+
+
+def _framework_keys(raw: Mapping[Any, Any]) -> list[str]:
+    """Return the keys of the frameworks. Entry points are slow to read, so only an unknown key does so."""
+    return [name.upper() for name in installed_frameworks()] if raw.keys() - _RULES.keys() else []
+
+
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
         raise ConfigurationError(f"{SETTING} must be a dictionary, not {shown(raw)}")
-    if unknown := unknown_keys(raw, _RULES):
+    frameworks = _framework_keys(raw)
+    if unknown := unknown_keys(raw, [*_RULES, *frameworks]):
         raise ConfigurationError(f"{SETTING}: {unknown}")
     values = {
         key.lower(): rule(key, raw[key])
         for key, rule in _RULES.items()
         if key in raw and not (raw[key] is None and key in _OPTIONAL)
+    }
+    values["frameworks"] = {
+        key.lower(): _options(key, raw[key]) for key in frameworks if raw.get(key) is not None
     }
     if values.get("tenant_mode") == "none":
         values.setdefault("engine", "legacy")
@@ -288,6 +306,12 @@ def _periodic(key: str, value: object) -> dict[str, Any]:
         raise ConfigurationError(
             f"{SETTING}[{key!r}] must be a dictionary of names and entries, not a {type(value).__name__}"
         )
+    return dict(value)
+
+
+def _options(key: str, value: object) -> dict[str, Any]:
+    if not isinstance(value, Mapping):
+        raise _refused(key, "a dictionary", value)
     return dict(value)
 
 

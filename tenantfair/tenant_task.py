@@ -52,11 +52,14 @@ class TenantTask(AnyTask):
     _is_extension: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
+        self._set_options()
+        super().__post_init__()
+
+    def _set_options(self) -> None:
         given = {name: getattr(self, name) for name in self._option_names}
         object.__setattr__(self, "options", _validated(given))
         if self.options.debounce is not None and self.options.unique_key is None:
             raise InvalidTask("debounce needs unique_key, which says which enqueues share a call")
-        super().__post_init__()
 
     def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
         """Return a copy with other defaults, as `Task.using()`, or for another tenant."""

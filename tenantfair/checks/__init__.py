@@ -18,7 +18,7 @@ from django.db import connections, router
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.module_loading import import_string
 
-from tenantfair import schema
+from tenantfair import frameworks, schema
 from tenantfair.backend import Options, TenantFairBackend
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
@@ -43,6 +43,7 @@ def register_checks() -> None:
     register(check_tasks, "tenantfair")
     register(check_periodic, "tenantfair")
     register(check_apps, "tenantfair")
+    register(check_frameworks, "tenantfair")
     register(check_database, "tenantfair", Tags.database)
 
 
@@ -68,6 +69,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         settings = get_settings()
         if settings.database_for_tenant is not None:
             load_map(settings.database_for_tenant)
+        frameworks.enabled()
     except ConfigurationError as error:
         return [_error("tenantfair.E001", str(error))]
     messages: list[CheckMessage] = [_warning("tenantfair.W007", each) for each in doubtful_retention()]
@@ -176,9 +178,9 @@ def _router_messages(alias: str) -> Iterator[CheckMessage]:
 
 def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Check that an entry of TASKS uses tenantfair, and that the capped queues exist (W001, W006)."""
-    if not any(_our_entries()):
-        return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
     settings = _settings()
+    if not any(_our_entries()) and not (settings and settings.frameworks):
+        return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
     problems = map(queue_problem, () if settings is None else settings.queue_caps)
     return [_warning("tenantfair.W006", problem) for problem in problems if problem]
 
@@ -206,6 +208,18 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
     if django.VERSION < (6,) and not apps.is_installed("django_tasks"):
         messages.append(_warning("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
     return messages
+
+
+def check_frameworks(
+    app_configs: Sequence[AppConfig] | None, databases: Sequence[str] | None = None, **_: Any
+) -> list[CheckMessage]:
+    """Run the checks of the other task frameworks that are enabled."""
+    try:
+        enabled = frameworks.enabled().values()
+    except ConfigurationError:
+        return []  # E001 reports it.
+    asked = [alias for alias in databases or () if not _is_foreign(alias)]
+    return [message for framework in enabled for message in framework.check(asked)]
 
 
 def check_database(

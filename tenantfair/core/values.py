@@ -135,6 +135,8 @@ def task_priority(task: AnyTask) -> int:
 
 def queue_problem(name: str) -> str | None:
     """Return a sentence that lists the known queues, or None if a backend accepts runs for this one."""
+    if get_settings().frameworks:
+        return None  # another framework may send its tasks to any queue
     allowed = []
     for alias in task_backends:
         with suppress(ImproperlyConfigured):  # the system checks report a backend that cannot be loaded

@@ -34,6 +34,7 @@ class CallControl:
         "_is_coroutine",
         "_is_interrupted",
         "_lock",
+        "_was_warned",
         "deadline",
         "delay",
         "is_abandoned",
@@ -43,6 +44,8 @@ class CallControl:
         "loop_thread",
         "on_deadline",
         "reported_failure",
+        "soft_deadline",
+        "soft_error",
         "thread",
         "timeout",
     )
@@ -52,6 +55,9 @@ class CallControl:
         self.timeout: float | None = None
         # By `now()`.
         self.deadline = math.inf
+        # When `soft_error` is to be raised in the task, which may catch it and go on.
+        self.soft_deadline = math.inf
+        self.soft_error: type[Exception] = TaskTimeout
         # On a shared event loop: returns for how long others have held that loop up.
         self.delay: Callable[[], float] | None = None
         # Its shared event loop is given up, because another task blocks it.
@@ -68,13 +74,27 @@ class CallControl:
         # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
         self._lock = threading.Lock()
-        self._is_awaited = self._is_coroutine = self._is_interrupted = False
+        self._is_awaited = self._is_coroutine = self._is_interrupted = self._was_warned = False
         self._cancel: Callable[[], object] | None = None
 
     def call(self, function: Callable[[], Any], timeout: float | None) -> Any:
         """Return `function()`. Raise `TaskTimeout` if it ends after `timeout`, however it ends."""
         self._limit(timeout)
         return self._judge(function)
+
+    @contextmanager
+    def limited(self, hard: float | None, soft: float | None, soft_error: type[Exception]) -> Iterator[None]:
+        """Replace the time limit from within the call, and set a soft limit for the block."""
+        if hard is not None:
+            self._limit(hard)
+            self._publish()
+        if soft is not None:
+            self.soft_error, self.soft_deadline = soft_error, self.now() + soft
+        try:
+            yield
+        finally:
+            with self._lock:
+                self.soft_deadline = math.inf
 
     def begin_awaiting(self, timeout: float | None) -> None:
         """Note that the call begins on a shared event loop."""
@@ -125,7 +145,7 @@ class CallControl:
                 raise TaskInterrupted from error
             raise
         finally:
-            if self._is_interrupted:
+            if self._is_interrupted or self._was_warned:
                 locks.release_logging_locks()
             if self.on_deadline is not None:
                 self.on_deadline(0.0)
@@ -219,7 +239,20 @@ class CallControl:
         with self._lock:
             if self.thread is not None and self.is_interruptible and not self._is_interrupted:
                 self._is_interrupted = True
-                _raise_in(self.thread)
+                _raise_in(self.thread, TaskInterrupted)
+
+    @property
+    def is_past_soft_limit(self) -> bool:
+        """Whether `interrupt_softly()` is due."""
+        return self.now() >= self.soft_deadline
+
+    def interrupt_softly(self) -> None:
+        """Raise `soft_error` in the task's thread when it next runs Python code, at most once."""
+        with self._lock:
+            is_due, self.soft_deadline = self.is_past_soft_limit, math.inf
+            if is_due and self.thread is not None and not self._is_interrupted:
+                self._was_warned = True
+                _raise_in(self.thread, self.soft_error)
 
     @property
     def waits_for_lock(self) -> bool:
@@ -235,18 +268,16 @@ class CallControl:
         return traceback
 
 
-def _raise_in(thread: int) -> None:
-    """Raise `TaskInterrupted` in `thread`, and also raise and catch one in this thread.
+def _raise_in(thread: int, error: type[BaseException]) -> None:
+    """Raise `error` in `thread`, and also raise and catch an exception in this thread.
 
     Before Python 3.13, all threads share the flag that marks an exception as pending. It would stay set while
     the task sleeps, and 3.11 then spins in any traced thread. Catching one here clears it. The task's thread
     sets it again when it takes the GIL.
     """
     with suppress(TaskInterrupted):
-        for target in (thread, threading.get_ident()):
-            if not ctypes.pythonapi.PyThreadState_SetAsyncExc(
-                ctypes.c_ulong(target), ctypes.py_object(TaskInterrupted)
-            ):
+        for target, kind in ((thread, error), (threading.get_ident(), TaskInterrupted)):
+            if not ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(target), ctypes.py_object(kind)):
                 return  # the interpreter knows no such thread: under gevent it is a greenlet
         while True:
             time.sleep(0)

@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Awaitable, Callable, Generator
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Generator, Iterator
+from contextlib import ExitStack, contextmanager
 from contextvars import Context
 from dataclasses import replace
 from datetime import timedelta
@@ -21,6 +21,7 @@ from asgiref.sync import iscoroutinefunction
 from django.dispatch import Signal
 from django.utils import timezone
 
+from tenantfair import frameworks
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, task_backends
 from tenantfair.conf import get_settings
@@ -385,18 +386,26 @@ class _Execution:
         )
         with already_reported(logger, safe_error):
             self._send(signals.task_finished)
+        if (framework := frameworks.owner(lease.task_path)) is not None:
+            with self._logging_errors():
+                framework.on_failure(RunContext(task_result=self.result, running=self.attempt), safe_error)
 
     def _send(self, signal: Signal) -> None:
         """Send the signal unless the lease is known to be lost. No receiver can make the run fail."""
         if self.attempt.monitor.lost.is_set():
             return
-        try:
+        with self._logging_errors():  # send_robust lets SystemExit and other base exceptions pass
             signal.send_robust(sender=type(self.backend), task_result=self.result)
-        except BaseException:  # send_robust lets SystemExit and other base exceptions pass
+
+    @contextmanager
+    def _logging_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
             log_safely(
                 logger,
                 logging.ERROR,
-                "Run %s: a signal receiver left by a base exception",
+                "Run %s: a signal receiver or a hook has raised an exception",
                 self.attempt.lease.run_id,
                 exc_info=True,
                 extra=about("receiver_left", self.attempt.lease, self.worker_id),

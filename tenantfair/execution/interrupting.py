@@ -21,6 +21,14 @@ def interrupt(control: CallControl) -> None:
         in_thread(cancel_queries, waiting)
 
 
+def interrupt_softly(control: CallControl) -> None:
+    """Raise the error of the call's soft limit in it, and cancel its queries. Return at once."""
+    waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
+    control.interrupt_softly()
+    if waiting:
+        in_thread(cancel_queries, waiting)
+
+
 def in_thread(function: Callable[..., None], *arguments: object) -> None:
     """Call a function that may wait for the network or the project's code, without delaying other tasks."""
     try:

@@ -7,6 +7,7 @@ from inspect import isfunction, unwrap
 from traceback import walk_tb
 from typing import Final
 
+from tenantfair import frameworks
 from tenantfair.compat import AnyTask, Task, copy_task, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded, safe_error_text
@@ -31,6 +32,12 @@ class UnknownTask(TenantFairError):
         self.reason = safe_error_text(reason, _REASON_BYTES)
         super().__init__(self.reason)
 
+    @classmethod
+    def from_error(cls, problem: str, error: BaseException) -> UnknownTask:
+        """Return `problem: type: message`, even for an exception whose own code hangs or raises."""
+        safe_error = bounded(error)
+        return cls(f"{problem}: {type(safe_error).__name__}: {safe_error}")
+
 
 def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyTask:
     """Return the task named by `task_path`, bound to the backend alias and the queue name of the run.
@@ -43,25 +50,32 @@ def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyT
     try:
         task_backends[backend]
     except Exception as error:  # the constructor of any class that TASKS may name
-        raise UnknownTask(f"no task backend {backend!r} on this host: {_describe(error)}") from error
+        raise UnknownTask.from_error(f"no task backend {backend!r} on this host", error) from error
     return _bound(task, task_path, backend, task.queue_name if queue_name is None else queue_name)
 
 
 def find_task(task_path: str) -> AnyTask:
     """Return the task at `task_path` as its module defines it, by the rules of `resolve()`."""
+    if (framework := frameworks.owner(task_path)) is not None:
+        return framework.find_task(frameworks.task_name(task_path))
     module_name, _, name = task_path.rpartition(".")
     if not module_name or not all(map(str.isidentifier, task_path.split("."))):
         raise UnknownTask(f"{task_path!r} is not the dotted path of a module and a task in it")
-    allowed = get_settings().task_modules
-    if allowed is not None and not any(_is_within(module_name, prefix) for prefix in allowed):
-        raise UnknownTask(f"{module_name!r} is not among TASK_MODULES")
+    require_allowed_module(module_name)
     try:
         task = getattr(import_module(module_name), name)
     except BaseException as error:  # a module's body may raise anything
-        raise UnknownTask(f"{task_path!r} cannot be imported: {_describe(error)}") from error
+        raise UnknownTask.from_error(f"{task_path!r} cannot be imported", error) from error
     if not isinstance(task, Task):
         raise UnknownTask(f"{task_path!r} is not a Task but a {type(task).__name__}")
     return task
+
+
+def require_allowed_module(module_name: str) -> None:
+    """Raise `UnknownTask` if `TASK_MODULES` is set and does not include the module."""
+    allowed = get_settings().task_modules
+    if allowed is not None and not any(_is_within(module_name, prefix) for prefix in allowed):
+        raise UnknownTask(f"{module_name!r} is not among TASK_MODULES")
 
 
 def is_refused_call(task: AnyTask, error: BaseException) -> bool:
@@ -93,9 +107,3 @@ def _bound(task: AnyTask, task_path: str, backend: str, queue_name: str) -> AnyT
 
 def _is_within(module_name: str, prefix: str) -> bool:
     return module_name == prefix or module_name.startswith(f"{prefix}.")
-
-
-def _describe(error: BaseException) -> str:
-    """Return `type: message`, even for an exception whose own code hangs or raises."""
-    safe_error = bounded(error)
-    return f"{type(safe_error).__name__}: {safe_error}"

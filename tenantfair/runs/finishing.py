@@ -31,6 +31,7 @@ from tenantfair.runs.outcomes import (
     Outcome,
     Released,
     Retry,
+    Route,
     Snoozed,
     Waiting,
     Yielded,
@@ -312,6 +313,8 @@ class Write(NamedTuple):
     due_at: datetime | None = None
     delay: timedelta | None = None
     consumed: int = 0
+    queue_name: str | None = None
+    priority: int | None = None
 
     @property
     def carries_payload(self) -> bool:
@@ -335,14 +338,16 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "completed", result=payloads.encode(result, what="result"))
         case Failed(error=error):
             return _row(lease, "failed", error=_error(error))
-        case Retry(error=error, delay=delay):
+        case Retry(error=error, delay=delay, state=state, consumed=consumed):
             backoff = retry_backoff(lease.failures) if delay is None else delay
-            return _row(lease, "retry", error=_error(error), delay=backoff)
+            row = _row(lease, "retry", state=state, consumed=consumed, error=_error(error), delay=backoff)
+            return _routed(row, outcome.route)
         case Yielded(consumed=consumed):
             return _row(lease, "yielded", state=outcome.state, consumed=consumed)
         case Snoozed(until=until, delay=delay, consumed=consumed):
             due_at = None if until is None else values.moment(until, what="until")
-            return _row(lease, "snoozed", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+            row = _row(lease, "snoozed", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+            return _routed(row, outcome.route)
         case Waiting(consumed=consumed):
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)
         case Released(started=False, requeue=True) if lease.work_class == "queued_ready":
@@ -384,6 +389,13 @@ def _row(
         delay=delay,
         consumed=consumed,
     )
+
+
+def _routed(row: Write, route: Route | None) -> Write:
+    if route is None:
+        return row
+    queue_name = values.label(route.queue_name, what="queue_name")
+    return row._replace(queue_name=queue_name, priority=values.validate_priority(route.priority))
 
 
 def _error(record: Mapping[str, str]) -> str:

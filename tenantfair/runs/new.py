@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from types import NoneType
 from typing import Any, Final, NamedTuple, TypeAlias
 from uuid import UUID
 
-from tenantfair import databases
+from tenantfair import databases, frameworks
 from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import Settings, get_settings
 from tenantfair.core import payloads, values
@@ -148,7 +148,7 @@ class Preparation:
         task, path, queue, backend, limit, priority, _, options = defaults
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
-            queue = _queue(task, new.queue_name, task.get_backend().queues)
+            queue = _queue(task, new.queue_name)
         if new.retry_limit is not None:
             limit = values.count(new.retry_limit, what="retry_limit", low=0, high=MAX_RETRY_LIMIT)
         if new.priority is not None:
@@ -206,7 +206,7 @@ class Preparation:
             raise InvalidRun(f"only a Task object can be enqueued, not {type(task).__name__}")
         _require_findable(task)
         alias = values.label(task.backend, what="backend")
-        queue = _queue(task, task.queue_name, task.get_backend().queues)
+        queue = _queue(task, task.queue_name)
         database, limit = run_defaults(task)
         options = options_of(task)
         if options.retry_limit is not None:
@@ -264,6 +264,9 @@ class Preparation:
 
 def _require_findable(task: AnyTask) -> None:
     """Raise `InvalidRun` unless a worker will find a Task object under the path that the run stores."""
+    if frameworks.owner(task.module_path) is not None:
+        values.label(task.module_path, what="the task's name")
+        return
     module = sys.modules.get(task.func.__module__)
     importable = getattr(module, task.func.__qualname__, None)
     if not isinstance(importable, Task) or not task.module_path.isprintable():
@@ -311,8 +314,10 @@ def _unique_key(value: object) -> str:
     return values.label(value, what="unique_key")
 
 
-def _queue(task: AnyTask, name: object, queues: Container[str]) -> str:
+def _queue(task: AnyTask, name: object) -> str:
     checked = values.label(name, what="queue_name")
+    # Another framework has its own list of queues.
+    queues = () if frameworks.is_foreign(task.module_path) else task.get_backend().queues
     if queues and checked not in queues:
         raise InvalidRun(f"queue {checked!r} is not one of the QUEUES of backend {task.backend!r}")
     return checked

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from tenantfair.claim.records import Lease
 from tenantfair.core import values
@@ -40,6 +40,13 @@ class Unset(Enum):
 UNSET: Final = Unset.UNSET
 
 
+class Route(NamedTuple):
+    """The queue and the priority with which a run goes on."""
+
+    queue_name: str
+    priority: int
+
+
 @dataclass(frozen=True, slots=True)
 class Completed:
     """The task returned `result`."""
@@ -66,8 +73,12 @@ class Retry:
     lease: Lease
     error: Mapping[str, str] = field(repr=False)
     delay: timedelta | None = None
+    state: Any = field(default=UNSET, repr=False)
+    consumed: int = 0
+    route: Route | None = None
 
     def __post_init__(self) -> None:
+        _consumed(self.consumed)
         if self.delay is not None:
             object.__setattr__(self, "delay", values.delay(self.delay, what="delay"))
 
@@ -93,6 +104,7 @@ class Snoozed:
     delay: timedelta | None = None
     state: Any = field(default=UNSET, repr=False)
     consumed: int = 0
+    route: Route | None = None
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)

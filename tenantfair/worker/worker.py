@@ -11,13 +11,14 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from datetime import timedelta
 from pathlib import Path
 from typing import Final
 
 from django.db import connections
 
-from tenantfair import databases, metrics
+from tenantfair import databases, frameworks, metrics
 from tenantfair.claim.claiming import validate_queues, validate_reserve
 from tenantfair.conf import get_settings
 from tenantfair.core import values
@@ -177,7 +178,10 @@ class Worker:
             preflight.check_reserve(self.config)
             for name in FRAMEWORK_LOGGERS:
                 skip_unread_records(logging.getLogger(name))
-            with self._requests, pools.fitted_to(self.config.concurrency):
+            with self._requests, pools.fitted_to(self.config.concurrency), ExitStack() as stack:
+                for framework in frameworks.enabled().values():
+                    framework.preload()
+                    stack.enter_context(framework.serving(self.config.concurrency, self.config.queues))
                 return self._work()
         finally:
             self._requests.close()

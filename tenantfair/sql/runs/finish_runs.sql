@@ -18,7 +18,9 @@ WITH outcome AS MATERIALIZED (
         %(error)s::text[],
         %(due_at)s::timestamptz[],
         %(delay)s::interval[],
-        %(consumed)s::integer[]
+        %(consumed)s::integer[],
+        %(queue_name)s::text[],
+        %(priority)s::smallint[]
     ) AS outcome (
         run_id,
         claim_token,
@@ -29,7 +31,9 @@ WITH outcome AS MATERIALIZED (
         error,
         due_at,
         delay,
-        consumed
+        consumed,
+        queue_name,
+        priority
     )
 ),
 clock AS MATERIALIZED (
@@ -78,6 +82,8 @@ accepted AS (
             THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
             ELSE coalesce(held.due_at, clock.now)
         END,
+        queue_name = coalesce(held.queue_name, run.queue_name),
+        priority = coalesce(held.priority, run.priority),
         claim_token = NULL,
         claimed_at = NULL,
         claimed_by = NULL,

@@ -16,6 +16,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -28,7 +29,8 @@ from tenantfair.claim.records import Lease
 from tenantfair.db import sqlstates
 from tenantfair.execution import LeaseMonitor, execute, leftovers
 from tenantfair.execution.connections import TaskConnections, disconnect_waiting
-from tenantfair.execution.interrupting import interrupt
+from tenantfair.execution.control import CallControl
+from tenantfair.execution.interrupting import interrupt, interrupt_softly
 from tenantfair.metrics.store import Key, export
 from tenantfair.runs import Outcome
 from tenantfair.runs.progress import Report
@@ -159,7 +161,10 @@ class Child:
                         self._answers.put(answer)
                 is_overdue = monitor.control.thread is not None and monitor.control.is_overdue
                 if not monitor.control.is_asked and (monitor.lost.is_set() or is_overdue):
-                    self._stop()
+                    monitor.control.ask()
+                    self._interrupt(interrupt)
+                elif monitor.control.is_past_soft_limit:
+                    self._interrupt(interrupt_softly)
                 self._send_progress()
         # Without the worker the lease is not renewed, and the run will start again elsewhere.
         os.killpg(0, signal.SIGKILL)
@@ -171,10 +176,9 @@ class Child:
             with self._sending:
                 self._worker.send(latest)
 
-    def _stop(self) -> None:
+    def _interrupt(self, how: Callable[[CallControl], None]) -> None:
         control = self._monitor.control
-        control.ask()
-        interrupt(control)
+        how(control)
         if (thread := control.thread) is not None:
             # The signal ends a sleep or a wait, after which Python raises the interruption.
             signal.pthread_kill(thread, signal.SIGTERM)

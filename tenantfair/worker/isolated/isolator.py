@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from tenantfair import metrics
+from tenantfair import frameworks, metrics
 from tenantfair.claim.records import Lease
 from tenantfair.core.task_options import options_of
 from tenantfair.execution import UnknownTask
@@ -49,6 +49,8 @@ class Isolator:
 
     def is_requested(self, lease: Lease) -> bool:
         """Return whether the task asks for a child and can have one. It imports the task."""
+        if (framework := frameworks.owner(lease.task_path)) is not None:
+            return self.launcher is not None and framework.wants_isolation(lease.args, lease.state)
         if (is_requested := self._requests.get(lease.task_path)) is None:
             return self._read_request(lease)
         return is_requested
@@ -75,7 +77,8 @@ class Isolator:
             held.harm = "crashed"
         elif attempt.has_timed_out:
             # A task that asks for isolation is expected to need it, and never blocks a thread.
-            held.harm = None if self._requests.get(lease.task_path) else "blocked"
+            is_known = lease.task_path in self._requests or frameworks.is_foreign(lease.task_path)
+            held.harm = None if is_known and self.is_requested(lease) else "blocked"
         elif not isinstance(outcome, Abandoned | Released) and isolating.can_clear(lease):
             context.marks.clear(lease)
         return outcome

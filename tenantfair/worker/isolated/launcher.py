@@ -7,6 +7,7 @@ For each attempt the worker passes two sockets. One goes to the child. On the ot
 child's exit code. When the worker ends, the launcher kills all children.
 
 It imports no task: a module may start threads or open connections, which a fork would lose or share.
+Another framework may know that its tasks are safe to import.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from typing import Any, Final, NoReturn
 from django.core.cache import caches
 from django.db import connections
 
+from tenantfair import frameworks
 from tenantfair.execution import pools
 from tenantfair.metrics import store
 from tenantfair.worker.isolated.child import Child
@@ -201,7 +203,9 @@ def _answer_and_close(exit_code: Connection[Any, Any], code: int | None) -> None
 
 
 def _prepare() -> None:
-    """Drop what the project's setup has opened, and children must not share."""
+    """Load the frameworks. Drop what the project's setup has opened, and children must not share."""
+    for framework in frameworks.enabled().values():
+        framework.preload()
     connections.close_all()
     caches.close_all()
     pools.open_on_demand()

@@ -25,7 +25,7 @@ from tenantfair.execution import leftovers
 from tenantfair.execution.connections import disconnect
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
-from tenantfair.execution.interrupting import in_thread, interrupt
+from tenantfair.execution.interrupting import in_thread, interrupt, interrupt_softly
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.outcomes import retry_backoff
@@ -85,6 +85,11 @@ class Timeouts(Service):
         if stranded := set(filter(_can_leave_loop, in_threads)):
             in_thread(self._abandon, list(stranded))
             in_threads = [held for held in in_threads if held not in stranded]
+        for held in in_threads:
+            if held.monitor.control.is_past_soft_limit:
+                if self.config.owns_process:
+                    self._on_damage(held)
+                interrupt_softly(held.monitor.control)
         self._stopping = {
             held: self._stopping.get(held) or self._ask(held)
             for held in in_threads

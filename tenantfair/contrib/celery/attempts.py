@@ -1,0 +1,143 @@
+"""One attempt at a Celery task: which message it takes, its time limits, and its run's outcome.
+
+A run keeps its first message as its argument. After `retry()` or `replace()` its state has the next one.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, NoReturn
+
+from celery import Celery, Task, states
+from celery.exceptions import Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
+
+from tenantfair import runs
+from tenantfair.contrib.celery import current, lifecycle, tracer
+from tenantfair.contrib.celery.messages import Message
+from tenantfair.contrib.celery.publishing import run_priority
+from tenantfair.contrib.celery.tasks import loaded_app
+from tenantfair.core import errors
+from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution import RunContext, UnknownTask
+from tenantfair.execution.context import AttemptEnded
+from tenantfair.execution.resolve import require_allowed_module
+from tenantfair.runs.outcomes import Route
+
+# A broker would deliver it again at once, for as long as the task rejects it.
+_REQUEUE_DELAY: Final = timedelta(seconds=1)
+
+
+def celery_task(name: str) -> Task:
+    """Return the task that Celery knows as `name`. Raises `UnknownTask`."""
+    try:
+        app = loaded_app()
+    except BaseException as error:  # a module's body may raise anything
+        raise UnknownTask.from_error("Celery's tasks cannot be imported", error) from error
+    if (task := app.tasks.get(name)) is None:
+        raise UnknownTask(f"the Celery app has no task {name!r}")
+    if not task.__module__.startswith("celery."):
+        require_allowed_module(task.__module__)
+    return task
+
+
+def latest_message(first: Any, state: Any) -> Message:
+    """Return the last message that a run has received, from its argument and its state."""
+    return Message.load((state or {}).get("message") or first)
+
+
+def time_limits(app: Celery, message: Message) -> tuple[float | None, float | None]:
+    """Return the hard and the soft limit in seconds: those of the call, else of the task, else of the app."""
+    hard, soft = message.headers.get("timelimit") or (None, None)
+    task = app.tasks.get(message.name)
+    return (
+        hard or getattr(task, "time_limit", None) or app.conf.task_time_limit,
+        soft or getattr(task, "soft_time_limit", None) or app.conf.task_soft_time_limit,
+    )
+
+
+def execute(context: RunContext, first: Any) -> Any:
+    """Make one attempt. It is the function of every `CeleryTask` in a worker."""
+    attempt = current.Attempt(context, _message(context, first))
+    current.attempt.set(attempt)
+    message, lease = attempt.message, context.running.lease
+    if (context.state or {}).get("is_replaced"):
+        # The replacement's last step has this task's id, and comes as a signal.
+        if not context.signals:
+            context.wait()
+        _go_on(attempt, Message.load(context.signals[0]), None)
+    try:
+        task = celery_task(message.name)
+    except UnknownTask as error:  # the replacement of the run's own task
+        raise AttemptEnded(runs.Abandoned(lease, error.reason)) from None
+    lifecycle.enter_process(task.app)
+    request = tracer.request_of(task, message, is_redelivered=lease.attempt > 1)
+    if (expires := message.time("expires")) is not None and expires < datetime.now(UTC):
+        tracer.expire(task, request)
+        raise AttemptEnded(runs.Expired(lease))
+    hard, soft = time_limits(task.app, message)
+    with context.running.monitor.control.limited(hard, soft, SoftTimeLimitExceeded):
+        traced = tracer.call(task, request)
+    return _conclude(attempt, traced)
+
+
+def report_failure(context: RunContext, error: BaseException) -> None:
+    """Tell Celery of a failure that has ended the run behind its tracer's back, as a hard limit does."""
+    attempt = current.attempt.get()
+    if attempt is None:
+        attempt = current.Attempt(context, latest_message(context.task_result.args[0], context.state))
+        current.attempt.set(attempt)
+    if attempt.is_failure_handled:
+        return
+    attempt.is_failure_handled = True
+    task = celery_task(attempt.message.name)
+    traceback = error.__traceback__
+    if isinstance(error, TaskTimeout):
+        error = TimeLimitExceeded(time_limits(task.app, attempt.message)[0])
+    elif not isinstance(error, Exception):
+        error = WorkerLostError(f"the task raised {type(error).__name__}")
+    try:
+        request = tracer.request_of(task, attempt.message)
+    except Exception:  # the reason of the failure, if the app does not accept the message
+        request = {**attempt.message.headers, "args": (), "kwargs": {}}
+    tracer.fail(task, request, error.with_traceback(traceback))
+
+
+def _message(context: RunContext, first: Any) -> Message:
+    state = context.state or {}
+    message = latest_message(first, state)
+    # Only an operator's retry lowers the count of failures. The task then has all of its retries again.
+    if context.running.lease.failures < state.get("failures", 0):
+        return message.with_headers(retries=0, expires=None)
+    return message
+
+
+def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
+    if attempt.next_message is not None:
+        _go_on(attempt, attempt.next_message, traced.error)
+    if traced.state == states.REJECTED and getattr(traced.error, "requeue", False):
+        _go_on(attempt, attempt.message, traced.error, delay=_REQUEUE_DELAY)
+    if traced.state == states.IGNORED and "Replaced" in str(traced.error):
+        attempt.context.wait(state={"is_replaced": True})
+    # A task may raise `Retry` without calling `retry()`. Celery then never runs it again.
+    if traced.error is not None and traced.state != states.IGNORED:
+        raise traced.error
+    return None
+
+
+def _go_on(
+    attempt: current.Attempt, message: Message, error: BaseException | None, delay: timedelta | None = None
+) -> NoReturn:
+    """End the attempt, and let the run continue with `message` when that is due."""
+    running = attempt.context.running
+    lease, now = running.lease, datetime.now(UTC)
+    if delay is None:
+        delay = max((message.time("eta") or now) - now, timedelta(0))
+    state = {"message": message.stored(), "failures": lease.failures}
+    route = Route(message.queue, run_priority(message))
+    is_retry = message is attempt.message or message.retries > attempt.message.retries
+    # Failures are not counted beyond the run's limit, because Celery's `max_retries` decides.
+    if error is None or not is_retry or lease.failures >= lease.retry_limit:
+        raise AttemptEnded(runs.Snoozed(lease, delay=delay, state=state, consumed=running.taken, route=route))
+    cause = error.exc if isinstance(error, Retry) and isinstance(error.exc, BaseException) else error
+    state["failures"] = lease.failures + 1
+    raise AttemptEnded(runs.Retry(lease, errors.error_record(cause), delay, state, running.taken, route))

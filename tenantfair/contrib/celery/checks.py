@@ -1,0 +1,136 @@
+"""The system checks of a Celery project: its settings, and what it uses that has no effect here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from celery import Celery, Task, signals
+from django.core.checks import CheckMessage, Error, Warning
+from kombu.common import Broadcast
+
+from tenantfair import schema
+from tenantfair.conf import get_settings
+from tenantfair.contrib.celery import options
+from tenantfair.contrib.celery.messages import PREFIX
+from tenantfair.contrib.celery.tasks import loaded_app
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.models import Run
+
+# Celery's settings that have no effect, with what to use instead.
+_SETTINGS: Final = {
+    "task_default_rate_limit": "Give tenants a rate with TENANTFAIR['DEFAULT_RATE'].",
+    "worker_concurrency": "Start the worker with --concurrency.",
+    "worker_max_memory_per_child": "Start the worker with --max-rss.",
+    "worker_max_tasks_per_child": "Start the worker with --max-tasks.",
+    "worker_send_task_events": "The admin and the metrics show what events would.",
+}
+_UNSENT_SIGNALS: Final = (
+    "heartbeat_sent",
+    "task_received",
+    "task_rejected",
+    "task_unknown",
+    "worker_before_create_process",
+)
+# How many of the newest runs are read, and how many must be Celery's before their tenants mean anything.
+_SAMPLE: Final = 1000
+_SMALLEST_SAMPLE: Final = 20
+
+
+def check(databases: Sequence[str]) -> list[CheckMessage]:
+    """Return all messages. The runs of `databases` are read."""
+    try:
+        app = options.get_app()
+        options.tenant_function()
+        options.first_priority()
+    except ConfigurationError as error:
+        return [Error(str(error), id="tenantfair.E201")]
+    messages = [*_broker(app), *_unused_settings(app)]
+    try:
+        messages += _unused_code(loaded_app())
+    except Exception as error:  # a warning, because only workers need to import every task
+        detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
+        messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
+    return [*messages, *_priorities(app), *_tenants(databases)]
+
+
+def _broker(app: Celery) -> Iterator[CheckMessage]:
+    conf = app.conf
+    if not str(conf.broker_write_url).startswith(options.URL):
+        if not conf.task_always_eager:
+            hint = f'Set CELERY_BROKER_URL = "{options.URL}". An environment variable of that name wins.'
+            yield Warning("Celery sends its tasks to another broker", hint=hint, id="tenantfair.W201")
+        return
+    for is_wrong, detail, hint in (
+        (conf.task_protocol != 2, "task_protocol is not 2", "Remove the setting."),
+        (conf.task_send_sent_event, "task_send_sent_event needs a broker for events", "Remove the setting."),
+        (str(conf.result_backend).startswith("rpc"), "rpc:// needs a broker", f'Use "{options.URL}".'),
+    ):
+        if is_wrong:
+            yield Error(f"Celery's {detail}", hint=hint, id="tenantfair.E202")
+
+
+def _no_effect(what: str, hint: str) -> Warning:
+    return Warning(f"{what} has no effect on tenantfair", hint=hint, id="tenantfair.W203")
+
+
+def _unused_settings(app: Celery) -> Iterator[CheckMessage]:
+    for name, hint in _SETTINGS.items():
+        if app.conf.get(name):
+            yield _no_effect(f"Celery's {name}", hint)
+    queues = app.conf.task_queues or ()
+    for queue in queues.values() if isinstance(queues, dict) else queues:
+        if isinstance(queue, Broadcast):
+            yield _no_effect(f"The Broadcast queue {queue.alias!r}", "Sending a task there raises an error.")
+    if app.conf.task_soft_time_limit and not (app.conf.task_time_limit or get_settings().default_timeout):
+        detail = (
+            "task_soft_time_limit reaches a task only when it runs Python code, and no hard limit ends it"
+        )
+        yield Warning(detail, hint="Set CELERY_TASK_TIME_LIMIT too.", id="tenantfair.W204")
+
+
+def _unused_code(app: Celery) -> Iterator[CheckMessage]:
+    for name, task in sorted(app.tasks.items()):
+        if task.rate_limit and task.rate_limit != app.conf.task_default_rate_limit:
+            yield _no_effect(f"The rate_limit of {name}", "A rate is set for a tenant or a group of tenants.")
+        if (task.Request, task.Strategy) != (Task.Request, Task.Strategy):
+            yield _no_effect(
+                f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."
+            )
+    for name in _UNSENT_SIGNALS:
+        if getattr(signals, name).receivers:
+            yield _no_effect(f"A receiver of the signal {name}", "It is never sent.")
+    if app.steps["worker"] or app.steps["consumer"]:
+        yield _no_effect("A bootstep", "Use the signals worker_ready and worker_shutdown.")
+
+
+def _priorities(app: Celery) -> Iterator[CheckMessage]:
+    conf = app.conf
+    is_used = (
+        conf.task_default_priority
+        or conf.task_queue_max_priority
+        or conf.broker_transport_options.keys() & {"priority_steps", "queue_order_strategy"}
+        or any(task.priority for task in app.tasks.values())
+    )
+    if is_used and options.first_priority() is None:
+        hint = (
+            f"Set {options.SETTING}['FIRST_PRIORITY']: 'highest' as RabbitMQ does, or 'lowest' as Redis does."
+        )
+        yield Warning(
+            "Celery's brokers differ in which priority starts first", hint=hint, id="tenantfair.W205"
+        )
+
+
+def _tenants(databases: Sequence[str]) -> Iterator[CheckMessage]:
+    settings = get_settings()
+    if settings.tenant_mode == "none":
+        return
+    tenants: list[str | None] = []
+    for alias in settings.aliases:
+        if alias in databases and schema.has_tables(alias):
+            newest = Run.objects.using(alias).order_by("-pk").values_list("task_path", "tenant_id")[:_SAMPLE]
+            tenants += (tenant for path, tenant in newest if path.startswith(PREFIX))
+    if len(tenants) >= _SMALLEST_SAMPLE and (without := tenants.count(None)) * 2 > len(tenants):
+        detail = f"{without} of the {len(tenants)} newest Celery runs have no tenant, so they share one cap"
+        hint = f"Make a tenant current where tasks are sent, or set {options.SETTING}['TENANT']."
+        yield Warning(detail, hint=hint, id="tenantfair.W206")

@@ -1,0 +1,70 @@
+"""What tenantfair's core calls: the entry point `celery` of the group `tenantfair.frameworks`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import lru_cache
+from typing import Any, cast
+
+from django.core.checks import CheckMessage
+from kombu.transport import TRANSPORT_ALIASES
+
+from tenantfair.compat import AnyTask, AnyTaskContext
+from tenantfair.contrib.celery import attempts, checks, lifecycle
+from tenantfair.contrib.celery.messages import Message
+from tenantfair.contrib.celery.tasks import loaded_app, task_named
+from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution import RunContext
+from tenantfair.frameworks import Framework
+
+
+class CeleryFramework(Framework):
+    """Celery on tenantfair."""
+
+    def ready(self) -> None:
+        """Let kombu know the URL `tenantfair://`."""
+        TRANSPORT_ALIASES["tenantfair"] = "tenantfair.contrib.celery.transport:Transport"
+
+    def check(self, databases: Sequence[str]) -> list[CheckMessage]:
+        """Return the messages of the system checks."""
+        return checks.check(databases)
+
+    def preload(self) -> None:
+        """Import the tasks. Celery's own worker does so before it forks too, so that is safe."""
+        try:
+            loaded_app()
+        except ImportError as error:
+            raise ConfigurationError(f"Celery's tasks cannot be imported: {error}") from error
+
+    def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+        """Send Celery's worker signals."""
+        return lifecycle.serving(loaded_app(), concurrency, queues)
+
+    def find_task(self, name: str) -> AnyTask:
+        """Return the task that hands a run's message to Celery. Raises `UnknownTask`."""
+        attempts.celery_task(name)
+        return _executing_task(name)
+
+    def wants_isolation(self, args: Any, state: Any) -> bool:
+        """Isolate a task or a call with a soft limit of its own: only a signal can end a sleep or a wait."""
+        with suppress(LookupError, TypeError, ValueError):  # the attempt will report what is wrong
+            app = loaded_app()
+            _, soft = attempts.time_limits(app, attempts.latest_message(args[0], state))
+            return bool(soft != app.conf.task_soft_time_limit)
+        return False
+
+    def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:
+        """Store the failure and call the hooks and error callbacks, unless the tracer has."""
+        attempts.report_failure(cast("RunContext", context), error)
+
+    def shown_arguments(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
+        """Return the arguments in the run's message."""
+        with suppress(LookupError, TypeError, ValueError):  # raw SQL can store anything
+            return Message.load(args[0]).shown_arguments()
+        return args, kwargs
+
+
+@lru_cache(maxsize=10_000)
+def _executing_task(name: str) -> AnyTask:
+    return task_named(name, attempts.execute)

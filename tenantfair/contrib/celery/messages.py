@@ -1,0 +1,128 @@
+"""A Celery message as a run stores it. The run has one argument: the result of `Message.stored()`."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Any, Final
+from uuid import NAMESPACE_OID, UUID, uuid5
+
+from celery import Celery
+from celery.utils.saferepr import saferepr
+from kombu import compression, serialization
+from kombu.utils import json as kombu_json
+
+from tenantfair.contrib.celery.options import NAME
+
+PREFIX: Final = f"{NAME}:"
+
+_JSON: Final = "application/json"
+_REPR_CHARACTERS: Final = 1024
+
+
+def run_id_of(task_id: object) -> UUID:
+    """Return the id of the run of a Celery task. Celery's ids are usually UUIDs, but may be any text."""
+    try:
+        return UUID(str(task_id))
+    except ValueError:
+        return uuid5(NAMESPACE_OID, str(task_id))
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class Message:
+    """A task message of Celery's protocol 2. The body stays as the app's serializer wrote it."""
+
+    headers: Mapping[str, Any]
+    body: str | bytes
+    content_type: str
+    content_encoding: str
+    queue: str
+    priority: int | None = None
+    reply_to: str | None = None
+    # The attempt that has sent it, by which a repetition of that attempt is recognised.
+    sender: str | None = None
+
+    @classmethod
+    def load(cls, stored: Mapping[str, Any]) -> Message:
+        """Return the message that `stored()` has given. It does not decode the body."""
+        fields = dict(stored, headers=kombu_json.loads(stored["headers"]))
+        if "base64" in fields:
+            fields["body"] = base64.b64decode(fields.pop("base64"))
+        return cls(**fields)
+
+    def stored(self) -> dict[str, Any]:
+        """Return the message as JSON values."""
+        # As text, because headers may hold what jsonb cannot: dates, UUIDs and U+0000.
+        stored = dict(vars(self), headers=kombu_json.dumps(self.headers))
+        if not isinstance(self.body, str):
+            stored["base64"] = base64.b64encode(stored.pop("body")).decode()
+        return stored
+
+    @property
+    def task_id(self) -> str:
+        """Celery's id of the task."""
+        return str(self.headers["id"])
+
+    @property
+    def run_id(self) -> UUID:
+        """The id of the task's run."""
+        return run_id_of(self.task_id)
+
+    @property
+    def name(self) -> str:
+        """Celery's name of the task."""
+        return str(self.headers["task"])
+
+    @property
+    def retries(self) -> int:
+        """How often the task has been retried before this message."""
+        return int(self.headers.get("retries") or 0)
+
+    @property
+    def nesting(self) -> int:
+        """How many calls of `replace()` have led to this message."""
+        return int(self.headers.get("replaced_task_nesting") or 0)
+
+    def time(self, header: str) -> datetime | None:
+        """Return the time in the header `eta` or `expires`. Celery takes one without a zone for UTC."""
+        if not (text := self.headers.get(header)):
+            return None
+        moment = datetime.fromisoformat(text)
+        return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+
+    def with_headers(self, **changes: Any) -> Message:
+        """Return a copy with some headers changed."""
+        return replace(self, headers={**self.headers, **changes})
+
+    def decode(self, app: Celery) -> tuple[Any, Any, dict[str, Any]]:
+        """Return args, kwargs and the canvas. Raises `ContentDisallowed` unless the app accepts them."""
+        body = self.body
+        if method := self.headers.get("compression"):
+            body = compression.decompress(body, method)
+        accepted = serialization.prepare_accept_content(app.conf.accept_content)
+        args, kwargs, canvas = serialization.loads(
+            body, self.content_type, self.content_encoding, accept=accepted
+        )
+        return args, kwargs, canvas or {}
+
+    def shown_arguments(self) -> tuple[Any, Any]:
+        """Return args and kwargs for an operator. Only plain JSON is parsed, so that no code can run.
+
+        Celery's own text for them is returned instead if it says something else: it names a date or a UUID,
+        or the caller has set `argsrepr` or `kwargsrepr` to hide a value.
+        """
+        args_text, kwargs_text = self.headers.get("argsrepr"), self.headers.get("kwargsrepr")
+        if self.content_type != _JSON or self.headers.get("compression"):
+            return args_text, kwargs_text
+        args, kwargs, _ = json.loads(self.body)
+        return (
+            args if args_text in (_text(args), _text(tuple(args))) else args_text,
+            kwargs if kwargs_text == _text(kwargs) else kwargs_text,
+        )
+
+
+def _text(value: object) -> str:
+    return str(saferepr(value, _REPR_CHARACTERS))

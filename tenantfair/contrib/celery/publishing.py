@@ -1,0 +1,102 @@
+"""Turns a task message into a run, in the caller's transaction."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+from uuid import UUID
+
+from tenantfair import runs
+from tenantfair.backend import TenantFairBackend
+from tenantfair.conf import get_settings
+from tenantfair.contrib.celery import current, options
+from tenantfair.contrib.celery.messages import PREFIX, Message
+from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.core.values import supports_priorities
+from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound
+from tenantfair.models import Run
+from tenantfair.run_ids import new_run_id
+from tenantfair.runs.enqueuing import create
+from tenantfair.runs.new import run_defaults
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, current_tenant
+
+_HIGHEST_PRIORITY: Final = 100
+
+
+def publish(message: Message) -> None:
+    """Create the run of `message`. It raises what `runs.enqueue()` raises."""
+    attempt = current.attempt.get()
+    if attempt is not None and attempt.message.task_id == message.task_id:
+        attempt.next_message = message
+        return
+    if attempt is not None and message.task_id not in attempt.sent:
+        attempt.sent.add(message.task_id)
+        message = replace(message, sender=attempt.sender)
+    run = new_run(message)
+    try:
+        create(run)
+    except RunExists:
+        _publish_again(message, run)
+
+
+def new_run(message: Message) -> runs.NewRun:
+    """Return the run that is to execute `message`."""
+    task = task_named(message.name)
+    backend = task.get_backend()
+    tenant = backend.default_tenant() if isinstance(backend, TenantFairBackend) else current_tenant()
+    return runs.NewRun(
+        task=task,
+        args=[message.stored()],
+        tenant_id=_tenant(message, tenant),
+        run_id=message.run_id,
+        run_after=message.time("eta"),
+        queue_name=message.queue,
+        priority=run_priority(message),
+    )
+
+
+def run_priority(message: Message) -> int:
+    """Return the priority of the message's run. As with a broker that has none, FIFO ignores it."""
+    if not (message.priority and supports_priorities()):
+        return 0
+    priority = max(0, min(message.priority, _HIGHEST_PRIORITY))
+    return -priority if options.first_priority() == "lowest" else priority
+
+
+def _tenant(message: Message, tenant: TenantKey | Tenantless | None) -> TenantKey | Tenantless:
+    if get_settings().tenant_mode == "none":
+        return TENANTLESS
+    # Celery's own tasks have arguments that the project's function does not know.
+    if tenant is None and not message.name.startswith("celery.") and (function := options.tenant_function()):
+        args, kwargs, _ = message.decode(options.get_app())
+        tenant = function(message.name, args, kwargs)
+    return TENANTLESS if tenant is None or tenant == "" else tenant
+
+
+def _publish_again(message: Message, run: runs.NewRun) -> None:
+    """Handle a message whose task id has a run already."""
+    using = run_defaults(run.task).database
+    with suppress(RunNotFound):  # it has been pruned meanwhile
+        other = runs.get(message.run_id, using=using)
+        if other.task_path.startswith(PREFIX):
+            if message.sender is not None and message.sender == other.args[0].get("sender"):
+                return  # the attempt is a repetition, and has sent this step before
+            if message.nesting > Message.load(other.args[0]).nesting:
+                # The last step of a replacement. It is too late if the replaced task has ended meanwhile.
+                with suppress(RunNotActive):
+                    runs.signal(message.run_id, message.stored(), using=using)
+                return
+            for alias in [using] if using else get_settings().aliases:
+                _release_id(message.run_id, alias)
+    try:
+        create(run)
+    except RunExists:
+        # A broker runs both. The id keeps naming the first.
+        create(replace(run, run_id=None))
+
+
+def _release_id(run_id: UUID, using: str) -> None:
+    """Give a finished run another id: as with any result backend, the task id then names the newer task."""
+    finished = Run.objects.using(using).filter(run_id=run_id, finished_at__isnull=False, moving_to=None)
+    finished.update(run_id=new_run_id())

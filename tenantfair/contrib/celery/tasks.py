@@ -1,0 +1,95 @@
+"""Imports the project's Celery tasks, and gives each a `django.tasks` task for its runs."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any, Final
+from weakref import WeakSet
+
+from celery import Celery
+from celery.fixups.django import DjangoFixup
+
+from tenantfair.backend import TenantFairBackend
+from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, task_backends
+from tenantfair.contrib.celery.messages import PREFIX
+from tenantfair.contrib.celery.options import get_app
+from tenantfair.core.task_options import MAX_RETRY_LIMIT
+from tenantfair.tenant_task import TenantTask
+
+_loading: Final = threading.RLock()
+_loaded: Final[WeakSet[Celery]] = WeakSet()
+
+
+def loaded_app() -> Celery:
+    """Return the app with all of its tasks imported. It raises what a module of tasks raises."""
+    app = get_app()
+    if app not in _loaded:
+        with _loading, without_django_fixup(app):
+            app.loader.import_default_modules()
+            app.finalize()
+            _loaded.add(app)
+    return app
+
+
+@contextmanager
+def without_django_fixup(app: Celery) -> Iterator[None]:
+    """Keep Celery from setting Django up again, and from closing its connections around every task."""
+    inert = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
+    with ExitStack() as stack:
+        for fixup in app._fixups:
+            if isinstance(fixup, DjangoFixup):
+                stack.callback(setattr, fixup, "worker_fixup", fixup._worker_fixup)
+                fixup.worker_fixup = inert
+        yield
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class CeleryTask(TenantTask):
+    """Stands for the Celery task `celery_name`, which need not exist in the process that sends it."""
+
+    celery_name: str = field(default="", compare=False)
+
+    def __post_init__(self) -> None:
+        # Not validated by the backend, whose QUEUES need not have Celery's.
+        self._set_options()
+
+    @property
+    def name(self) -> str:
+        """Celery's name of the task."""
+        return self.celery_name
+
+    @property
+    def module_path(self) -> str:
+        """The task path of its runs."""
+        return PREFIX + self.celery_name
+
+
+def _never_called(context: Any, message: Any) -> None:
+    raise TypeError("a Celery task is called by a worker")
+
+
+def task_named(name: str, function: Callable[[Any, Any], Any] = _never_called) -> CeleryTask:
+    """Return the task for runs of `name`. No error is retried unless Celery asks for it."""
+    return CeleryTask(
+        celery_name=name,
+        func=function,
+        takes_context=True,
+        retry_limit=MAX_RETRY_LIMIT,
+        retry_on=(),
+        backend=_backend_alias(),
+        queue_name="celery",
+        priority=0,
+        run_after=None,
+    )
+
+
+def _backend_alias() -> str:
+    """Return an entry of TASKS that uses tenantfair, whose tenant and database then apply, or else any."""
+    aliases = sorted(task_backends, key=lambda alias: alias != DEFAULT_TASK_BACKEND_ALIAS)
+    return next(
+        (alias for alias in aliases if isinstance(task_backends[alias], TenantFairBackend)), aliases[0]
+    )

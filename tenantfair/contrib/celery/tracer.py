@@ -1,0 +1,133 @@
+"""The only module that uses Celery's tracer, which is no documented interface.
+
+The tracer calls a task with its hooks and signals, stores its state, and sends what follows it in a canvas.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+from functools import cache
+from typing import Any, NamedTuple
+
+from billiard.einfo import ExceptionInfo
+from celery import Task, signals, states
+from celery.app import trace
+from celery.app.task import Context
+from celery.exceptions import Reject
+
+from tenantfair.contrib.celery import current
+from tenantfair.contrib.celery.messages import Message
+
+
+class Traced(NamedTuple):
+    """How a call has ended: Celery's state, and the exception unless that is SUCCESS."""
+
+    state: str
+    error: BaseException | None = None
+
+
+class _Interrupted(BaseException):
+    """Takes an error out of the tracer, which would handle any `Exception` as the task's failure."""
+
+
+class _TraceInfo(trace.TraceInfo):  # type: ignore[misc]
+    __slots__ = ()
+
+    def handle_failure(self, *args: Any, **kwargs: Any) -> Any:
+        """Keep from Celery an error that is not the task's: the run will start again, or is cancelled."""
+        if (attempt := current.attempt.get()) is not None:
+            monitor = attempt.context.running.monitor
+            is_stopped = monitor.lost.is_set() or monitor.control.is_cut_off or monitor.control.is_overdue
+            if is_stopped or monitor.excuses(self.retval):
+                raise _Interrupted(self.retval)
+            attempt.is_failure_handled = True
+        return super().handle_failure(*args, **kwargs)
+
+    def _log_error(self, *args: Any) -> None:
+        """Log nothing. The worker logs the failure, and leaves the arguments out."""
+
+
+@cache
+def hostname() -> str:
+    """Return the name of this machine's node, as Celery's own workers have it."""
+    return f"celery@{socket.gethostname()}"
+
+
+def request_of(task: Task, message: Message, *, is_redelivered: bool = False) -> dict[str, Any]:
+    """Return the fields of `task.request`. It decodes the message."""
+    args, kwargs, canvas = message.decode(task.app)
+    properties = {"correlation_id": message.task_id, "reply_to": message.reply_to}
+    return {
+        **message.headers,
+        **canvas,
+        **properties,
+        "args": args,
+        "kwargs": kwargs,
+        "properties": {**properties, "priority": message.priority},
+        "hostname": hostname(),
+        "is_eager": False,
+        "delivery_info": {
+            "exchange": "",
+            "routing_key": message.queue,
+            "priority": message.priority,
+            "redelivered": is_redelivered,
+        },
+    }
+
+
+def call(task: Task, request: dict[str, Any]) -> Traced:
+    """Call the task as a worker of Celery's does."""
+    try:
+        _, info, _, _ = _tracer(task)(request["id"], request["args"], request["kwargs"], request)
+    except Reject as rejection:  # from a hook
+        return Traced(states.REJECTED, rejection)
+    except _Interrupted as interruption:
+        return Traced(states.FAILURE, interruption.args[0])
+    return Traced(states.SUCCESS) if info is None else Traced(info.state, info.retval)
+
+
+def fail(task: Task, request: dict[str, Any], error: BaseException) -> None:
+    """Do for an error that the tracer has not seen what it does for one of the task's."""
+    context = Context(request, called_directly=False)
+    task.request_stack.push(context)
+    try:
+        task.backend.mark_as_failure(
+            context.id, error, request=context, store_result=_stores_errors(task, context)
+        )
+        info = ExceptionInfo((type(error), error, error.__traceback__))
+        task.on_failure(error, context.id, context.args, context.kwargs, info)
+        signals.task_failure.send(
+            sender=task,
+            task_id=context.id,
+            exception=error,
+            args=context.args,
+            kwargs=context.kwargs,
+            traceback=error.__traceback__,
+            einfo=info,
+        )
+        task.after_return(states.FAILURE, error, context.id, context.args, context.kwargs, None)
+    finally:
+        task.request_stack.pop()
+
+
+def expire(task: Task, request: dict[str, Any]) -> None:
+    """Revoke a task whose `expires` has passed."""
+    context = Context(request)
+    task.backend.mark_as_revoked(
+        context.id, "expired", request=context, store_result=_stores_errors(task, context)
+    )
+    signals.task_revoked.send(sender=task, request=context, terminated=False, signum=None, expired=True)
+
+
+def _stores_errors(task: Task, request: Context) -> bool:
+    return bool(task.store_errors_even_if_ignored or not (request.ignore_result or task.ignore_result))
+
+
+@cache
+def _tracer(task: Task) -> Callable[..., Any]:
+    # Through the module, because Sentry and others replace the function there.
+    tracer: Callable[..., Any] = trace.build_tracer(
+        task.name, task, hostname=hostname(), Info=_TraceInfo, app=task.app
+    )
+    return tracer

@@ -1,0 +1,89 @@
+"""The hook through which the tasks of another framework are stored and executed as runs.
+
+A package names a subclass of `Framework` in the entry point group `tenantfair.frameworks`. The entry point's
+name, in capitals, becomes a key of `TENANTFAIR`, and a project enables the framework by setting that key.
+Its runs have the task path `<entry point's name>:<task's name>`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from functools import cache
+from typing import Any
+
+from django.core.checks import CheckMessage
+
+from tenantfair.compat import AnyTask, AnyTaskContext
+from tenantfair.conf import SETTING, get_settings, installed_frameworks
+from tenantfair.exceptions import ConfigurationError
+
+
+class Framework:
+    """What tenantfair asks of another framework. Only `find_task()` has no default."""
+
+    def ready(self) -> None:
+        """Connect to the framework, once Django's apps are loaded."""
+
+    def check(self, databases: Sequence[str]) -> list[CheckMessage]:
+        """Return the messages of the system checks. Only `databases` may be queried."""
+        return []
+
+    def preload(self) -> None:
+        """Import the tasks, in a process that will execute them or fork to do so."""
+
+    def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+        """Return the context manager that a worker enters before its first claim and leaves at its end."""
+        return nullcontext()
+
+    def find_task(self, name: str) -> AnyTask:
+        """Return a `Task` that executes the framework's task. Its `module_path` is the run's task path."""
+        raise NotImplementedError
+
+    def wants_isolation(self, args: Any, state: Any) -> bool:
+        """Return whether the run with these stored values needs a process of its own."""
+        return False
+
+    def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:
+        """Handle the final failure of a run. Its task may have been killed, and know nothing of it."""
+
+    def shown_arguments(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
+        """Return stored arguments as the caller wrote them, as JSON values. It must execute none of them."""
+        return args, kwargs
+
+
+def enabled() -> Mapping[str, Framework]:
+    """Return the frameworks that the settings enable. Raises `ConfigurationError` if one cannot be loaded."""
+    return {name: _load(name) for name in get_settings().frameworks}
+
+
+def is_foreign(task_path: str) -> bool:
+    """Return whether the path names another framework's task, even if that framework is not enabled."""
+    return ":" in task_path
+
+
+def owner(task_path: str) -> Framework | None:
+    """Return the enabled framework that has the task at `task_path`, or None."""
+    return enabled().get(task_path.partition(":")[0]) if is_foreign(task_path) else None
+
+
+def task_name(task_path: str) -> str:
+    """Return the name by which a project knows the task: the path without its framework."""
+    return task_path.split(":", 1)[-1]
+
+
+def shown_arguments(task_path: str, args: Any, kwargs: Any) -> tuple[Any, Any]:
+    """Return a run's arguments as an operator should see them."""
+    framework = owner(task_path)
+    return (args, kwargs) if framework is None else framework.shown_arguments(args, kwargs)
+
+
+@cache
+def _load(name: str) -> Framework:
+    try:
+        framework: Framework = installed_frameworks()[name].load()()
+    except ImportError as error:
+        raise ConfigurationError(
+            f"{SETTING}[{name.upper()!r}] needs a package that is missing: {error}"
+        ) from error
+    return framework

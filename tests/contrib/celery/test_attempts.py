@@ -1,0 +1,198 @@
+"""A worker hands a run to Celery, whose rules decide how it goes on."""
+
+import logging
+from contextlib import ExitStack
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from celery import chain, signals
+
+from tenantfair import claim, policy, runs
+from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.execution.execute import fail_attempt
+from tenantfair.models import Run
+from tenantfair.testing import drain
+from tests.contrib.celery.project import again, app, calls, errback, hooked, note, reject
+
+pytestmark = pytest.mark.django_db
+
+LATER = timedelta(hours=1)
+
+
+@pytest.fixture
+def sent_signals():
+    sent = []
+    with ExitStack() as stack:
+        for name in (
+            "task_prerun",
+            "task_success",
+            "task_retry",
+            "task_failure",
+            "task_revoked",
+            "task_postrun",
+        ):
+
+            def receiver(name=name, **_):
+                sent.append(name)
+
+            getattr(signals, name).connect(receiver, weak=False)
+            stack.callback(getattr(signals, name).disconnect, receiver)
+        yield sent
+
+
+def lease():
+    policy.synchronize()
+    return claim.claim_due(1, allow_in_transaction=True).leases[0]
+
+
+def error_classes(result):
+    return [error["exception_class_path"] for error in runs.get(result.id).errors]
+
+
+def test_hooks_and_signals_surround_a_success(sent_signals):
+    hooked.delay()
+    drain()
+    assert calls == ["before_start", "on_success", "after_return SUCCESS"]
+    assert sent_signals == ["task_prerun", "task_success", "task_postrun"]
+
+
+def test_an_error_fails_the_run_at_once_and_calls_each_hook_once(sent_signals):
+    result = hooked.apply_async(("value",), link_error=errback.s())
+    drain(now=LATER)
+    assert calls == ["before_start", "errback ValueError", "on_failure ValueError", "after_return FAILURE"]
+    assert sent_signals == ["task_prerun", "task_failure", "task_postrun"]
+    assert (runs.get(result.id).state, error_classes(result)) == ("failed", ["builtins.ValueError"])
+
+
+def test_autoretry_for_follows_max_retries():
+    result = hooked.delay("connection")
+    drain(now=LATER)
+    assert [call for call in calls if call.startswith("on_")] == [
+        "on_retry ConnectionError",
+        "on_failure ConnectionError",
+    ]
+    assert error_classes(result) == ["builtins.ConnectionError"] * 2
+
+
+def test_retry_continues_the_same_run_with_its_new_arguments_and_records_the_error():
+    result = again.delay("a")
+    drain()
+    run = runs.get(result.id)
+    assert (run.state, run.failures, error_classes(result)) == ("scheduled", 1, ["builtins.ValueError"])
+    assert drain(now=timedelta(seconds=50)) == []
+    drain(now=LATER)
+    assert calls == [("a", 0), ("a!", 1), ("a!!", 2)]
+    assert (Run.objects.count(), runs.get(result.id).state) == (1, "failed")
+
+
+def test_retry_may_choose_another_queue():
+    result = again.delay("a", queue="slow", countdown=0)
+    assert len(drain(queues=["celery"])) == 1
+    assert runs.get(result.id).queue_name == "slow"
+    assert len(drain(queues=["slow"])) == 2
+
+
+def test_celery_may_retry_more_often_than_a_run_counts_failures():
+    result = again.delay("a")
+    Run.objects.update(retry_limit=1)
+    drain(now=LATER)
+    assert (len(calls), runs.get(result.id).state) == (3, "failed")
+
+
+def test_an_operators_retry_gives_the_task_all_its_retries_again():
+    result = again.delay("a")
+    drain(now=LATER)
+    calls.clear()
+    runs.retry(result.id)
+    drain(now=LATER)
+    assert calls == [("a!!", 0), ("a!!!", 1), ("a!!!!", 2)]
+
+
+def test_ignore_completes_the_run():
+    result = hooked.delay("ignore")
+    drain()
+    assert (runs.get(result.id).state, calls) == ("completed", ["before_start"])
+
+
+@pytest.mark.parametrize(("requeue", "state"), [(True, "scheduled"), (False, "failed")])
+def test_reject_delivers_again_only_with_requeue(requeue, state):
+    result = reject.delay(requeue)
+    runs.finish([replace(outcome, delay=LATER) if requeue else outcome for outcome in [execute(lease())]])
+    assert runs.get(result.id).state == state
+
+
+def test_an_expired_task_is_revoked_and_not_called(sent_signals):
+    result = note.apply_async(expires=-1)
+    drain()
+    assert (calls, sent_signals, runs.get(result.id).state) == ([], ["task_revoked"], "cancelled")
+
+
+def test_a_chain_passes_results_on():
+    chain(note.s("first"), note.s("second")).delay()
+    drain()
+    assert [call[1] for call in calls] == [("first",), ("first", "second")]
+
+
+def test_a_task_that_exits_counts_as_a_lost_worker():
+    hooked.delay("exit")
+    drain(now=LATER)
+    assert calls == ["before_start", "on_failure WorkerLostError", "after_return FAILURE"]
+
+
+def test_celery_learns_of_a_task_that_was_killed_at_its_limit():
+    hooked.apply_async(time_limit=5, link_error=errback.s())
+    outcome = fail_attempt(lease(), TaskTimeout("late"), using="default", worker_id="w")
+    assert isinstance(outcome, runs.Failed)
+    assert calls == ["errback TimeLimitExceeded", "on_failure TimeLimitExceeded", "after_return FAILURE"]
+
+
+def test_an_error_that_an_outage_explains_is_kept_from_celery():
+    hooked.apply_async(("value",), link_error=errback.s())
+    outcome = execute(lease(), monitor=LeaseMonitor(excuses=lambda error: isinstance(error, ValueError)))
+    assert isinstance(outcome, runs.Released)
+    assert calls == ["before_start"]
+
+
+def test_an_unknown_task_waits_for_a_worker_that_has_it():
+    app.send_task("shop.of_the_next_release")
+    (outcome,) = drain()
+    assert outcome.reason == "the Celery app has no task 'shop.of_the_next_release'"
+
+
+def test_task_modules_applies(settings):
+    note.delay()
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "TASK_MODULES": ["shop"]}
+    (outcome,) = drain()
+    assert (calls, outcome.reason) == ([], "'tests.contrib.celery.project' is not among TASK_MODULES")
+
+
+class Noted:
+    """Notes that it is unpickled."""
+
+    def __reduce__(self):
+        return _loaded, ()
+
+
+def test_a_pickle_is_loaded_only_if_the_app_accepts_it(conf):
+    refused = note.apply_async((Noted(),), serializer="pickle")
+    drain()
+    assert (calls, error_classes(refused)) == ([], ["kombu.exceptions.ContentDisallowed"])
+    conf.accept_content = ["json", "pickle"]
+    runs.retry(refused.id)
+    drain()
+    assert calls == ["loaded", (None, (None,), {})]
+
+
+def _loaded():
+    calls.append("loaded")
+
+
+def test_no_argument_or_result_is_logged(caplog):
+    with caplog.at_level(logging.DEBUG):
+        note.delay("s3cret")
+        hooked.apply_async(kwargs={"error": "value"}, kwargsrepr="s3cret")
+        drain()
+    assert caplog.records
+    assert not any("s3cret" in repr(vars(record)) for record in caplog.records)

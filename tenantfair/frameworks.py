@@ -25,8 +25,12 @@ class Framework:
     def ready(self) -> None:
         """Connect to the framework, once Django's apps are loaded."""
 
-    def check(self, databases: Sequence[str]) -> list[CheckMessage]:
-        """Return the messages of the system checks. Only `databases` may be queried."""
+    def check(self) -> list[CheckMessage]:
+        """Return the messages of the system checks that need no database."""
+        return []
+
+    def check_runs(self, aliases: Sequence[str]) -> list[CheckMessage]:
+        """Return the messages of the system checks about the runs on these databases."""
         return []
 
     def preload(self) -> None:

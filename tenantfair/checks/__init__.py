@@ -210,16 +210,16 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
     return messages
 
 
-def check_frameworks(
-    app_configs: Sequence[AppConfig] | None, databases: Sequence[str] | None = None, **_: Any
-) -> list[CheckMessage]:
-    """Run the checks of the other task frameworks that are enabled."""
+def _frameworks() -> list[frameworks.Framework]:
     try:
-        enabled = frameworks.enabled().values()
+        return list(frameworks.enabled().values())
     except ConfigurationError:
         return []  # E001 reports it.
-    asked = [alias for alias in databases or () if not _is_foreign(alias)]
-    return [message for framework in enabled for message in framework.check(asked)]
+
+
+def check_frameworks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Run the checks of the other task frameworks that are enabled."""
+    return [message for framework in _frameworks() for message in framework.check()]
 
 
 def check_database(
@@ -231,6 +231,8 @@ def check_database(
         return []
     asked = [alias for alias in _aliases(settings) if alias in (databases or ())]
     messages = [message for alias in asked for message in _database_messages(alias)]
+    for framework in _frameworks():
+        messages += framework.check_runs([alias for alias in asked if _has_runs(alias)])
     pair = {settings.database, settings.listen_database or settings.database}
     can_compare = len(pair) == 2 and pair <= set(databases or ()) and not any(map(_is_foreign, pair))
     if can_compare and len({Database(alias).one("database_identity") for alias in pair}) > 1:
@@ -241,6 +243,10 @@ def check_database(
 
 def _is_foreign(alias: str) -> bool:
     return connections[alias].vendor != "postgresql"
+
+
+def _has_runs(alias: str) -> bool:
+    return not _is_foreign(alias) and schema.has_tables(alias)
 
 
 def _database_messages(alias: str) -> list[CheckMessage]:

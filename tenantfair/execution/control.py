@@ -96,6 +96,11 @@ class CallControl:
             with self._lock:
                 self.soft_deadline = math.inf
 
+    def lift_limit(self) -> None:
+        """Remove the time limit from within the call, even if it has passed."""
+        if self.deadline != math.inf:
+            self._set_deadline(math.inf)
+
     def begin_awaiting(self, timeout: float | None) -> None:
         """Note that the call begins on a shared event loop."""
         self._limit(timeout)

@@ -9,7 +9,7 @@ from typing import Final
 
 from tenantfair import frameworks
 from tenantfair.compat import AnyTask, Task, copy_task, task_backends
-from tenantfair.conf import get_settings
+from tenantfair.conf import SETTING, get_settings, installed_frameworks
 from tenantfair.core.errors import bounded, safe_error_text
 from tenantfair.exceptions import TenantFairError
 
@@ -58,6 +58,8 @@ def find_task(task_path: str) -> AnyTask:
     """Return the task at `task_path` as its module defines it, by the rules of `resolve()`."""
     if (framework := frameworks.owner(task_path)) is not None:
         return framework.find_task(frameworks.task_name(task_path))
+    if frameworks.is_foreign(task_path) and (prefix := task_path.partition(":")[0]) in installed_frameworks():
+        raise UnknownTask(f"the framework {prefix!r} needs {SETTING}[{prefix.upper()!r}] on this host")
     module_name, _, name = task_path.rpartition(".")
     if not module_name or not all(map(str.isidentifier, task_path.split("."))):
         raise UnknownTask(f"{task_path!r} is not the dotted path of a module and a task in it")

@@ -75,8 +75,12 @@ def execute(context: RunContext, first: Any) -> Any:
         tracer.expire(task, request)
         raise AttemptEnded(runs.Expired(lease))
     hard, soft = time_limits(task.app, message)
-    with context.running.monitor.control.limited(hard, soft, SoftTimeLimitExceeded):
+    control = context.running.monitor.control
+    with control.limited(hard, soft, SoftTimeLimitExceeded):
         traced = tracer.call(task, request)
+    if traced.state != states.FAILURE or attempt.is_failure_handled:
+        # Celery has acted on this end, so it stands even if it came a moment after the limit.
+        control.lift_limit()
     return _conclude(attempt, traced)
 
 

@@ -9,7 +9,6 @@ from celery import Celery, Task, signals
 from django.core.checks import CheckMessage, Error, Warning
 from kombu.common import Broadcast
 
-from tenantfair import schema
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import options
 from tenantfair.contrib.celery.messages import PREFIX
@@ -37,8 +36,8 @@ _SAMPLE: Final = 1000
 _SMALLEST_SAMPLE: Final = 20
 
 
-def check(databases: Sequence[str]) -> list[CheckMessage]:
-    """Return all messages. The runs of `databases` are read."""
+def check_app() -> list[CheckMessage]:
+    """Check the options, and the app's settings, tasks and signals."""
     try:
         app = options.get_app()
         options.tenant_function()
@@ -51,7 +50,7 @@ def check(databases: Sequence[str]) -> list[CheckMessage]:
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
-    return [*messages, *_priorities(app), *_tenants(databases)]
+    return [*messages, *_priorities(app)]
 
 
 def _broker(app: Celery) -> Iterator[CheckMessage]:
@@ -121,15 +120,14 @@ def _priorities(app: Celery) -> Iterator[CheckMessage]:
         )
 
 
-def _tenants(databases: Sequence[str]) -> Iterator[CheckMessage]:
-    settings = get_settings()
-    if settings.tenant_mode == "none":
+def check_tenants(aliases: Sequence[str]) -> Iterator[CheckMessage]:
+    """Warn if most of the newest Celery runs have no tenant."""
+    if get_settings().tenant_mode == "none":
         return
     tenants: list[str | None] = []
-    for alias in settings.aliases:
-        if alias in databases and schema.has_tables(alias):
-            newest = Run.objects.using(alias).order_by("-pk").values_list("task_path", "tenant_id")[:_SAMPLE]
-            tenants += (tenant for path, tenant in newest if path.startswith(PREFIX))
+    for alias in aliases:
+        newest = Run.objects.using(alias).order_by("-pk").values_list("task_path", "tenant_id")[:_SAMPLE]
+        tenants += (tenant for path, tenant in newest if path.startswith(PREFIX))
     if len(tenants) >= _SMALLEST_SAMPLE and (without := tenants.count(None)) * 2 > len(tenants):
         detail = f"{without} of the {len(tenants)} newest Celery runs have no tenant, so they share one cap"
         hint = f"Make a tenant current where tasks are sent, or set {options.SETTING}['TENANT']."

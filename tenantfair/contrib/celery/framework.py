@@ -26,9 +26,13 @@ class CeleryFramework(Framework):
         """Let kombu know the URL `tenantfair://`."""
         TRANSPORT_ALIASES["tenantfair"] = "tenantfair.contrib.celery.transport:Transport"
 
-    def check(self, databases: Sequence[str]) -> list[CheckMessage]:
-        """Return the messages of the system checks."""
-        return checks.check(databases)
+    def check(self) -> list[CheckMessage]:
+        """Check the options, and what the app uses."""
+        return checks.check_app()
+
+    def check_runs(self, aliases: Sequence[str]) -> list[CheckMessage]:
+        """Check that the runs have tenants."""
+        return list(checks.check_tenants(aliases))
 
     def preload(self) -> None:
         """Import the tasks. Celery's own worker does so before it forks too, so that is safe."""

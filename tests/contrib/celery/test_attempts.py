@@ -148,6 +148,19 @@ def test_celery_learns_of_a_task_that_was_killed_at_its_limit():
     assert calls == ["errback TimeLimitExceeded", "on_failure TimeLimitExceeded", "after_return FAILURE"]
 
 
+def test_a_success_that_celery_has_stored_is_not_failed_by_the_limit_afterwards():
+    # The limit passes during the call, and no worker is there to interrupt it.
+    hooked.apply_async(time_limit=1e-9, link_error=errback.s())
+    assert isinstance(execute(lease()), runs.Completed)
+    assert calls == ["before_start", "on_success", "after_return SUCCESS"]
+
+
+def test_an_error_after_the_limit_is_reported_as_the_limit():
+    hooked.apply_async(("value",), time_limit=1e-9)
+    assert execute(lease()).error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
+    assert calls == ["before_start", "on_failure TimeLimitExceeded", "after_return FAILURE"]
+
+
 def test_an_error_that_an_outage_explains_is_kept_from_celery():
     hooked.apply_async(("value",), link_error=errback.s())
     outcome = execute(lease(), monitor=LeaseMonitor(excuses=lambda error: isinstance(error, ValueError)))

@@ -1,0 +1,91 @@
+"""What a Celery project uses and tenantfair does not have is reported, never ignored."""
+
+import pytest
+from celery import signals
+from django.core.checks import run_checks
+from kombu.common import Broadcast
+
+from tenantfair.contrib.celery import checks
+from tenantfair.tenants import tenant
+from tests.contrib.celery.project import note
+
+
+def ids(databases=()):
+    return [
+        message.id.removeprefix("tenantfair.")
+        for message in run_checks(tags=["tenantfair"], databases=databases)
+    ]
+
+
+def test_a_project_without_tasks_setting_has_no_message(settings):
+    settings.TASKS = {}
+    assert ids() == []
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ({"APP": None}, "must be the dotted path of a Celery app"),
+        ({"APP": "shop.celery.app"}, "cannot be imported"),
+        ({"APP": 3}, "must be a dotted path"),
+        ({"TENANT": "tests.contrib.celery.project.calls"}, "must be the dotted path of a function"),
+        ({"TENNANT": "x"}, "TENANT"),
+        ({"FIRST_PRIORITY": "redis"}, "'highest' or 'lowest'"),
+    ],
+)
+def test_a_bad_option_is_named(celery_project, options, said):
+    celery_project.update(options)
+    (message,) = run_checks(tags=["tenantfair"], databases=[])
+    assert (message.id, said in message.msg) == ("tenantfair.E201", True)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "expected"),
+    [
+        ("broker_write_url", "memory://", "W201"),
+        ("task_protocol", 1, "E202"),
+        ("task_send_sent_event", True, "E202"),
+        ("result_backend", "rpc://", "E202"),
+        ("worker_max_tasks_per_child", 10, "W203"),
+        ("task_queues", [Broadcast("all")], "W203"),
+        ("task_soft_time_limit", 10, "W204"),
+        ("broker_transport_options", {"queue_order_strategy": "priority"}, "W205"),
+    ],
+)
+def test_a_setting_that_does_not_work_as_before_is_reported(conf, name, value, expected):
+    conf[name] = value
+    assert ids() == [expected]
+
+
+@pytest.mark.parametrize(("name", "value"), [("rate_limit", "10/m"), ("Request", "shop.requests:Request")])
+def test_an_option_of_a_task_without_effect_is_reported(monkeypatch, name, value):
+    monkeypatch.setattr(note, name, value)
+    assert ids() == ["W203"]
+
+
+def test_a_receiver_of_a_signal_that_is_never_sent_is_reported():
+    def receiver(**_):
+        pass
+
+    signals.task_received.connect(receiver)
+    try:
+        assert ids() == ["W203"]
+    finally:
+        signals.task_received.disconnect(receiver)
+
+
+def test_tasks_that_cannot_be_imported_do_not_stop_other_commands(monkeypatch):
+    monkeypatch.setattr(checks, "loaded_app", lambda: __import__("shop_is_missing"))
+    assert ids() == ["W202"]
+
+
+@pytest.mark.django_db
+def test_most_runs_without_a_tenant_are_reported():
+    with tenant("acme"):
+        for _ in range(10):
+            note.delay()
+    for _ in range(10):
+        note.delay()
+    assert ids(databases=["default"]) == []
+    note.delay()
+    assert (ids(databases=["default"]), ids()) == (["W206"], [])

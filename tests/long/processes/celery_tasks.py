@@ -1,0 +1,68 @@
+"""A Celery app whose tasks exceed their limits or crash. Each hang ends by itself."""
+
+import ctypes
+import os
+import resource
+import time
+
+from celery import Celery, Task, signals
+from celery.exceptions import SoftTimeLimitExceeded
+from django.db import connection
+
+from tests.long.processes import ledger
+
+app = Celery("limits", broker="tenantfair://", set_as_current=False)
+app.conf.task_soft_time_limit = float(os.environ.get("PROCESS_SOFT_LIMIT", "0")) or None
+
+_HANG_SECONDS = 90
+
+
+def note(event, **facts):
+    ledger.append({"event": event, "is_child": ledger.is_isolated(), **facts})
+
+
+for name in (
+    "celeryd_init",
+    "worker_init",
+    "worker_process_init",
+    "worker_ready",
+    "worker_shutting_down",
+    "worker_process_shutdown",
+    "worker_shutdown",
+):
+    getattr(signals, name).connect(lambda signal, **_: note("signal", name=signal.name), weak=False)
+
+
+class Noting(Task):
+    def on_failure(self, exc, task_id, args, kwargs, einfo):
+        note("failure", error=type(exc).__name__)
+
+
+def _loop():
+    end = time.monotonic() + _HANG_SECONDS
+    while time.monotonic() < end:
+        time.sleep(0.01)
+
+
+def _segfault():
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    ctypes.string_at(0)
+
+
+@app.task(name="hang", base=Noting)
+def hang(how):
+    ways = {
+        "sleep": lambda: time.sleep(_HANG_SECONDS),
+        "loop": _loop,
+        "query": lambda: connection.cursor().execute("SELECT pg_sleep(%s)", [_HANG_SECONDS]),
+        "segfault": _segfault,
+    }
+    try:
+        ways[how]()
+    except SoftTimeLimitExceeded:
+        note("soft", how=how)
+
+
+@app.task(name="quiet")
+def quiet():
+    note("quiet")

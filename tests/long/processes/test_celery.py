@@ -1,0 +1,79 @@
+"""Celery's time limits and worker signals in real workers, and what a bad Celery task cannot harm."""
+
+import signal
+
+import pytest
+
+from tests.long.processes.stage import until
+
+APP = "tests.long.processes.celery_tasks.app"
+
+
+@pytest.fixture
+def stage(make_stage):
+    return make_stage(CELERY={"APP": APP}, STOP_GRACE=1, DEFAULT_MAX_ACTIVE_RUNS=4, MAX_ATTEMPTS=3)
+
+
+def send(stage, *calls, tenant="acme"):
+    code = f"from {APP.rpartition('.')[0]} import *\nfrom tenantfair.tenants import tenant\n"
+    done = stage.manage("shell", "-c", f"{code}with tenant({tenant!r}): {'; '.join(calls)}")
+    assert done.returncode == 0, done.stderr
+
+
+def noted(stage, event, *names):
+    return [tuple(line[name] for name in names) for line in stage.ledger.events(event)]
+
+
+def test_a_soft_limit_of_the_call_reaches_a_sleeping_task_which_may_return(stage):
+    worker = stage.start_worker()
+    send(stage, *(f"hang.apply_async([{how!r}], soft_time_limit=1)" for how in ("sleep", "query")))
+
+    stage.until_all("completed")
+
+    assert sorted(noted(stage, "soft", "how", "is_child")) == [("query", True), ("sleep", True)]
+    assert worker.said().count(" started on ") == 1
+    worker.signal(signal.SIGTERM)
+    assert worker.exit_code() == 0
+    sent = noted(stage, "signal", "name", "is_child")
+    assert [name for name, is_child in sent if is_child] == ["worker_process_init"] * 2
+    assert [name for name, is_child in sent if not is_child] == [
+        "celeryd_init",
+        "worker_init",
+        "worker_process_init",
+        "worker_ready",
+        "worker_shutting_down",
+        "worker_process_shutdown",
+        "worker_shutdown",
+    ]
+
+
+def test_the_apps_soft_limit_reaches_a_task_in_its_thread(stage, monkeypatch):
+    monkeypatch.setenv("PROCESS_SOFT_LIMIT", "2")
+    send(stage, "hang.delay('loop')", "hang.delay('query')")
+    stage.start_worker()
+
+    stage.until_all("completed")
+
+    assert sorted(noted(stage, "soft", "how", "is_child")) == [("loop", False), ("query", False)]
+
+
+def test_a_hard_limit_fails_a_blocked_task_once_and_celery_hears_of_it(stage):
+    send(stage, "hang.apply_async(['sleep'], time_limit=1)")
+    stage.start_worker()
+
+    stage.until_all("failed")
+
+    assert noted(stage, "failure", "error") == [("TimeLimitExceeded",)]
+    send(stage, "quiet.delay()", tenant="other")
+    assert until(lambda: noted(stage, "quiet", "is_child"), "another tenant's task runs") == [(False,)]
+
+
+def test_a_celery_task_that_crashes_is_isolated_and_set_aside(stage):
+    send(stage, "hang.delay('segfault')")
+    stage.start_worker("--processes", "1")
+
+    until(
+        lambda: stage.query("SELECT id FROM tenantfair_run WHERE poisoned_at IS NOT NULL"), "it is poisoned"
+    )
+
+    assert stage.workers[0].said().count(" started on ") == 2

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from django.contrib import admin, messages
-from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.db.models import F, Q, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.utils.functional import Promise
@@ -30,9 +29,9 @@ from tenantfair.admin.base.markup import (
     tenant_cell,
     with_detail,
 )
-from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed, require_tables
-from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
-from tenantfair.admin.runs.actions import CANCEL, RETRY, RUNS_PER_REQUEST, RunAction, report
+from tenantfair.admin.base.mixins import is_confirmed, require_tables
+from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.admin.runs.actions import CANCEL, RETRY, RUNS_PER_REQUEST, RunAction, RunActionsMixin, report
 from tenantfair.admin.runs.filters import SCOPE, STATE, STATE_CHOICES, ScopeFilter, StateFilter, parse_scope
 from tenantfair.db.plans import OneOf, index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotFound
@@ -109,7 +108,7 @@ class _ScopeFilter(ScopeFilter):
         return queryset if scope_key is None else queryset.filter(OneOf(F("scope_key"), scope_key))
 
 
-class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
+class BatchAdminMixin(RunActionsMixin[Batch]):
     """Batches to read, with actions under `cancel_run` and `retry_run`.
 
     Staff who are limited to some tenants see the batches of those tenants.
@@ -124,16 +123,6 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
     search_fields = ("batch_id",)
     search_help_text = gettext_lazy("A whole batch id.")
     actions = ("cancel_batches", "retry_batches")
-    change_form_template = "tenantfair/admin/run_form.html"
-
-    class Media:
-        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
-
-    def has_cancel_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.cancel_run"))
-
-    def has_retry_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.retry_run"))
 
     def key_of(self, object_id: str) -> UUID | None:
         try:
@@ -181,8 +170,6 @@ class BatchAdminMixin(ReadOnlyAdminMixin[Batch]):
                 if each.name in allowed and each.fits(batch)
             ],
             "scope_url": vars(batch)["links"].tenant_page(batch.scope_key),
-            "checkbox_name": ACTION_CHECKBOX_NAME,
-            "changelist_url": self.list_url(request),
         }
         return super().render_change_form(request, context, *args, **kwargs)
 

@@ -29,6 +29,7 @@ ON_TENANT_PAGE: Final = 10
 _ACTIONS: Final = {
     "policy": gettext_lazy("changed the policy"),
     "limits": gettext_lazy("changed the limits"),
+    "pause_reason": gettext_lazy("gave a reason for the pause"),
     "cancel_many": gettext_lazy("cancelled runs"),
     "retry_many": gettext_lazy("retried runs"),
     "remove_tenant": gettext_lazy("removed the tenant"),
@@ -39,6 +40,13 @@ _ACTIONS: Final = {
 }
 # The models whose fields an action's `before` and `after` name.
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}
+# The words for keys that are no field, or whose field has an internal name.
+_LABELS: Final = {
+    "reason": gettext_lazy("reason"),
+    "admission_mode": gettext_lazy("order of starts"),
+    "reaper_enabled": gettext_lazy("reaping allowed"),
+    "reaper_dry_run_only": gettext_lazy("dry runs only"),
+}
 
 
 class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
@@ -134,7 +142,14 @@ def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> Qu
     return entries
 
 
+def order_of_starts(mode: object) -> str:
+    """Return the policy's `admission_mode` in words."""
+    return _("FIFO") if mode == "legacy" else _("fair turns")
+
+
 def _label(entry: AuditEntry, name: str) -> str:
+    if name in _LABELS:
+        return str(_LABELS[name])
     try:
         return str(_MODELS[entry.action]._meta.get_field(name).verbose_name)  # type: ignore[union-attr]
     except (KeyError, FieldDoesNotExist):
@@ -148,6 +163,8 @@ def _change(entry: AuditEntry, name: str) -> str:
 def _value(name: str, value: object) -> str:
     if name == "max_backlog" and value == UNLIMITED:
         return _("unlimited")
+    if name == "admission_mode":
+        return order_of_starts(value)
     if value is None:
         return _("not set")
     if isinstance(value, bool):

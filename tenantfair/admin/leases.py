@@ -1,4 +1,4 @@
-"""The page of expired leases: what a reap would do, the reap itself, and its two gates."""
+"""The page of expired leases: what a reap would do, the reap itself, and the two switches that allow it."""
 
 from __future__ import annotations
 
@@ -39,19 +39,19 @@ _COLUMNS: Final = (
     gettext_lazy("worker"),
     gettext_lazy("attempt"),
     gettext_lazy("overdue"),
-    gettext_lazy("a reap would"),
+    gettext_lazy("reaping would"),
 )
 _REFUSALS: Final = {
-    "domain_paused": gettext_lazy("Leases cannot be reaped while the domain is paused."),
-    "reaper_disabled": gettext_lazy("Leases cannot be reaped, because the reaper is not enabled."),
-    "dry_run_only": gettext_lazy("Leases cannot be reaped, because the reaper is limited to dry runs."),
+    "domain_paused": gettext_lazy("Leases cannot be reaped while all tenants are paused."),
+    "reaper_disabled": gettext_lazy("Leases cannot be reaped, because reaping is not allowed."),
+    "dry_run_only": gettext_lazy("Leases cannot be reaped, because only dry runs are allowed."),
 }
 
 
 class GatesForm(forms.Form):
     """The arguments of `policy.put_reaper()`."""
 
-    enabled = forms.BooleanField(label=gettext_lazy("Reaper enabled"), required=False, widget=checkbox())
+    enabled = forms.BooleanField(label=gettext_lazy("Reaping allowed"), required=False, widget=checkbox())
     dry_run_only = forms.BooleanField(label=gettext_lazy("Dry runs only"), required=False, widget=checkbox())
     expected_version = version_field()
 
@@ -180,7 +180,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
         except StaleVersion:
             text = _("The policy was changed in the meantime. Nothing was saved; check it and try again.")
             return self._back(request, text, messages.ERROR)
-        return self._back(request, _("The gates were saved."), messages.SUCCESS)
+        return self._back(request, _("The switches were saved."), messages.SUCCESS)
 
     def _back(self, request: HttpRequest, text: str, level: int) -> HttpResponse:
         self.message_user(request, text, level)

@@ -1,4 +1,4 @@
-"""The policy: one page for the domain's default cap, scan budget, pauses and settings."""
+"""The policy: one page for the default cap, scan budget, pauses and settings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from django import forms
-from django.contrib import messages
+from django.contrib import admin, messages
 from django.core.exceptions import PermissionDenied
 from django.db import transaction
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
@@ -14,7 +14,8 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
-from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.databases import current_alias, url_name
 from tenantfair.admin.base.forms import (
     QueuesField,
     WholeNumberField,
@@ -22,16 +23,19 @@ from tenantfair.admin.base.forms import (
     conflict,
     require_option_support,
     switch_field,
+    value_text,
     values_text,
     version_field,
 )
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
+from tenantfair.admin.base.pauses import LONGEST_REASON, record_reason
 from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.admin.history import order_of_starts
 from tenantfair.admin.tenants.listing import full_scopes
 from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted
 from tenantfair.core.values import queue_problem
-from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy
+from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, AuditEntry, Partition, Policy
 from tenantfair.policy.options import PAUSED
 
 if TYPE_CHECKING:
@@ -42,7 +46,7 @@ else:
 POLICY_ID: Final = "1"
 PAUSES: Final = ("paused", "paused_queues")
 FROM_SETTINGS: Final = (
-    "admission_mode",
+    "order_of_starts",
     "configured_max_active",
     "share",
     "rate",
@@ -73,7 +77,10 @@ class PolicyForm(_PolicyForm):
         min_value=MIN_SCAN_BUDGET,
         max_value=MAX_SCAN_BUDGET,
     )
-    paused = switch_field(gettext_lazy("Pause the domain"), PAUSED.help_text)
+    paused = switch_field(gettext_lazy("Pause all tenants"), PAUSED.help_text)
+    reason = forms.CharField(
+        label=gettext_lazy("Reason for a pause"), required=False, max_length=LONGEST_REASON
+    )
     paused_queues = QueuesField(
         label=gettext_lazy("Paused queues"),
         help_text=gettext_lazy("One name on each line. Remove a name to resume that queue."),
@@ -116,12 +123,22 @@ class PolicyForm(_PolicyForm):
         }
         return ", ".join([caps, *values_text(self, self.changed_pauses, values)])
 
+    def changes(self) -> list[str]:
+        """Return the label of each changed value, with the value before and after."""
+        names = [name for name in self.changed_data if name in PolicyForm.Meta.fields]
+        return [
+            f"{before} → {value_text(self.cleaned_data[name])}"
+            for name, before in zip(names, values_text(self, names, self.initial), strict=True)
+        ]
+
     def save_pauses(self, version: int) -> int:
         """Write the changed pauses if `version` is the stored one, and return the new version."""
         using = current_alias()
         if "paused" in self.changed_data:
             write = policy.pause_domain if self.cleaned_data["paused"] else policy.resume_domain
             version = write(expected_version=version, using=using).version
+            if self.cleaned_data["paused"]:
+                record_reason(None, self.cleaned_data["reason"])
         if "paused_queues" in self.changed_data:
             before, after = set(self.initial["paused_queues"]), set(self.cleaned_data["paused_queues"])
             for name in sorted(before ^ after):
@@ -140,15 +157,23 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
 
+    def has_change_permission(self, request: HttpRequest, obj: Policy | None = None) -> bool:
+        """Return whether the user may change it. It holds for all tenants, so limited staff may not."""
+        return super().has_change_permission(request, obj) and not Access(self.admin_site, request).is_limited
+
+    def has_view_permission(self, request: HttpRequest, obj: Policy | None = None) -> bool:
+        return super().has_view_permission(request, obj) or super().has_change_permission(request, obj)
+
     def key_of(self, object_id: str) -> int | None:
         return int(POLICY_ID) if object_id == POLICY_ID else None
 
     def get_fieldsets(self, request: HttpRequest, obj: Policy | None = None) -> Any:
         editable = ("expected_version",) if self.has_change_permission(request, obj) else ()
+        reason = ("reason",) if editable and not (obj and obj.paused) else ()
         note = _("A worker start brings these into line with the settings.")
         return [
             (None, {"fields": ("max_active", "scan_budget", *editable)}),
-            (_("Pause"), {"fields": PAUSES}),
+            (_("Pause"), {"fields": ("paused", *reason, "paused_queues")}),
             (_("From the settings"), {"fields": FROM_SETTINGS, "description": note}),
             (_("Technical details"), {"fields": _TECHNICAL, "classes": ("collapse",)}),
         ]
@@ -172,9 +197,16 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         form_url: str = "",
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
-        overview_url = self.link_to(request, Partition, "tenantfair_overview")
-        context = {"subtitle": None, "overview_url": overview_url, **(extra_context or {})}
-        return super().change_view(request, object_id, form_url, context)
+        context = {
+            "subtitle": None,
+            "overview_url": self.link_to(request, Partition, "tenantfair_overview"),
+            "history_url": self.link_to(request, AuditEntry, url_name(AuditEntry, "changelist")),
+        }
+        return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
+
+    @admin.display(description=gettext_lazy("order of starts"))
+    def order_of_starts(self, obj: Policy) -> str:
+        return order_of_starts(obj.admission_mode)
 
     def save_model(self, request: HttpRequest, obj: Policy, form: Any, change: bool) -> None:
         """Write the changes through `tenantfair.policy`, never by saving the row."""
@@ -204,6 +236,16 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                 over_cap,
             )
             self.message_user(request, text % over_cap, messages.WARNING)
+        if changes := form.changes():
+            self.message_user(request, _("Saved. %s.") % "; ".join(changes), messages.SUCCESS)
+        else:
+            self.message_user(request, _("Nothing was changed."), messages.INFO)
+
+    def response_change(self, request: HttpRequest, obj: Policy) -> HttpResponse:
+        """Leave out Django's message, because `save_model()` has said what changed."""
+        if "_continue" in request.POST:
+            return HttpResponseRedirect(request.get_full_path())
+        return self.response_post_save_change(request, obj)
 
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False

@@ -25,6 +25,14 @@ class Migration(migrations.Migration):
     dependencies = [("tenantfair", "0010_failure_indexes")]
 
     operations = [
+        migrations.AlterModelOptions(
+            name="auditentry",
+            options={
+                "default_permissions": ("view",),
+                "verbose_name": "history entry",
+                "verbose_name_plural": "history entries",
+            },
+        ),
         migrations.RunSQL(LOCKS, migrations.RunSQL.noop),
         migrations.RunSQL(install("tenantfair_absorbed.v1"), "DROP TABLE tenantfair_absorbed;"),
         migrations.RunSQL(install("tenantfair_roster_table.v1"), "DROP TABLE tenantfair_roster;"),

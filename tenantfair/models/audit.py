@@ -31,7 +31,7 @@ class AuditEntry(models.Model):
 
     class Meta:
         verbose_name = _("history entry")
-        verbose_name_plural = _("history")
+        verbose_name_plural = _("history entries")
         default_permissions = ("view",)
         indexes: ClassVar = [
             models.Index(name="tenantfair_audit_time", fields=["at", "id"]),

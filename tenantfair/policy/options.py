@@ -83,8 +83,11 @@ CONFIGURABLE: Final = (
         default=1,
         maximum=MAX_WEIGHT,
         label=_("Weight"),
-        help_text=_("Starts per turn. A member of a group uses its parent's weight."),
-        flag_help=f"starts per turn, 1..{MAX_WEIGHT}",
+        help_text=_(
+            "Its share beside other busy tenants: weight 3 gets three times the starts of weight 1, or three"
+            " times the threads if slots are shared. A member of a group uses its parent's weight."
+        ),
+        flag_help=f"its share of the starts or the slots, 1..{MAX_WEIGHT}",
     ),
     Option(
         name="rate",
@@ -118,7 +121,7 @@ CONFIGURABLE: Final = (
         maximum=UNLIMITED,
         label=_("Backlog quota"),
         help_text=_("The most unfinished runs, or “unlimited”. Leave it empty to inherit the default."),
-        flag_help=f"refuse enqueues above this many unfinished runs; '{UNLIMITED_TEXT}' exempts the scope",
+        flag_help=f"refuse enqueues above this many unfinished runs; '{UNLIMITED_TEXT}' exempts the tenant",
     ),
 )
 # Written by `pause()` and `resume()`.

@@ -13,10 +13,11 @@ from tenantfair.admin import (
     LeaseAdmin,
     PartitionAdminMixin,
     PeriodicTaskAdminMixin,
+    PolicyAdmin,
     RunAdminMixin,
     WorkerAdmin,
 )
-from tenantfair.models import AuditEntry, Dashboard, Lease, Partition, PeriodicTask, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Dashboard, Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
 
 site = admin.AdminSite(name="limited")
 
@@ -48,6 +49,7 @@ class AcmePeriodicTaskAdmin(PeriodicTaskAdminMixin, HouseAdmin):
 site.register(AuditEntry, AuditEntryAdmin)
 site.register(WorkerStatus, WorkerAdmin)
 site.register(Lease, LeaseAdmin)
+site.register(Policy, PolicyAdmin)
 
 site.register(Dashboard, DashboardAdmin)
 

@@ -238,7 +238,7 @@ def test_cancelling_all_matching_runs_spares_the_batches_of_runs_that_the_user_c
     batch, get_queryset = batch_of({}), RunAdmin.get_queryset
     monkeypatch.setattr(RunAdmin, "get_queryset", lambda *args: get_queryset(*args).filter(scope_key="own"))
 
-    cancel_matching(staff, f"{SCOPE}=acme")
+    assert staff.get(f"{reverse('admin:tenantfair_run_cancel_matching')}?{SCOPE}=acme").status_code == 302
     cancel_matching(staff, f"{BATCH}={batch}")
 
     assert runs.get_batch(batch).state == "open"

@@ -26,7 +26,7 @@ def test_each_step_needs_its_permission():
     viewer = person("view_lease")
     page = page_of(viewer.get(URL))
     assert run.run_id.hex[-8:] in page.text
-    assert "Reaper enabled: yes Dry runs only: no" in page.text
+    assert "Reaping allowed: yes Dry runs only: no" in page.text
     assert not {"_selected_action", "enabled"} & page.fields.keys()
     assert URL in page_of(viewer.get("/admin/")).links
     assert reap(viewer, run, post="yes").status_code == 403
@@ -74,7 +74,7 @@ def test_the_gates_refuse_a_reap_and_are_set_by_compare_and_set():
     policy_in_force()
     run = run_in("claimed")
     client = person("view_lease", "reap_lease", "change_policy")
-    assert "not enabled" in messages_of(reap(client, run, post="yes"))[0]
+    assert "not allowed" in messages_of(reap(client, run, post="yes"))[0]
     (version,) = page_of(client.get(URL)).fields["expected_version"]
 
     client.post(URL, {"action": "gates", "enabled": "on", "expected_version": version}, follow=True)

@@ -54,7 +54,7 @@ def test_it_shows_what_is_in_force_and_where_it_comes_from(editor: Client) -> No
 
     text = page_of(editor.get(POLICY_URL)).text
 
-    for shown in ("Cursor: 77", "Laps: 5", "Lease in seconds: 61", "Starts before poison: 6", "tenant fair"):
+    for shown in ("Cursor: 77", "Laps: 5", "Lease in seconds: 61", "Starts before poison: 6", "fair turns"):
         assert shown in text
     assert "DEFAULT_MAX_ACTIVE_RUNS has changed, the next worker start writes it here" in text
 
@@ -180,3 +180,20 @@ def test_each_step_has_its_permission() -> None:
     assert writer.get("/admin/tenantfair/policy/add/").status_code == 403
     assert writer.post("/admin/tenantfair/policy/1/delete/", {"post": "yes"}).status_code == 403
     assert values() == (10, 32, 1)
+
+
+def test_the_message_says_what_changed(editor: Client) -> None:
+    assert messages_of(save(editor)) == ["Nothing was changed."]
+
+    answered = save(editor, max_active=1, paused="on", paused_queues="")
+
+    assert messages_of(answered) == ["Saved. Default cap: 10 → 1; Pause all tenants: no → yes."]
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_see_it_but_cannot_pause_all_tenants() -> None:
+    limited = person("change_policy")
+
+    assert "paused" not in page_of(limited.get(POLICY_URL)).fields
+    assert save(limited, paused="on", paused_queues="").status_code == 403
+    assert not policy.get_default().paused

@@ -166,7 +166,7 @@ def require_option_support(alias: str) -> None:
         raise ValidationError(text, code="not_initialized") from error
 
 
-def _value_text(value: object) -> str:
+def value_text(value: object) -> str:
     """Return an option's value in words."""
     if isinstance(value, bool):
         return _("yes") if value else _("no")
@@ -175,7 +175,7 @@ def _value_text(value: object) -> str:
 
 def values_text(form: forms.BaseForm, names: list[str], values: Mapping[str, Any]) -> list[str]:
     """Return the label and the value of each named field, for the message about a conflict."""
-    return [f"{form.fields[name].label}: {_value_text(values[name])}" for name in names]
+    return [f"{form.fields[name].label}: {value_text(values[name])}" for name in names]
 
 
 def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:

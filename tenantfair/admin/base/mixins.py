@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, ClassVar, Final, TypeVar
 
 from django import forms
@@ -24,7 +25,7 @@ from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 from django.views.decorators.http import require_http_methods
 
-from tenantfair import policy, runs
+from tenantfair import runs
 from tenantfair.admin.base.access import Access, acting_user, unless_denied
 from tenantfair.admin.base.counts import BoundedPaginator, count_up_to
 from tenantfair.admin.base.databases import (
@@ -38,6 +39,7 @@ from tenantfair.admin.base.databases import (
     url_name,
 )
 from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.pauses import pause_notes
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
@@ -100,8 +102,9 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
+        notes = partial(pause_notes, Access(self.admin_site, request))
         with acting_user(request):
-            return super().changelist_view(request, {"pause_notes": _pause_notes, **(extra_context or {})})
+            return super().changelist_view(request, {"pause_notes": notes, **(extra_context or {})})
 
     def changeform_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
         # Django opens its own transaction on the router's database, which may not be the current one.
@@ -113,9 +116,10 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
     ) -> HttpResponse:
         obj = None if context.get("object_id") is None else context["adminform"].form.instance
-        context["pause_notes"] = _pause_notes(getattr(obj, "scope_key", None))
+        access = Access(self.admin_site, request)
+        context["pause_notes"] = pause_notes(access, getattr(obj, "scope_key", None))
         if isinstance(obj, Run | Batch | Partition):
-            context["explanation"] = _explanation(Access(self.admin_site, request), obj)
+            context["explanation"] = _explanation(access, obj)
         return super().render_change_form(request, context, *args, **kwargs)
 
     def has_module_permission(self, request: HttpRequest) -> bool:
@@ -258,25 +262,6 @@ def batched_path(page: BoundedAdminMixin[Any], route: str, view: View, view_name
     for alias in connections:
         wrapped = transaction.non_atomic_requests(using=alias)(wrapped)
     return path(route, wrapped, name=url_name(page.model, view_name))
-
-
-def _pause_notes(scope_key: str | None = None) -> list[str]:
-    """Return a sentence for each pause of the domain, of queues, and of this scope or its parent."""
-    default = policy.get_default(using=current_alias())
-    notes = [_("The domain is paused: no run starts.")] if default.paused else []
-    if default.paused_queues:
-        notes.append(_("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)))
-    if scope_key is not None:
-        partitions = Partition.objects.using(current_alias())
-        own = partitions.filter(pk=scope_key)
-        paused = own.filter(paused=True).first()
-        if paused is not None and paused.is_held:
-            notes.append(_("This tenant is moving or has moved: none of its runs starts on this database."))
-        elif paused is not None:
-            notes.append(_("This tenant is paused: none of its runs starts."))
-        elif partitions.filter(pk__in=own.values("group_key"), paused=True).exists():
-            notes.append(_("The parent of this tenant is paused: none of its runs starts."))
-    return notes
 
 
 def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | None:

@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 from uuid import UUID
 
 from django.contrib import messages
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ERROR_FLAG, ORDER_VAR, PAGE_VAR
 from django.core import signing
@@ -23,9 +24,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
 from tenantfair import databases, runs
+from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
 from tenantfair.admin.base.markup import code, scope_label, state_badge
-from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed, selects_all
+from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixin, is_confirmed, selects_all
+from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.admin.runs.filters import BATCH, PARAMETERS, RETRYING, SCOPE, SEARCH, RunFilters
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Batch, Run
@@ -40,6 +43,27 @@ RUNS_PER_REQUEST: Final = 50_000
 _FILTERS: Final = PARAMETERS | {SEARCH}
 # The parameters of a list that do not filter.
 _PRESENTATION: Final = frozenset({PAGE_VAR, ORDER_VAR, ERROR_FLAG})
+
+
+class RunActionsMixin(ReadOnlyAdminMixin[M]):
+    """What the pages of runs and of batches share: their permissions, and the buttons above a row."""
+
+    change_form_template = "tenantfair/admin/run_form.html"
+
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
+
+    def has_cancel_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.cancel_run"))
+
+    def has_retry_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.retry_run"))
+
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
+    ) -> HttpResponse:
+        context |= {"checkbox_name": ACTION_CHECKBOX_NAME, "changelist_url": self.list_url(request)}
+        return super().render_change_form(request, context, *args, **kwargs)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -295,6 +319,8 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
     if not filters.conditions():
         text = _("Choose a filter first: all runs cannot be changed at once. Nothing was changed.")
         return _refuse(page, request, text)
+    if _names_hidden_tenant(page, request, filters):
+        return _refuse(page, request, _("You can see no run of this tenant. Nothing was changed."))
 
     matching = _confirmed_runs(visible, filters, progress.asked_at)
     list_url = page.url("changelist", query=_query(request))
@@ -337,6 +363,14 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
         "back_url": list_url,
     }
     return page.render_page(request, "question.html", context)
+
+
+def _names_hidden_tenant(page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters) -> bool:
+    """Return whether limited staff name a tenant that is not theirs, whose history would get an entry."""
+    if filters.scope_key is None or not Access(page.admin_site, request).is_limited:
+        return False
+    visible = page.get_queryset(request).filter(scope_key=filters.scope_key)
+    return not any(visible.filter(index).exists() for index in states.INDEXED_BY_TENANT)
 
 
 def _confirmed_runs(visible: QuerySet[Run], filters: RunFilters, asked_at: datetime) -> QuerySet[Run]:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from django.contrib import admin
-from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.db.models import Func, QuerySet, TextField
 from django.db.models.functions import Cast, Left, Length
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
@@ -37,12 +36,13 @@ from tenantfair.admin.base.markup import (
     tenant_cell,
     with_detail,
 )
-from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, batched_path
-from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
+from tenantfair.admin.base.mixins import batched_path
+from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.runs.actions import (
     ACTIONS,
     CANCEL,
     RETRY,
+    RunActionsMixin,
     act_on_chosen,
     act_on_matching,
     action_on_all,
@@ -118,7 +118,7 @@ def _to_the_second(field: str, label: Any = None) -> Callable[[Any, Run], str]:
     return display
 
 
-class RunAdminMixin(ReadOnlyAdminMixin[Run]):
+class RunAdminMixin(RunActionsMixin[Run]):
     """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
 
     list_display = ("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts")
@@ -131,18 +131,6 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
     search_help_text = gettext_lazy("A run id, or its last eight digits.")
     actions = ("cancel_runs", "retry_runs")
     change_list_template = "tenantfair/admin/run_list.html"
-    change_form_template = "tenantfair/admin/run_form.html"
-
-    class Media:
-        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/runs.css"]}
-
-    # Permissions
-
-    def has_cancel_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.cancel_run"))
-
-    def has_retry_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.retry_run"))
 
     def has_payload_permission(self, request: HttpRequest) -> bool:
         return bool(request.user.has_perm("tenantfair.view_payload"))
@@ -225,16 +213,6 @@ class RunAdminMixin(ReadOnlyAdminMixin[Run]):
             keys = _those_set(obj, "unique_key", "debounce_key")
             sections.append((_("Payload"), {"fields": (*keys, *(f"{field}_shown" for field in payload))}))
         return sections
-
-    def change_view(
-        self,
-        request: HttpRequest,
-        object_id: str,
-        form_url: str = "",
-        extra_context: dict[str, Any] | None = None,
-    ) -> HttpResponse:
-        context = {"checkbox_name": ACTION_CHECKBOX_NAME, "changelist_url": self.list_url(request)}
-        return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
 
     def render_change_form(
         self,

@@ -21,6 +21,7 @@ from tenantfair.admin.base.forms import require_option_support
 from tenantfair.admin.base.links import quoted_id, to_object_id
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed
+from tenantfair.admin.base.pauses import record_reason
 from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
 from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.exceptions import InvalidOption, NotInitialized, StaleVersion, TenantMoved
@@ -62,6 +63,11 @@ _RESET_MESSAGES: Final = {
 TenantAdmin = BoundedAdminMixin[Partition]
 
 
+def tenant_url(page: TenantAdmin, scope_key: str) -> str:
+    """Return the URL of a tenant's page."""
+    return page.url("change", quoted_id(scope_key))
+
+
 # Pausing and resuming
 
 
@@ -71,7 +77,7 @@ def set_paused(
     """Pause or resume the chosen tenants. The button on a tenant's page leads back to that page."""
     _write_pauses(page, request, queryset, paused=paused)
     if "_continue" in request.POST and (tenant := queryset.first()):
-        return HttpResponseRedirect(page.url("change", quoted_id(tenant.scope_key)))
+        return HttpResponseRedirect(tenant_url(page, tenant.scope_key))
     return None
 
 
@@ -95,6 +101,8 @@ def _write_pauses(
             moved += 1
             continue
         changed += 1
+        if paused:
+            record_reason(partition.scope_key, request.POST.get("reason", ""))
         page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
     if moved:
         page.message_user(
@@ -216,7 +224,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
     if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
         raise Http404
     tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), current_alias()
-    tenant_url = page.url("change", quoted_id(scope_key))
+    back_url = tenant_url(page, scope_key)
     has_begun = request.method == "POST"
     try:
         if has_begun:
@@ -237,7 +245,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
     except InvalidOption:
         text = _("%s has members. Remove them or give them another parent first.") % name
         page.message_user(request, text, messages.ERROR)
-        return HttpResponseRedirect(tenant_url)
+        return HttpResponseRedirect(back_url)
     if remaining.remains_on is None:
         question = _("%s will be removed, with its runs, limits and periodic tasks.") % name
     else:
@@ -259,7 +267,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         ],
         "button": _("Continue") if has_begun else _("Remove tenant"),
         "has_begun": has_begun,
-        "back_url": tenant_url,
+        "back_url": back_url,
     }
     return page.render_page(request, "question.html", context)
 

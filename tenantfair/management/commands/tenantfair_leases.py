@@ -33,9 +33,9 @@ from tenantfair.models import Run
 
 _REMEDIES: Final = {
     "actor_required": "name the person who decides with --actor",
-    "domain_paused": "resume the domain first",
-    "reaper_disabled": "open the gates with `tenantfair_leases gates --enabled --no-dry-run-only`",
-    "dry_run_only": "open the second gate with `tenantfair_leases gates --no-dry-run-only`",
+    "domain_paused": "resume all tenants first",
+    "reaper_disabled": "allow it with `tenantfair_leases gates --enabled --no-dry-run-only`",
+    "dry_run_only": "allow it with `tenantfair_leases gates --no-dry-run-only`",
 }
 _SELECTION: Final = ("limit", "tenant", "tenantless", "run")
 _GATES: Final = ("enabled", "dry_run_only")
@@ -43,9 +43,9 @@ _GATES: Final = ("enabled", "dry_run_only")
 
 class Command(DomainCommand):
     help = (
-        "List expired leases with what a reap would do, reap them, or show and set the two gates of the reap."
-        " Exit codes: 0, 1 for a refused reap or an error, 2 for wrong usage, 78 for settings or a schema"
-        " that do not fit."
+        "List expired leases with what a reap would do, or reap them: retry or poison their runs. `gates`"
+        " shows and sets the two switches that allow a reap. Exit codes: 0, 1 for a refused reap or an error,"
+        " 2 for wrong usage, 78 for settings or a schema that do not fit."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -65,7 +65,7 @@ class Command(DomainCommand):
         )
         parser.add_argument("--run", action="append", metavar="ID", help="only this run; can be repeated")
         parser.add_argument("--actor", metavar="NAME", help="who the history names; a reap needs it")
-        parser.add_argument("--enabled", action=BooleanOptionalAction, help="gates: enable the reaper")
+        parser.add_argument("--enabled", action=BooleanOptionalAction, help="gates: allow reaping")
         parser.add_argument(
             "--dry-run-only", action=BooleanOptionalAction, help="gates: refuse reaps even when enabled"
         )

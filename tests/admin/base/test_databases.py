@@ -114,8 +114,8 @@ def test_the_policy_and_a_tenant_change_on_the_database_shown(admin_client):
         (3, False),
         (9, True),
     ]
-    assert "is paused" in page_of(admin_client.get(runs_url(ON_EAST))).text
-    assert "is paused" not in page_of(admin_client.get(runs_url())).text
+    assert "are paused" in page_of(admin_client.get(runs_url(ON_EAST))).text
+    assert "are paused" not in page_of(admin_client.get(runs_url())).text
 
     # A tenant that the map puts elsewhere, as during a move.
     PLACED["emca"] = "default"

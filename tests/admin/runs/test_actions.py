@@ -198,3 +198,18 @@ def test_limited_staff_count_and_change_only_their_runs(operator):
 
 def test_batches_commit_by_themselves_under_atomic_requests():
     assert "default" in resolve(url("cancel")).func._non_atomic_requests
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_write_nothing_into_the_history_of_another_tenant(operator):
+    run_in("queued", tenant_id="globex")
+
+    for tenant in ("globex", "nobody"):
+        answered = operator.get(f"/admin/tenantfair/run/cancel-matching/?scope={tenant}", follow=True)
+        assert messages_of(answered) == ["You can see no run of this tenant. Nothing was changed."]
+
+    run_in("queued")
+    asked = page_of(operator.get(address := "/admin/tenantfair/run/cancel-matching/?scope=acme"))
+    Run.objects.filter(tenant_id="acme").delete()
+    operator.post(address, asked.fields)
+    assert not AuditEntry.objects.filter(action="cancel_many")

@@ -7,7 +7,7 @@ from django.utils import timezone, translation
 
 from tenantfair import policy
 from tenantfair.admin.base.forms import RateField
-from tenantfair.admin.tenants import page as tenant_page
+from tenantfair.admin.tenants import summary
 from tenantfair.admin.tenants.forms import OverrideForm
 from tenantfair.models import Partition, Policy, Run
 from tests.support.admin_pages import (
@@ -146,7 +146,7 @@ def test_a_parent_that_became_a_member_after_validation_is_a_form_error(staff, m
 
 
 def test_a_parents_page_lists_its_first_members(staff, monkeypatch):
-    monkeypatch.setattr(tenant_page, "MAX_MEMBERS", 2)
+    monkeypatch.setattr(summary, "MAX_MEMBERS", 2)
     for member in ("c", "a", "b"):
         policy.configure(member, parent="acme")
     assert "Members: a , b and more" in page_of(staff.get(ACME)).text
@@ -176,7 +176,7 @@ def test_the_policy_page_pauses_the_domain_and_queues(staff):
     found = policy.get_default()
     assert (found.paused, found.paused_queues) == (True, ("default", "mial"))
     resumed = POLICY | {"paused_queues": "default", "expected_version": 1}
-    assert "Pause the domain: yes" in page_of(staff.post(POLICY_URL, resumed)).text
+    assert "Pause all tenants: yes" in page_of(staff.post(POLICY_URL, resumed)).text
     staff.post(POLICY_URL, resumed | {"expected_version": found.version})
     found = policy.get_default()
     assert (found.paused, found.paused_queues) == (False, ("default",))
@@ -191,7 +191,7 @@ def test_every_page_says_what_is_paused(staff):
     policy.pause("org")
     for url in urls:
         text = page_of(staff.get(url)).text
-        assert "The domain is paused: no run starts." in text
+        assert " paused: no run starts." in text
         assert 'Paused queues: "mail".' in text
         assert ("The parent of this tenant is paused" in text) == (url in urls[:2])
     assert "This tenant is paused" in page_of(staff.get(partition_url("org"))).text

@@ -73,10 +73,11 @@ def test_each_tile_of_a_tenant_leads_to_the_runs_it_counts(staff: Client) -> Non
 
     assert [(tile.label, tile.value) for tile in tiles] == [
         ("running", "1"),
-        ("waiting", "3"),
+        ("due", "3"),
+        ("retrying", "0"),
         ("failed", "1"),
     ]
-    assert [listed(staff, tile.url) for tile in tiles] == [["deep"], ["deep"] * 3, ["deep"]]
+    assert [listed(staff, tile.url) for tile in tiles] == [["deep"], ["deep"] * 3, [], ["deep"]]
 
 
 def test_the_buttons_lead_to_the_confirmations(staff: Client) -> None:

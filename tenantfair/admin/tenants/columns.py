@@ -1,0 +1,156 @@
+"""The columns of the list of tenants, and the read-only fields of a tenant's page."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from django.contrib import admin
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
+from django.forms import CheckboxInput
+from django.utils.html import format_html
+from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.links import to_object_id
+from tenantfair.admin.base.markup import (
+    cause_badge,
+    duration,
+    highlight,
+    link,
+    moment,
+    scope_label,
+)
+from tenantfair.admin.tenants.listing import (
+    backlog_of,
+    inspection_of,
+    load_of,
+    queued_text,
+)
+from tenantfair.core.reasons import WORDING
+from tenantfair.models import Partition
+from tenantfair.monitoring import Count
+
+TECHNICAL: Final = (
+    "queued",
+    "admitted_ready",
+    "admitted_claimed",
+    "debt",
+    "unfinished",
+    "parked",
+    "ring_position",
+    "grants",
+)
+
+
+class TenantColumnsMixin:
+    """Displays tenants that `attach_inspections()` has prepared."""
+
+    @admin.display(description=gettext_lazy("select"))
+    def action_checkbox(self, obj: Partition) -> SafeString:
+        """Return a checkbox whose value is the object id. A browser would send an empty key as `on`."""
+        label = _("Select this object for an action - %(tenant)s") % {"tenant": scope_label(obj.scope_key)}
+        box = CheckboxInput({"class": "action-select", "aria-label": label}, lambda _value: False)
+        return box.render(ACTION_CHECKBOX_NAME, to_object_id(obj.scope_key))
+
+    @admin.display(description=gettext_lazy("tenant"))
+    def scope(self, obj: Partition) -> SafeString:
+        label = format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
+        inspection = inspection_of(obj)
+        for applies, text in ((inspection.paused, _("paused")), (inspection.is_full, _("backlog full"))):
+            if applies:
+                label = format_html("{} {}", label, highlight(text))
+        return label
+
+    @admin.display(description=gettext_lazy("cap"))
+    def cap(self, obj: Partition) -> SafeString:
+        inspection = inspection_of(obj)
+        source = _("override") if inspection.source == "override" else _("default")
+        value = "-" if inspection.cap is None else inspection.cap
+        return format_html('<span class="tenantfair-cap">{} <small>{}</small></span>', value, source)
+
+    @admin.display(description=gettext_lazy("running"), ordering="pk")
+    def running(self, obj: Partition) -> SafeString:
+        inspection = inspection_of(obj)
+        count = _linked(obj, inspection.admitted_claimed, "running")
+        if not inspection.debt:
+            return count
+        return format_html("{} {}", count, highlight(_("over the cap")))
+
+    @admin.display(description=gettext_lazy("due"), ordering="pk")
+    def backlog(self, obj: Partition) -> SafeString:
+        return _linked(obj, backlog_of(inspection_of(obj)), "due")
+
+    @admin.display(description=gettext_lazy("cause"))
+    def cause(self, obj: Partition) -> str | SafeString:
+        load = load_of(obj)
+        cause = inspection_of(obj).held_by if load is None else load.cause
+        return "-" if cause is None else cause_badge(cause)
+
+    @admin.display(description=gettext_lazy("due, without a slot"))
+    def queued(self, obj: Partition) -> str:
+        return queued_text(inspection_of(obj))
+
+    @admin.display(description=gettext_lazy("due, with a slot"))
+    def admitted_ready(self, obj: Partition) -> int:
+        return inspection_of(obj).admitted_ready
+
+    @admin.display(description=gettext_lazy("running"))
+    def admitted_claimed(self, obj: Partition) -> int:
+        return inspection_of(obj).admitted_claimed
+
+    @admin.display(description=gettext_lazy("over the cap by"))
+    def debt(self, obj: Partition) -> str | SafeString:
+        debt = inspection_of(obj).debt
+        return highlight(debt) if debt else "0"
+
+    @admin.display(description=gettext_lazy("unfinished"))
+    def unfinished(self, obj: Partition) -> int:
+        return inspection_of(obj).unfinished
+
+    @admin.display(description=gettext_lazy("oldest wait"), ordering="pk")
+    def oldest_wait(self, obj: Partition) -> str:
+        return duration(inspection_of(obj).oldest_due_wait)
+
+    @admin.display(description=gettext_lazy("place in the order of turns"))
+    def ring_position(self, obj: Partition) -> int | None:
+        return inspection_of(obj).ring_position
+
+    @admin.display(description=gettext_lazy("slots granted so far"))
+    def grants(self, obj: Partition) -> int:
+        return obj.admission_epoch
+
+    @admin.display(description=gettext_lazy("options in force"))
+    def scheduling(self, obj: Partition) -> str:
+        """Return the weight, rate, quota and group. The parent is not named: this user may not see it."""
+        inspection = inspection_of(obj)
+        rate = {"rate": inspection.rate, "burst": inspection.burst}
+        parts = [
+            (inspection.weight > 1 and inspection.parent is None, _("weight %d") % inspection.weight),
+            (inspection.rate, _("%(rate)s, burst %(burst)s") % rate),
+            (inspection.max_backlog, _("backlog quota %s") % number(inspection.max_backlog or 0)),
+            (inspection.is_parent, _("parent")),
+            (inspection.parent, _("member of a group")),
+        ]
+        return "; ".join(text for applies, text in parts if applies) or "-"
+
+    @admin.display(description=gettext_lazy("held back by"))
+    def held_by(self, obj: Partition) -> str | SafeString:
+        inspection = inspection_of(obj)
+        if inspection.held_by is None:
+            return "-"
+        if inspection.held_until is None:
+            return str(WORDING[inspection.held_by].noun)
+        return format_html("{} ({})", WORDING[inspection.held_by].noun, moment(inspection.held_until))
+
+    @admin.display(description=gettext_lazy("skipped until a run can start"))
+    def parked(self, obj: Partition) -> str:
+        return _("yes") if inspection_of(obj).parked else _("no")
+
+
+def _linked(tenant: Partition, count: Count | int, state: str) -> SafeString:
+    """Return a count, linked to the runs that it counts if the tenant is in a list."""
+    links = vars(tenant).get("links")
+    url = links.runs(tenant=tenant.scope_key, state=state) if links and count else ""
+    return link(number(count), url)

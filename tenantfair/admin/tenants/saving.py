@@ -1,0 +1,161 @@
+"""Saves a tenant's form through `tenantfair.policy`, logs it, and tells the user what it means."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from django.contrib import messages
+from django.contrib.admin.models import LogEntry
+from django.contrib.admin.options import IS_POPUP_VAR
+from django.contrib.admin.templatetags.admin_urls import add_preserved_filters
+from django.core.exceptions import PermissionDenied
+from django.db import transaction
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.template.response import TemplateResponse
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
+from tenantfair import policy
+from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.links import to_object_id
+from tenantfair.admin.base.markup import (
+    scope_label,
+)
+from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
+from tenantfair.admin.tenants.actions import (
+    tenant_url,
+)
+from tenantfair.admin.tenants.forms import (
+    change_text,
+    override_text,
+    to_tenant,
+)
+from tenantfair.admin.tenants.listing import (
+    attach_inspections,
+    inspection_of,
+)
+from tenantfair.core.display import printable, quoted
+from tenantfair.models import Partition
+from tenantfair.policy import Inspection
+from tenantfair.policy.similar import is_known
+
+
+class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partition]):
+    """Replaces the steps of Django's forms that would write the row or build a URL from its key."""
+
+    def save_model(self, request: HttpRequest, obj: Partition, form: Any, change: bool) -> None:
+        """Write the changes through `tenantfair.policy`, never by saving the row."""
+        tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
+        version = form.cleaned_data["expected_version"]
+        parent = form.cleaned_data["parent"] if change and "parent" in form.changed_options else None
+        using = current_alias()
+        # Check this before saving, because a parent counts as known once it has a member.
+        new_parent = None if parent is None or is_known(parent, using=using) else parent
+        with transaction.atomic(using=using):
+            if change:
+                # Save the options first: a change of parent must lock several partitions in key order.
+                version = form.save_options(version)
+            if "max_active" in form.changed_data and cap is None:
+                version = policy.reset_override(tenant, expected_version=version, using=using).version
+            elif "max_active" in form.changed_data:
+                version = policy.put_override(tenant, cap, expected_version=version, using=using).version
+            if not self.get_queryset(request).filter(pk=obj.scope_key).exists():
+                raise PermissionDenied
+        obj.max_active, obj.partition_version = cap, version
+        attach_inspections([obj])
+        if change and form.changed_options:
+            self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
+        if new_parent is not None:
+            text = _("The parent %s starts a new group.") % quoted(new_parent)
+            self.warn_with_near_matches(request, text, new_parent)
+
+    def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
+        """If the tenant is over its cap, warn that its admitted runs keep their slots."""
+        if found.debt and found.cap is not None:
+            holding = found.cap + found.debt
+            text = ngettext(
+                "Tenant %(tenant)s: %(runs)d run holds a slot and keeps it. No other run starts until the"
+                " tenant is below its cap of %(cap)d.",
+                "Tenant %(tenant)s: %(runs)d runs hold a slot and keep it. No other run starts until the"
+                " tenant is below its cap of %(cap)d.",
+                holding,
+            )
+            values = {"tenant": scope_label(found.scope_key), "runs": holding, "cap": found.cap}
+            self.message_user(request, text % values, messages.WARNING)
+
+    def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:
+        """Warn if no run has named the tenant, and suggest similar ones that this user may see."""
+        if not scope_key or is_known(scope_key, using=current_alias()):
+            return
+        text = _("No run has named the tenant %s, so this override limits nothing yet.") % quoted(scope_key)
+        self.warn_with_near_matches(request, text, scope_key)
+
+    def construct_change_message(
+        self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
+    ) -> Any:
+        """Return the line for the log: every changed value before and after, and the version."""
+        if add:
+            return change_text(None, form.instance)
+        options = ", ".join(
+            f"{name.capitalize().replace('_', ' ')}: {form.initial[name]} -> {form.cleaned_data[name]}"
+            for name in form.changed_options
+        )
+        if "max_active" in form.changed_data:
+            return ", ".join(filter(None, [options, change_text(form.initial["max_active"], form.instance)]))
+        return f"{options} (version {form.instance.partition_version})" if options else "No change."
+
+    def log_addition(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
+        return self.log_scope(request, obj, message, added=True)
+
+    def log_change(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
+        return self.log_scope(request, obj, message)
+
+    def log_scope(
+        self, request: HttpRequest, obj: Partition, message: str, *, added: bool = False
+    ) -> LogEntry:
+        """Log under the scope's object id, which is what Django's history page looks up."""
+        object_id, label = to_object_id(obj.scope_key), scope_label(obj.scope_key)
+        return self.log(request, obj, message, object_id=object_id, label=label, added=added)
+
+    def response_add(
+        self, request: HttpRequest, obj: Partition, post_url_continue: str | None = None
+    ) -> HttpResponse:
+        self._say_saved(request, obj)
+        self.warn_of_unknown_tenant(request, obj.scope_key)
+        if IS_POPUP_VAR in request.POST:
+            return self._close_popup(request, obj)
+        if "_addanother" in request.POST:
+            return HttpResponseRedirect(request.get_full_path())
+        return self._redirect(request, tenant_url(self, obj.scope_key))
+
+    def response_change(self, request: HttpRequest, obj: Partition) -> HttpResponse:
+        self._say_saved(request, obj)
+        if IS_POPUP_VAR in request.POST:
+            return self._close_popup(request, obj, action="change", new_value=obj.scope_key)
+        if "_continue" in request.POST:
+            return HttpResponseRedirect(request.get_full_path())
+        if "_addanother" in request.POST:
+            return self._redirect(request, self.url("add"))
+        return self.response_post_save_change(request, obj)
+
+    def _redirect(self, request: HttpRequest, url: str) -> HttpResponse:
+        context: Any = {"preserved_filters": self.get_preserved_filters(request), "opts": self.opts}
+        return HttpResponseRedirect(add_preserved_filters(context, url))
+
+    def _close_popup(self, request: HttpRequest, obj: Partition, **change: str) -> HttpResponse:
+        """Close the popup and pass the scope key to the form that opened it.
+
+        Django's own response first builds an admin URL from the key, which fails for the empty key.
+        """
+        app = f"admin/{self.opts.app_label}"
+        folders = (f"{app}/{self.opts.model_name}", app, "admin")
+        templates = self.popup_response_template or [f"{folder}/popup_response.html" for folder in folders]
+        chosen = json.dumps({"value": obj.scope_key, "obj": printable(str(obj)), **change})
+        return TemplateResponse(request, templates, {"popup_response_data": chosen})
+
+    def _say_saved(self, request: HttpRequest, obj: Partition) -> None:
+        text = _("Tenant %(tenant)s: the cap override is %(cap)s.")
+        values = {"tenant": scope_label(obj.scope_key), "cap": override_text(obj.max_active)}
+        self.message_user(request, text % values, messages.SUCCESS)
+        self.warn_of_debt(request, inspection_of(obj))

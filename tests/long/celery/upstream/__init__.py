@@ -1,0 +1,1 @@
+"""Runs Celery's own integration tests on tenantfair: `make test-celery`."""

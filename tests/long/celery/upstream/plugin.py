@@ -1,0 +1,148 @@
+"""A pytest plugin that gives Celery's integration tests tenantfair as broker, worker and result backend.
+
+As with Celery's own fixture, the worker is a thread of the test process, because some tests receive its
+signals. No test is repeated, although Celery marks most as flaky.
+"""
+
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+from contextlib import ExitStack
+
+import django
+import pytest
+import redis
+from django.conf import settings
+from django.core.management import call_command
+
+from example_project.devserver.postgres import PrivateServer
+from tests.long.celery.upstream.tally import Tally
+
+URL = "tenantfair://"
+# Some tests fill a worker with four sleeping tasks.
+THREADS = 4
+SECONDS_PER_TEST = 120
+
+_cleanup = ExitStack()
+
+
+class PassesForRedis(str):
+    """Our URL. Many tests skip themselves unless results are in Redis, but only take notes there."""
+
+    def startswith(self, prefix, *bounds):
+        return prefix == "redis" or super().startswith(prefix, *bounds)
+
+
+def __getattr__(name):
+    """Provide `app` for the settings. It is Celery's fixture, and so exists only later."""
+    from celery import current_app
+
+    if name != "app":
+        raise AttributeError(name)
+    return vars(sys.modules[__name__]).get("session_app") or current_app._get_current_object()
+
+
+def tenant_of(name, args, kwargs):
+    return "celery"
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config):
+    early_config.add_cleanup(_cleanup.close)
+    server = _cleanup.enter_context(PrivateServer())
+    port = _start_redis()
+    os.environ.update(TEST_BROKER=URL, TEST_BACKEND=URL, REDIS_HOST="127.0.0.1", REDIS_PORT=str(port))
+    # Celery would prefer these to the tests' settings.
+    for name in [name for name in os.environ if name.startswith("CELERY_")]:
+        del os.environ[name]
+    _refuse_other_addresses(("127.0.0.1", port))
+    _set_up_django(server)
+
+
+def _start_redis():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    # `timeout` ends the server even if this process is killed.
+    command = ["timeout", "2h", "redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    process = _cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+    _cleanup.callback(process.terminate)
+    while process.poll() is None:
+        try:
+            redis.Redis("127.0.0.1", port).ping()
+        except redis.ConnectionError:
+            time.sleep(0.05)
+        else:
+            return port
+    raise pytest.UsageError("redis-server did not start")
+
+
+def _refuse_other_addresses(allowed):
+    """Keep the tests from a Redis or a RabbitMQ of this machine. libpq does not use Python's sockets."""
+
+    def audit(event, arguments):
+        if event == "socket.connect" and isinstance(arguments[1], tuple) and arguments[1][:2] != allowed:
+            raise PermissionError(f"the tests must not connect to {arguments[1]}")
+
+    sys.addaudithook(audit)
+
+
+def _set_up_django(server):
+    import environ
+
+    settings.configure(
+        USE_TZ=True,
+        TIME_ZONE="UTC",
+        DATABASES={"default": environ.Env.db_url_config(server.url())},
+        INSTALLED_APPS=[*(["django_tasks"] if django.VERSION < (6,) else []), "tenantfair"],
+        TASKS={"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}},
+        TENANTFAIR={
+            "DEFAULT_MAX_ACTIVE_RUNS": THREADS,
+            "CELERY": {
+                "APP": f"{__name__}.app",
+                "TENANT": f"{__name__}.tenant_of",
+                "FIRST_PRIORITY": "highest",
+            },
+        },
+    )
+    django.setup()
+    call_command("migrate", verbosity=0, skip_checks=True)
+
+
+def pytest_configure(config):
+    config.pluginmanager.register(Tally())
+
+
+def pytest_collection_modifyitems(items):
+    for item in items:
+        item.add_marker(pytest.mark.timeout(SECONDS_PER_TEST), append=False)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(fixturedef):
+    """Replace Celery's worker. A fixture here could not, because the tests' conftest.py imports Celery's."""
+    if fixturedef.argname == "celery_session_worker":
+        fixturedef.func = _worker
+    value = yield
+    if fixturedef.argname == "celery_config":
+        value["result_backend"] = PassesForRedis(URL)
+    return value
+
+
+def _worker(celery_session_app, celery_includes, celery_class_tasks, **_):
+    from tenantfair.worker import Worker
+
+    global session_app  # noqa: PLW0603
+    session_app = celery_session_app
+    for module in celery_includes:
+        session_app.loader.import_task_module(module)
+    for task in celery_class_tasks:
+        session_app.register_task(task)
+    worker = Worker(concurrency=THREADS, drain_timeout=5)
+    thread = threading.Thread(target=worker.run, daemon=True)
+    thread.start()
+    yield worker
+    worker.stop()
+    thread.join()

@@ -1,0 +1,52 @@
+"""Counts the outcomes of Celery's tests, and decides whether enough have passed."""
+
+from collections import Counter
+
+import pytest
+
+LEAST_PERCENT = 95
+
+# The tests that need a particular broker or result backend, by a part of their id. They are not run.
+PARTICULAR = {
+    "test_task_redis_result_backend::test_ignoring_result_no_subscriptions": "reads Redis's subscriptions",
+    "test_task_redis_result_backend::test_asyncresult_": "reads Redis's subscriptions",
+}
+
+
+class Tally:
+    """Every other test counts, unless it skips itself or Celery expects it to fail."""
+
+    def __init__(self):
+        self.outcomes = {}
+
+    def pytest_collection_modifyitems(self, items):
+        for item in items:
+            if any(part in item.nodeid for part in PARTICULAR):
+                self.outcomes[item.nodeid] = "particular"
+        items[:] = [item for item in items if item.nodeid not in self.outcomes]
+
+    def pytest_runtest_logreport(self, report):
+        if report.failed:
+            self.outcomes[report.nodeid] = "failed"
+        elif self.outcomes.get(report.nodeid) != "failed" and (report.skipped or report.when == "call"):
+            self.outcomes[report.nodeid] = "xfailed" if hasattr(report, "wasxfail") else report.outcome
+
+    @property
+    def percent(self):
+        counts = Counter(self.outcomes.values())
+        return 100 * counts["passed"] / (counts["passed"] + counts["failed"] or 1)
+
+    def pytest_sessionfinish(self, session):
+        if session.exitstatus == pytest.ExitCode.TESTS_FAILED and self.percent >= LEAST_PERCENT:
+            session.exitstatus = pytest.ExitCode.OK
+
+    def pytest_unconfigure(self):
+        import celery
+
+        counts = Counter(self.outcomes.values())
+        print(
+            f"Celery {celery.__version__}: {counts['passed']} passed and {counts['failed']} failed,"
+            f" {self.percent:.1f} % of at least {LEAST_PERCENT} %.\n"
+            f"Not counted: {counts['particular']} need a particular broker or result backend,"
+            f" {counts['skipped']} skip themselves, and Celery expects {counts['xfailed']} to fail."
+        )

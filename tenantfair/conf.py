@@ -24,6 +24,7 @@ from tenantfair.spelling import unknown_keys
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
+MOST_PAYLOAD_BYTES = 64 * 1024 * 1024
 _LONGEST_RETENTION = 36_525 * 86_400
 
 TenantMode = Literal["required", "none"]
@@ -347,7 +348,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "LEASE_SECONDS": _lease,
     "MAX_ATTEMPTS": partial(_integer, 1, 32_767),
     "RETRY_LIMIT": partial(_integer, 0, 32_767),
-    "MAX_PAYLOAD_BYTES": partial(_integer, 2, 64 * 1024 * 1024),
+    "MAX_PAYLOAD_BYTES": partial(_integer, 2, MOST_PAYLOAD_BYTES),
     "MAX_PAYLOAD_DEPTH": partial(_integer, 1, 256),
     "DEFAULT_TIMEOUT": partial(_seconds, 0.001, 31_536_000),
     "POLL_INTERVAL": partial(_seconds, 0.01, 3600.0),

@@ -9,16 +9,37 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import replace
 from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final, NoReturn
 
-from tenantfair.conf import Settings, get_settings
+from tenantfair.conf import MOST_PAYLOAD_BYTES, Settings, get_settings
 from tenantfair.exceptions import InvalidPayload
 
 # Longer containers are written piece by piece, which ends early when they are too large.
 _FLAT_ITEMS: Final = 64
+
+_is_lifted: Final = ContextVar("tenantfair_size_limit_is_lifted", default=False)
+
+
+@contextmanager
+def lifted_size_limit() -> Iterator[None]:
+    """Allow the highest `MAX_PAYLOAD_BYTES` in the block, for a payload that holds those of many runs."""
+    before = _is_lifted.set(True)
+    try:
+        yield
+    finally:
+        _is_lifted.reset(before)
+
+
+def current_limits() -> Settings:
+    """Return the settings, with the size limit that applies to the caller."""
+    settings = get_settings()
+    return replace(settings, max_payload_bytes=MOST_PAYLOAD_BYTES) if _is_lifted.get() else settings
 
 
 def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
@@ -28,7 +49,7 @@ def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
     depth limit and text beyond the size limit. Tuples become lists, as in `django.tasks`. `limits` saves
     reading the settings again for each of many values.
     """
-    limits = limits or get_settings()
+    limits = limits or current_limits()
     flat = _flat(value, limits.max_payload_bytes)
     if flat is not None:
         return flat

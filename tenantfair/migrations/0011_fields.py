@@ -139,6 +139,7 @@ class Migration(migrations.Migration):
                 ("done", models.BigIntegerField()),
                 ("total", models.BigIntegerField(null=True)),
                 ("message", models.TextField()),
+                ("detail", models.TextField(null=True)),
             ],
             options={"default_permissions": ()},
         ),

@@ -19,6 +19,8 @@ class Progress(DerivedState):
     done = models.BigIntegerField()
     total = models.BigIntegerField(null=True)
     message = models.TextField()
+    # What a task of another framework has reported, in that framework's own format.
+    detail = models.TextField(null=True)  # noqa: DJ001 - NULL takes no space
 
     class Meta:
         default_permissions = ()

@@ -17,7 +17,6 @@ from django.db.models import JSONField, Value
 from django.db.models.functions import Cast, Now
 
 from tenantfair import databases
-from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import (
@@ -118,7 +117,7 @@ def _pending(signals: Sequence[Any]) -> Cast:
     """Return the column's new value. Raises `InvalidPayload` if the signals are too many or too large."""
     if len(signals) > MAX_SIGNALS:
         raise InvalidPayload(f"{MAX_SIGNALS} signals are pending already")
-    limits = get_settings()
+    limits = payloads.current_limits()
     encoded = [payloads.encode(payload, what="signal", limits=limits) for payload in signals]
     size, limit = sum(map(payloads.size_of, encoded)), limits.max_payload_bytes
     if size > limit:

@@ -13,7 +13,7 @@ from uuid import UUID
 
 from tenantfair import databases, frameworks
 from tenantfair.compat import AnyTask, Task
-from tenantfair.conf import Settings, get_settings
+from tenantfair.conf import Settings
 from tenantfair.core import payloads, values
 from tenantfair.core.task_options import (
     MAX_RETRY_LIMIT,
@@ -136,7 +136,7 @@ class Preparation:
     """Turns `NewRun`s into `Columns`. It reads the settings once, and checks each task and tenant once."""
 
     def __init__(self) -> None:
-        self._settings: Settings = get_settings()
+        self._settings: Settings = payloads.current_limits()
         # By id(), because equal tasks may belong to different tenants. The value keeps the task alive.
         self._tasks: dict[int, _TaskDefaults] = {}
         self._tenants: set[str] = set()

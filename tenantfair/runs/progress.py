@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, ParamSpec, TypeVar
 from uuid import UUID
 
-from django.db.models import OuterRef, Subquery
+from django.db.models import F, OuterRef, Subquery
+from django.db.models.expressions import Combinable
 from django.db.models.functions import JSONObject
 from django.utils.functional import Promise
 
@@ -31,6 +32,8 @@ class Report(NamedTuple):
     done: int
     total: int | None
     message: str
+    # Set only by another framework, which also reads it.
+    detail: str | None = None
 
 
 @dataclass(eq=False, slots=True)
@@ -87,6 +90,14 @@ def checked(done: object, total: object, message: object) -> Report:
 
 
 def stored_report() -> Subquery:
-    """Return an annotation for runs: the fields of the current attempt's report as a dict, or None."""
-    rows = Progress.objects.filter(pk=OuterRef("claim_token"))
-    return Subquery(rows.values(report=JSONObject(**{name: name for name in Report._fields})))
+    """Return an annotation for runs: the current attempt's numbers and message as a dict, or None."""
+    return _stored(JSONObject(done="done", total="total", message="message"))
+
+
+def stored_detail() -> Subquery:
+    """Return an annotation for runs: the `detail` of the current attempt's report, or None."""
+    return _stored(F("detail"))
+
+
+def _stored(value: Combinable) -> Subquery:
+    return Subquery(Progress.objects.filter(pk=OuterRef("claim_token")).values(value=value))

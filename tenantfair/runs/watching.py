@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -15,14 +16,16 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from tenantfair import databases
+from tenantfair.claim.records import Lease
 from tenantfair.core import values
 from tenantfair.db import Database
 from tenantfair.exceptions import BatchNotFound, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.jitter import jittered
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run, WorkerStatus
 from tenantfair.runs import progress
 from tenantfair.runs.batches.reading import BatchState
 from tenantfair.runs.batches.reading import read as read_batch
+from tenantfair.runs.explaining import Explanation, explain
 from tenantfair.runs.states import STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless, validate_tenant
 
@@ -77,6 +80,14 @@ async def await_(id: UUID | str, *, timeout: float | timedelta | str, using: str
     return found
 
 
+def pauses() -> Iterator[float]:
+    """Yield the seconds between the polls of one wait."""
+    pause = _FIRST_PAUSE
+    while True:
+        yield jittered(pause)
+        pause = min(2 * pause, _LONGEST_PAUSE)
+
+
 class _Waiter:
     """The polls of one wait, and the pauses between them."""
 
@@ -84,7 +95,7 @@ class _Waiter:
         self._id = values.run_id(wanted)
         self._deadline = time.monotonic() + values.seconds(timeout, what="timeout")
         self._using = using
-        self._pause = _FIRST_PAUSE
+        self._pauses = pauses()
         # The database on which it was last found.
         self._alias: str | None = None
         if progress.current_meter() is not None:
@@ -117,18 +128,17 @@ class _Waiter:
         """Return the seconds until the next poll, or raise `WaitTimeout`."""
         if (left := self._deadline - time.monotonic()) <= 0:
             raise WaitTimeout(self._id, last.state)
-        pause, self._pause = self._pause, min(2 * self._pause, _LONGEST_PAUSE)
-        return min(jittered(pause), left)
+        return min(next(self._pauses), left)
 
     def _read(self, alias: str) -> Status:
         found = _read(self._id, alias)
         if alias != self._alias and not found.has_ended:
-            _require_view_of_end(Database(alias))
+            require_view_of_end(Database(alias))
         self._alias = alias
         return found
 
 
-def _require_view_of_end(database: Database) -> None:
+def require_view_of_end(database: Database) -> None:
     """Raise `WaitRefused` if the caller's transaction could hide the end of a run, or hold it up."""
     if not database.in_transaction:
         return
@@ -140,6 +150,28 @@ def _require_view_of_end(database: Database) -> None:
         )
     if keeps_snapshot:
         raise WaitRefused("the open transaction is not at READ COMMITTED, so it would never see the end")
+
+
+def require_room_beside(own: Lease, wanted: UUID, alias: str, *, is_alone: bool) -> None:
+    """Raise `WaitRefused` if the task that holds `own` keeps an unfinished run from starting.
+
+    `wait()` refuses every task. This is for a framework whose tasks may wait. `is_alone` says that no worker
+    runs beside the caller, as in `testing.drain()`.
+    """
+    if wanted == own.run_id:
+        raise WaitRefused("a task cannot wait for its own end")
+    found = explain(wanted, using=alias)
+    if found.reason == "at_cap" and found.cap == 1 and _shares_cap(own, found, alias):
+        raise WaitRefused("this task holds the only slot in which the other run could start")
+    own_worker = WorkerStatus.objects.using(alias).claiming(found.queue).filter(worker_id=own.worker_ids[-1])
+    if is_alone or (found.threads == 1 and own_worker.exists()):
+        raise WaitRefused("this task holds the only thread in which the other run could start")
+
+
+def _shares_cap(own: Lease, found: Explanation, alias: str) -> bool:
+    if found.limited_by == "parent":
+        return Partition.objects.using(alias).filter(pk=own.tenant_id, group_key=found.parent).exists()
+    return own.tenant_id == found.tenant_id and (found.limited_by != "queue" or own.queue_name == found.queue)
 
 
 def _read(wanted: UUID, alias: str, scope_key: str | None = None) -> Status:
@@ -167,7 +199,7 @@ def _find_run(database: Database, run_id: UUID) -> _Found | None:
     scope_key, claim_token, moving_to, state, report = row
     # A task sees its own report at once. In `testing.drain()`, no worker stores it.
     if (meter := progress.current_meter()) and meter.latest and meter.claim_token == claim_token:
-        report = meter.latest._asdict()
+        report = {"done": meter.latest.done, "total": meter.latest.total, "message": meter.latest.message}
     return _Found(Status(id=run_id, state=state, **report or {}), scope_key, moving_to is not None)
 
 

@@ -268,6 +268,7 @@ CREATE TABLE tenantfair_progress (
     done bigint NOT NULL,
     total bigint,
     message text NOT NULL,
+    detail text,
     CONSTRAINT tenantfair_progress_pkey PRIMARY KEY (claim_token)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, fillfactor=50, vacuum_truncate=off);
 

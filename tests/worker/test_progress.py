@@ -161,7 +161,7 @@ def test_a_child_that_never_stops_reporting_is_told_of_its_loss_and_killed(monke
         child.recv()
         child.send(checked(1, 2, ""))
         until(child.poll, "the worker passes the loss on")
-        assert (child.recv(), held.monitor.meter.latest) == (Request.LOSE, (1, 2, ""))
+        assert (child.recv(), held.monitor.meter.latest) == (Request.LOSE, checked(1, 2, ""))
         child.send(checked(2, 2, ""))
         following.result(LONGEST_WAIT_SECONDS)
     assert killed == [2**30]
@@ -176,7 +176,7 @@ def test_one_statement_writes_only_what_has_changed():
     odd = "NULL \\ \"{%s},'\0\ud800"
     changed, ended, lost, *_ = [reporting(context, 2**63 - 1, None, odd) for _ in range(20)]
     assert [count_statements(writer.write) for _ in range(2)] == [1, 0]
-    until_shown(changed.lease.run_id, *checked(2**63 - 1, None, odd))
+    until_shown(changed.lease.run_id, *checked(2**63 - 1, None, odd)[:3])
 
     Progress.objects.update(done=0)
     changed.monitor.meter.latest = checked(1, 2, "")

@@ -3,14 +3,15 @@
 WITH ended AS (
     DELETE FROM tenantfair_progress WHERE claim_token = ANY (%(ended)s::uuid[])
 )
-INSERT INTO tenantfair_progress (claim_token, run_id, done, total, message)
+INSERT INTO tenantfair_progress (claim_token, run_id, done, total, message, detail)
 SELECT *
 FROM unnest(
     %(claim_token)s::uuid[],
     %(run_id)s::uuid[],
     %(done)s::bigint[],
     %(total)s::bigint[],
-    %(message)s::text[]
+    %(message)s::text[],
+    %(detail)s::text[]
 )
 ON CONFLICT (claim_token) DO UPDATE
-SET done = excluded.done, total = excluded.total, message = excluded.message
+SET done = excluded.done, total = excluded.total, message = excluded.message, detail = excluded.detail

@@ -111,7 +111,7 @@ class Child:
         self._answers: queue.SimpleQueue[bool] = queue.SimpleQueue()
         self._reported: Report | None = None
         self._report_at = 0.0
-        # Only an outcome can take several writes, and a report must not come between them.
+        # An outcome or a report can take several writes, and the other must not come between them.
         self._sending = threading.Lock()
 
     def run(self) -> None:

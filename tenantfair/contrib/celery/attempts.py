@@ -5,6 +5,7 @@ A run keeps its first message as its argument. After `retry()` or `replace()` it
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NoReturn
 
@@ -12,12 +13,12 @@ from celery import Celery, Task, states
 from celery.exceptions import Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
 
 from tenantfair import runs
-from tenantfair.contrib.celery import current, lifecycle, tracer
+from tenantfair.contrib.celery import canvas, current, lifecycle, tracer
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
-from tenantfair.core import errors
-from tenantfair.exceptions import TaskTimeout
+from tenantfair.core import errors, payloads
+from tenantfair.exceptions import InvalidPayload, StaleClaim, TaskTimeout
 from tenantfair.execution import RunContext, UnknownTask
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.resolve import require_allowed_module
@@ -35,7 +36,7 @@ def celery_task(name: str) -> Task:
         raise UnknownTask.from_error("Celery's tasks cannot be imported", error) from error
     if (task := app.tasks.get(name)) is None:
         raise UnknownTask(f"the Celery app has no task {name!r}")
-    if not task.__module__.startswith("celery."):
+    if not task.__module__.startswith(("celery.", f"{__package__}.")):
         require_allowed_module(task.__module__)
     return task
 
@@ -71,6 +72,7 @@ def execute(context: RunContext, first: Any) -> Any:
         raise AttemptEnded(runs.Abandoned(lease, error.reason)) from None
     lifecycle.enter_process(task.app)
     request = tracer.request_of(task, message, is_redelivered=lease.attempt > 1)
+    canvas.name_steps(request.get("callbacks"), attempt.sender)
     if (expires := message.time("expires")) is not None and expires < datetime.now(UTC):
         tracer.expire(task, request)
         raise AttemptEnded(runs.Expired(lease))
@@ -85,13 +87,21 @@ def execute(context: RunContext, first: Any) -> Any:
 
 
 def report_failure(context: RunContext, error: BaseException) -> None:
-    """Tell Celery of a failure that has ended the run behind its tracer's back, as a hard limit does."""
+    """Save a failed run's result. First tell Celery, if its tracer has missed the end, as at a hard limit."""
     attempt = current.attempt.get()
     if attempt is None:
         attempt = current.Attempt(context, latest_message(context.task_result.args[0], context.state))
         current.attempt.set(attempt)
-    if attempt.is_failure_handled:
-        return
+    try:
+        if not attempt.is_failure_handled:
+            _fail(attempt, error)
+    finally:
+        if attempt.result is not None:
+            with suppress(StaleClaim), payloads.lifted_size_limit():
+                context.checkpoint({**(context.state or {}), "result": attempt.result})
+
+
+def _fail(attempt: current.Attempt, error: BaseException) -> None:
     attempt.is_failure_handled = True
     task = celery_task(attempt.message.name)
     traceback = error.__traceback__
@@ -125,7 +135,10 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     # A task may raise `Retry` without calling `retry()`. Celery then never runs it again.
     if traced.error is not None and traced.state != states.IGNORED:
         raise traced.error
-    return None
+    if traced.state == states.IGNORED:
+        # Another task may store this one's result later.
+        return attempt.result or {"status": states.PENDING}
+    return attempt.result if attempt.result and attempt.result["status"] in states.READY_STATES else None
 
 
 def _go_on(
@@ -136,12 +149,28 @@ def _go_on(
     lease, now = running.lease, datetime.now(UTC)
     if delay is None:
         delay = max((message.time("eta") or now) - now, timedelta(0))
-    state = {"message": message.stored(), "failures": lease.failures}
+    state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
     route = Route(message.queue, run_priority(message))
     is_retry = message is attempt.message or message.retries > attempt.message.retries
     # Failures are not counted beyond the run's limit, because Celery's `max_retries` decides.
     if error is None or not is_retry or lease.failures >= lease.retry_limit:
-        raise AttemptEnded(runs.Snoozed(lease, delay=delay, state=state, consumed=running.taken, route=route))
+        saved = _to_save(attempt, state)
+        raise AttemptEnded(
+            runs.Snoozed(running.lease, delay=delay, state=saved, consumed=running.taken, route=route)
+        )
     cause = error.exc if isinstance(error, Retry) and isinstance(error.exc, BaseException) else error
-    state["failures"] = lease.failures + 1
-    raise AttemptEnded(runs.Retry(lease, errors.error_record(cause), delay, state, running.taken, route))
+    saved = _to_save(attempt, state | {"failures": lease.failures + 1})
+    raise AttemptEnded(
+        runs.Retry(running.lease, errors.error_record(cause), delay, saved, running.taken, route)
+    )
+
+
+def _to_save(attempt: current.Attempt, state: dict[str, Any]) -> Any:
+    """Return the state for an outcome. If it is too large for that, as with a long chain, save it now."""
+    try:
+        payloads.encode(state, what="state")
+    except InvalidPayload:
+        with payloads.lifted_size_limit():
+            attempt.context.checkpoint(state)
+        return runs.UNSET
+    return state

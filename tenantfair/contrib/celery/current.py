@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
+from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.execution import RunContext
 
@@ -22,6 +23,10 @@ class Attempt:
     sent: set[str] = field(default_factory=set)
     # Whether Celery has handled a failure: stored it, and called the hooks and the error callbacks.
     is_failure_handled: bool = False
+    # What the result backend has last been given for this task. The outcome stores it.
+    result: dict[str, Any] | None = None
+    # The results, as tuples, of the tasks that it has added to its chord.
+    added_to_chord: list[Any] = field(default_factory=list)
 
     @property
     def sender(self) -> str:
@@ -30,3 +35,18 @@ class Attempt:
 
 
 attempt: Final[ContextVar[Attempt | None]] = ContextVar("tenantfair_celery_attempt", default=None)
+# While it is set, published messages are appended to it, and no runs are created for them.
+held: Final[ContextVar[list[Message] | None]] = ContextVar("tenantfair_celery_held", default=None)
+
+
+def get() -> Attempt:
+    """Return the running attempt. Raises `NotSupported` outside a worker."""
+    if (found := attempt.get()) is None:
+        raise NotSupported("this needs a task that a tenantfair worker has started")
+    return found
+
+
+def of_task(task_id: object) -> Attempt | None:
+    """Return the running attempt if it is one at this task."""
+    found = attempt.get()
+    return found if found is not None and found.message.task_id == str(task_id) else None

@@ -7,11 +7,12 @@ from contextlib import AbstractContextManager, suppress
 from functools import lru_cache
 from typing import Any, cast
 
+from celery.app.backends import BACKEND_ALIASES
 from django.core.checks import CheckMessage
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.contrib.celery import attempts, checks, lifecycle
+from tenantfair.contrib.celery import attempts, backend, checks, lifecycle
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
@@ -23,7 +24,8 @@ class CeleryFramework(Framework):
     """Celery on tenantfair."""
 
     def ready(self) -> None:
-        """Let kombu know the URL `tenantfair://`."""
+        """Let kombu and Celery know the URL `tenantfair://`."""
+        BACKEND_ALIASES["tenantfair"] = f"{backend.__name__}:Backend"
         TRANSPORT_ALIASES["tenantfair"] = "tenantfair.contrib.celery.transport:Transport"
 
     def check(self) -> list[CheckMessage]:

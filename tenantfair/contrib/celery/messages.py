@@ -18,6 +18,8 @@ from kombu.utils import json as kombu_json
 from tenantfair.contrib.celery.options import NAME
 
 PREFIX: Final = f"{NAME}:"
+# How the names of the tasks begin that this package adds to an app.
+OWN_TASKS: Final = "celery.tenantfair."
 
 _JSON: Final = "application/json"
 _REPR_CHARACTERS: Final = 1024

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Final
 from uuid import UUID
+
+from kombu.exceptions import KombuError
 
 from tenantfair import runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import current, options
-from tenantfair.contrib.celery.messages import PREFIX, Message
-from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message
+from tenantfair.contrib.celery.tasks import CeleryTask, task_named
+from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
 from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound
 from tenantfair.models import Run
@@ -33,22 +36,48 @@ def publish(message: Message) -> None:
     if attempt is not None and message.task_id not in attempt.sent:
         attempt.sent.add(message.task_id)
         message = replace(message, sender=attempt.sender)
-    run = new_run(message)
-    try:
-        create(run)
-    except RunExists:
-        _publish_again(message, run)
+    if (held := current.held.get()) is not None:
+        held.append(message)
+    else:
+        insert(message, new_run(message))
+
+
+def insert(message: Message, run: runs.NewRun) -> None:
+    """Create `run`, unless `message` is a repetition, or is for a run that exists."""
+    with payloads.lifted_size_limit() if needs_room(message) else nullcontext():
+        try:
+            create(run)
+        except RunExists:
+            _publish_again(message, run)
+
+
+def needs_room(message: Message) -> bool:
+    """Return whether `message` may exceed `MAX_PAYLOAD_BYTES`, because it carries the rest of its chain."""
+    # Only a long body is worth decoding. Storing it can double its length.
+    if len(message.body) < get_settings().max_payload_bytes // 2:
+        return False
+    with suppress(KombuError):  # the app need not accept what it sends
+        return bool(message.decode(options.get_app())[2].get("chain"))
+    return False
+
+
+def is_repeated(message: Message, other: runs.RunView) -> bool:
+    """Return whether an attempt that the sender of `message` repeats has created `other`."""
+    return message.sender is not None and message.sender == other.args[0].get("sender")
+
+
+def default_tenant() -> TenantKey | Tenantless:
+    """Return the tenant of a run for which the project's `TENANT` function is not asked."""
+    return _tenant(None, _current_tenant(task_named(OWN_TASKS)))
 
 
 def new_run(message: Message) -> runs.NewRun:
     """Return the run that is to execute `message`."""
     task = task_named(message.name)
-    backend = task.get_backend()
-    tenant = backend.default_tenant() if isinstance(backend, TenantFairBackend) else current_tenant()
     return runs.NewRun(
         task=task,
         args=[message.stored()],
-        tenant_id=_tenant(message, tenant),
+        tenant_id=_tenant(message, _current_tenant(task)),
         run_id=message.run_id,
         run_after=message.time("eta"),
         queue_name=message.queue,
@@ -64,11 +93,17 @@ def run_priority(message: Message) -> int:
     return -priority if options.first_priority() == "lowest" else priority
 
 
-def _tenant(message: Message, tenant: TenantKey | Tenantless | None) -> TenantKey | Tenantless:
+def _current_tenant(task: CeleryTask) -> TenantKey | Tenantless | None:
+    backend = task.get_backend()
+    return backend.default_tenant() if isinstance(backend, TenantFairBackend) else current_tenant()
+
+
+def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> TenantKey | Tenantless:
     if get_settings().tenant_mode == "none":
         return TENANTLESS
     # Celery's own tasks have arguments that the project's function does not know.
-    if tenant is None and not message.name.startswith("celery.") and (function := options.tenant_function()):
+    is_projects = message is not None and not message.name.startswith("celery.")
+    if tenant is None and message and is_projects and (function := options.tenant_function()):
         args, kwargs, _ = message.decode(options.get_app())
         tenant = function(message.name, args, kwargs)
     return TENANTLESS if tenant is None or tenant == "" else tenant
@@ -80,8 +115,8 @@ def _publish_again(message: Message, run: runs.NewRun) -> None:
     with suppress(RunNotFound):  # it has been pruned meanwhile
         other = runs.get(message.run_id, using=using)
         if other.task_path.startswith(PREFIX):
-            if message.sender is not None and message.sender == other.args[0].get("sender"):
-                return  # the attempt is a repetition, and has sent this step before
+            if is_repeated(message, other):
+                return
             if message.nesting > Message.load(other.args[0]).nesting:
                 # The last step of a replacement. It is too late if the replaced task has ended meanwhile.
                 with suppress(RunNotActive):

@@ -46,7 +46,7 @@ def main() -> int:
         "PYTHONPATH": os.pathsep.join([str(folder / "packages"), str(ROOT)]),
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
     }
-    plugins = ["-p", "pytest_timeout", "-p", f"{__package__}.plugin"]
+    plugins = ["-p", "pytest_timeout", "-p", "celery.contrib.pytest", "-p", f"{__package__}.plugin"]
     command = [sys.executable, "-m", "pytest", *plugins, "-q", "-rf", "--tb=line", *MODULES, *arguments]
     return subprocess.call(command, cwd=folder / f"celery-{options.version}", env=environment)
 

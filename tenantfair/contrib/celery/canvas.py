@@ -1,0 +1,58 @@
+"""Reads the shape of Celery's signatures and results, as the plain data that messages carry."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+from uuid import uuid5
+
+from celery.result import GroupResult
+
+from tenantfair.contrib.celery.messages import run_id_of
+
+
+def steps(signatures: Iterable[Mapping[str, Any]] | None) -> Iterator[Mapping[str, Any]]:
+    """Yield the single tasks in the signatures, except for the members of chords."""
+    for signature in signatures or ():
+        match signature.get("subtask_type"):
+            case "chain" | "group":
+                yield from steps(signature["kwargs"]["tasks"])
+            case "chord":
+                yield from steps(filter(None, [signature["kwargs"].get("body")]))
+            case _:
+                yield signature
+        yield from steps(signature.get("options", {}).get("chain"))
+
+
+def step_ids(signatures: Iterable[Mapping[str, Any]] | None) -> list[str]:
+    """Return the ids that the `steps()` have."""
+    return [str(task_id) for step in steps(signatures) if (task_id := step.get("options", {}).get("task_id"))]
+
+
+def name_steps(signatures: Iterable[Mapping[str, Any]] | None, sender: str) -> None:
+    """Give the `steps()` that have no id one that is the same when `sender` repeats its attempt."""
+    for position, step in enumerate(steps(signatures)):
+        step["options"].setdefault("task_id", str(uuid5(run_id_of(sender), str(position))))
+
+
+def join_id(group_id: str) -> str:
+    """Return the id of the task that waits for the members of a chord."""
+    return str(uuid5(run_id_of(group_id), "join"))
+
+
+def predecessors(result: Any) -> list[str]:
+    """Return the ids of the tasks that must succeed before that of `result` is sent, the nearest first."""
+    found = []
+    while (result := getattr(result, "parent", None)) is not None:
+        found.append(join_id(result.id) if isinstance(result, GroupResult) else result.id)
+    return found
+
+
+def leaves(result: Any, before: list[str]) -> Iterator[tuple[str, list[str]]]:
+    """Yield the id of each task in `result` with its predecessors, of which `before` are known already."""
+    before = [*predecessors(result), *before]
+    if (members := getattr(result, "results", None)) is None:
+        yield result.id, before
+    else:
+        for member in members:
+            yield from leaves(member, before)

@@ -1,0 +1,232 @@
+"""Chords. The members are inserted as one batch, together with a scheduled run that joins their results.
+
+The batch's end wakes that run. So does the end of a member that the batch cannot count: the last step of a
+chain, or a task of another tenant. It also looks by itself once a minute, because a poisoned or cancelled run
+tells no one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial, wraps
+from typing import Any, Final, NamedTuple
+
+from celery import Celery, Task, group, shared_task
+from celery.exceptions import ChordError
+from celery.result import result_from_tuple
+from django.db import transaction
+
+from tenantfair import databases, runs
+from tenantfair.contrib.celery import canvas, current, publishing, results
+from tenantfair.contrib.celery.exceptions import ResultLost
+from tenantfair.contrib.celery.messages import OWN_TASKS, Message
+from tenantfair.contrib.celery.transport import outside_event_loop
+from tenantfair.core import payloads
+from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
+from tenantfair.runs.new import Preparation
+
+_FIRST_PAUSE: Final = 0.05
+_LONGEST_PAUSE: Final = 60.0
+_MEMBERS_PER_READ: Final = 200
+
+
+class _Chord(NamedTuple):
+    app: Celery
+    header: Any
+    body: Any
+
+
+# The chord whose members Celery is about to send.
+_announced: Final[ContextVar[_Chord | None]] = ContextVar("tenantfair_celery_chord", default=None)
+
+
+def announce(app: Celery, header: Any, body: Any) -> None:
+    """Note that the next group is the header of a chord."""
+    _announced.set(_Chord(app, header, body))
+
+
+def _sending_chords(apply_async: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(apply_async)
+    def send(*args: Any, **options: Any) -> Any:
+        if (chord := _announced.get()) is None or options.get("task_id") != chord.header.id:
+            return apply_async(*args, **options)
+        _announced.set(None)
+        with _holding() as messages:
+            result = apply_async(*args, **options)
+        _send(chord, messages)
+        return result
+
+    return send
+
+
+# Celery tells a result backend when it begins to send a chord's members, but not when it has sent the last.
+group.apply_async = _sending_chords(group.apply_async)
+
+
+@contextmanager
+def _holding() -> Iterator[list[Message]]:
+    """Collect the messages that the block publishes, instead of creating their runs."""
+    messages: list[Message] = []
+    before = current.held.set(messages)
+    try:
+        yield messages
+    finally:
+        current.held.reset(before)
+
+
+def _send(chord: _Chord, messages: list[Message]) -> None:
+    join_id = canvas.join_id(chord.header.id)
+    sent = {message.task_id for message in messages}
+    # The absence of these does not show that they were pruned.
+    unsent = [each for each, before in canvas.leaves(chord.header, []) if sent.isdisjoint([each, *before])]
+    # A worker serves the members' queue, but perhaps not the default one.
+    route = {"queue": messages[0].queue, "priority": messages[0].priority} if messages else {}
+    send = partial(chord.app.send_task, add_to_parent=False, **route)
+    with _holding() as own:
+        members = [member.as_tuple() for member in chord.header.results]
+        send(join.name, (members, unsent, chord.body), task_id=join_id, countdown=_LONGEST_PAUSE)
+        send(wake.name, (join_id, True))
+        send(wake.name, (join_id, False))
+    outside_event_loop(partial(_insert, messages, *(each for each in own if each.name.startswith(OWN_TASKS))))
+
+
+def _insert(messages: list[Message], joining: Message, on_success: Message, on_failure: Message) -> None:
+    """Create the runs of a chord: all or none, as far as they are on one database."""
+    found = results.read([message.task_id for message in (*messages, joining)])
+    earlier = found[joining.task_id].run
+    if earlier is not None and publishing.is_repeated(joining, runs.get(earlier.run_id, using=earlier.alias)):
+        return
+    new = [publishing.new_run(message) for message in messages]
+    tenants = {run.tenant_id for run in new}
+    # The body inherits this tenant, so it must not be that of some members only.
+    tenant = tenants.pop() if len(tenants) == 1 else publishing.default_tenant()
+    own = [replace(publishing.new_run(each), tenant_id=tenant) for each in (joining, on_success, on_failure)]
+    alias = databases.for_tenant(Preparation().tenant(tenant), results.database())
+    with transaction.atomic(using=alias):
+        counted = {}
+        for message, run in zip(messages, new, strict=True):
+            is_new = found[message.task_id].run is None and run.run_id not in counted
+            if is_new and run.tenant_id == tenant and not publishing.needs_room(message):
+                counted[run.run_id] = run
+            else:
+                publishing.insert(message, run)
+        runs.enqueue_batch(counted.values(), then=[own[1]], on_failure=own[2], tenant_id=tenant)
+        with payloads.lifted_size_limit():
+            publishing.insert(joining, own[0])
+
+
+def wake_join(join_id: str) -> results.Row | None:
+    """Let a chord's join look at its members now, and return its run as it was."""
+    run = results.read([join_id])[join_id].run
+    if run is not None and run.state == "scheduled":
+        with suppress(RunBusy, RunNotActive, RunNotFound):  # it looks by itself later
+            runs.interrupt(run.run_id, using=run.alias)
+    return run
+
+
+@shared_task(name=f"{OWN_TASKS}wake_chord", ignore_result=True)  # type: ignore[untyped-decorator]
+def wake(join_id: str, has_succeeded: bool) -> None:
+    """Follow a chord's batch. If an operator's retry has mended a member, the chord gets another try."""
+    context = current.get().context
+    if (run := wake_join(join_id)) is None:
+        return
+    if run.state == "claimed":  # it may have looked too early
+        context.snooze(delay=timedelta(seconds=_FIRST_PAUSE))
+    if run.state == "failed" and has_succeeded:
+        failed = runs.get(run.run_id, using=run.alias)
+        if failed.finished_at is not None and failed.finished_at < runs.get(context.run_id).enqueued_at:
+            runs.retry(run.run_id, using=run.alias)
+
+
+@shared_task(name=f"{OWN_TASKS}join_chord", bind=True, ignore_result=True)  # type: ignore[untyped-decorator]
+def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
+    """Send a chord's body once all members have ended, or fail it. Until then, snooze."""
+    state = current.get().context.state or {}
+    reader = _Reader(task.app, set(unsent))
+    values: list[Any] = []
+    # Those that had ended at the last look are read again only at the end.
+    for first in (state.get("ended", 0), 0):
+        values.clear()
+        for position in range(first, len(members)):
+            if (position - first) % _MEMBERS_PER_READ == 0:
+                reader.load(members[position : position + _MEMBERS_PER_READ])
+            try:
+                values += reader.values(result_from_tuple(members[position], task.app), [])
+            except _Unfinished:
+                _snooze(position, state)
+    signature = task.app.signature(body)
+    try:
+        if reader.failure is not None:
+            raise reader.failure
+        with payloads.lifted_size_limit():
+            _send_body(signature, values)
+    except ChordError as error:
+        task.backend.chord_error_from_stack(signature, error)
+        raise
+
+
+def _send_body(signature: Any, values: list[Any]) -> None:
+    try:
+        signature.delay(values)
+    except Exception as error:
+        if current.get().context.running.monitor.excuses(error):
+            raise
+        raise ChordError(f"Callback error: {error!r}") from error
+
+
+def _snooze(ended: int, state: dict[str, Any]) -> None:
+    context = current.get().context
+    now = context.running.lease.claimed_at.timestamp()
+    # A member wakes the join before its own outcome is stored, so that is worth a second look soon.
+    is_woken = now < state.get("due", context.running.lease.enqueued_at.timestamp() + _LONGEST_PAUSE - 1)
+    pause = _FIRST_PAUSE if is_woken else min(2 * state.get("pause", _LONGEST_PAUSE), _LONGEST_PAUSE)
+    context.snooze(delay=timedelta(seconds=pause), state={"ended": ended, "pause": pause, "due": now + pause})
+
+
+class _Unfinished(Exception):
+    """A member has not ended."""
+
+
+class _Reader:
+    """Reads the results of a chord's members, each once. It keeps the first failure."""
+
+    def __init__(self, app: Celery, unsent: set[str]) -> None:
+        self._app = app
+        self._unsent = unsent
+        self._found: dict[str, results.Found] = {}
+        self.failure: ChordError | None = None
+
+    def load(self, members: list[Any]) -> None:
+        """Read the members, which are results as tuples, with their predecessors."""
+        leaves = (leaf for each in members for leaf in canvas.leaves(result_from_tuple(each, self._app), []))
+        if wanted := {each for task_id, before in leaves for each in (task_id, *before)} - self._found.keys():
+            self._found |= results.read(wanted)
+
+    def values(self, member: Any, before: list[str]) -> list[Any]:
+        """Return a member's value, followed by those of the tasks that it has added to the chord."""
+        before = [*canvas.predecessors(member), *before]
+        if (inner := getattr(member, "results", None)) is not None:
+            return [[value for each in inner for value in self.values(each, before)]]
+        lineage = [self._found[task_id] for task_id in (member.id, *before)]
+        found = results.outcome(*lineage)
+        is_pruned = member.id not in self._unsent and all(each.is_missing for each in lineage)
+        if is_pruned or found.is_discarded:
+            return self._fail(member.id, ResultLost(member.id))
+        if not found.is_ready:
+            raise _Unfinished
+        meta = self._app.backend.meta_of(member.id, found)
+        if found.has_failed:
+            return self._fail(member.id, meta["result"])
+        self.load(added := meta.get("added_to_chord", []))
+        others = (self.values(result_from_tuple(each, self._app), []) for each in added)
+        return [meta["result"], *(value for values in others for value in values)]
+
+    def _fail(self, task_id: str, error: BaseException) -> list[Any]:
+        if self.failure is None:
+            self.failure = ChordError(f"Dependency {task_id} raised {error!r}")
+            self.failure.__cause__ = error
+        return []

@@ -1,0 +1,192 @@
+"""Where a Celery task's result is kept, and how it is read back. Nothing here decodes one.
+
+A task's own result is in its run: as progress while it runs, in the saved state after a retry or a failure,
+and as the run's result once it has completed. What is stored for any other id is a note: a finished run of
+its own, so that it is pruned, moved and removed with its tenant. Its id is not the task's, which therefore
+can still be sent.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final, NamedTuple, TypeAlias
+from uuid import UUID, uuid5
+
+from celery import states
+from django.db.models import F
+from django.db.models.fields.json import KT
+from django.db.models.functions import Now
+
+from tenantfair import databases
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, run_id_of
+from tenantfair.contrib.celery.publishing import default_tenant
+from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.exceptions import RunNotFound
+from tenantfair.models import Run
+from tenantfair.runs import progress
+from tenantfair.runs.new import Preparation, run_defaults
+from tenantfair.runs.states import STATE_EXPRESSION, State
+
+# Celery's state under "status", and what the app's serializer has written under "text" or "base64".
+Stored: TypeAlias = dict[str, Any]
+
+_NOTE: Final = f"{OWN_TASKS}result"
+_FORGOTTEN: Final[Stored] = {}
+_ROWS_PER_INSERT: Final = 500
+_STATUS_OF_RUN: Final = {"cancelled": states.REVOKED, "failed": states.FAILURE, "poisoned": states.FAILURE}
+
+
+class Row(NamedTuple):
+    """What is read of a run or a note. Only `alias` is no column."""
+
+    alias: str
+    run_id: UUID
+    state: State
+    result: Any
+    saved: Stored | None
+    reported: str | None
+    error_class: str | None
+    enqueued_at: datetime
+    moving_to: str | None
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether only a retry can make the run go on."""
+        return self.state == "completed" or self.state in _STATUS_OF_RUN
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """What is known of one task. Without `stored`, the `status` follows from the state of its run."""
+
+    run: Row | None = None
+    stored: Stored | None = None
+    status: str = states.PENDING
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the task has succeeded, has failed or was revoked."""
+        return self.status in states.READY_STATES
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the task has failed or was revoked."""
+        return self.status in states.PROPAGATE_STATES
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether there is no trace of the task: it has not been sent yet, or has been pruned."""
+        return self.run is None and self.stored is None
+
+    @property
+    def is_discarded(self) -> bool:
+        """Whether the task has ended, and its result is ignored or forgotten."""
+        return self.run is not None and self.run.has_ended and not (self.stored or self.is_ready)
+
+
+def read(task_ids: Collection[str]) -> dict[str, Found]:
+    """Return what is known of each task, from one statement on each database that has to be asked."""
+    wanted = {task_id: (run_id_of(task_id), _note_id(task_id)) for task_id in task_ids}
+    rows: dict[UUID, Row] = {}
+
+    def read_on(alias: str) -> None:
+        for row in _rows(alias, [each for pair in wanted.values() for each in pair]):
+            if row.moving_to is None or row.run_id not in rows:
+                rows[row.run_id] = row
+        for run_id, _ in wanted.values():
+            if run_id not in rows or rows[run_id].moving_to is not None:
+                raise RunNotFound(run_id)
+
+    with suppress(RunNotFound):
+        databases.search(read_on, database())
+    return {task_id: _found(*map(rows.get, pair)) for task_id, pair in wanted.items()}
+
+
+def outcome(task: Found, *predecessors: Found) -> Found:
+    """Return `task`, or else the failure that keeps it from being sent. A cancelled run passes none on."""
+    return next((each for each in predecessors if each.has_failed), task) if task.is_missing else task
+
+
+def write_notes(task_ids: Iterable[str], stored: Stored) -> None:
+    """Store the same result for each of the tasks, under the current tenant."""
+    tenant = Preparation().tenant(default_tenant())
+    columns = {"status": Run.Status.COMPLETED, "result": stored, "enqueued_at": Now(), "finished_at": Now()}
+    notes = [
+        Run(run_id=note_id, tenant_id=tenant, task_path=PREFIX + _NOTE, retry_limit=0, **columns)
+        for note_id in sorted(set(map(_note_id, task_ids)))
+    ]
+    Run.objects.using(databases.of_tenant(tenant, database()).alias).bulk_create(
+        notes, _ROWS_PER_INSERT, update_conflicts=True, unique_fields=["run_id"], update_fields=list(columns)
+    )
+
+
+def forget(task_id: str) -> None:
+    """Drop the result of a task that has ended. Its run stays until it is pruned."""
+    ended = Run.objects.filter(
+        run_id__in=[run_id_of(task_id), _note_id(task_id)],
+        task_path__startswith=PREFIX,
+        finished_at__isnull=False,
+        moving_to=None,
+    )
+    databases.on_each(lambda alias: ended.using(alias).update(result=_FORGOTTEN), database())
+
+
+def database() -> str | None:
+    """Return the database that the task backend names for all of Celery's runs, if it does."""
+    return run_defaults(task_named(_NOTE)).database
+
+
+def _note_id(task_id: str) -> UUID:
+    return uuid5(run_id_of(task_id), "note")
+
+
+def _rows(alias: str, run_ids: list[UUID]) -> list[Row]:
+    runs = Run.objects.using(databases.get(alias).alias).filter(
+        run_id__in=run_ids, task_path__startswith=PREFIX
+    )
+    columns = runs.values_list(
+        "run_id",
+        STATE_EXPRESSION,
+        "result",
+        F("state__result"),
+        progress.stored_detail(),
+        KT("errors__-1__exception_class_path"),
+        "enqueued_at",
+        "moving_to",
+    )
+    return [Row(alias, *row) for row in columns]
+
+
+def _found(run: Row | None, note: Row | None) -> Found:
+    noted = note.result if note is not None and note.result else None
+    if run is None:
+        return Found(None, noted, noted["status"]) if noted else Found()
+    if run.has_ended and run.result == _FORGOTTEN:
+        return Found(run)
+    # An earlier note is about the step before it was sent. It still explains why that was cancelled.
+    if note is not None and note.enqueued_at < run.enqueued_at and run.state != "cancelled":
+        noted = None
+    own = _own(run)
+    for stored in (own, noted):
+        if stored and stored["status"] in states.READY_STATES:
+            return Found(run, stored, stored["status"])
+    if run.state in _STATUS_OF_RUN:
+        return Found(run, None, _STATUS_OF_RUN[run.state])
+    stored = (noted or own) if run.has_ended else (own or noted)
+    return Found(run, stored, stored["status"]) if stored else Found(run)
+
+
+def _own(run: Row) -> Stored | None:
+    """Return what the task itself has stored, unless an operator's retry has outdated that."""
+    stored: Stored | None = run.saved
+    if run.state == "completed":
+        stored = run.result
+    elif run.reported is not None:
+        stored = json.loads(run.reported)
+    elif stored and stored["status"] in states.READY_STATES and run.state != "failed":
+        return None
+    return stored

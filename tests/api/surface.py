@@ -215,9 +215,13 @@ def _default(value: Any) -> Any:
 
 
 def _settings() -> Iterator[tuple]:
+    from tenantfair import conf
     from tenantfair.conf import get_settings
 
     for field in dataclasses.fields(get_settings()):
+        if field.name == "frameworks":
+            yield from ((name.upper(), "exists", ()) for name in conf.installed_frameworks())
+            continue
         yield field.name.upper(), "exists", ()
         if field.default is not dataclasses.MISSING:
             yield field.name.upper(), "default", [repr(field.default)]

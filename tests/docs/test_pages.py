@@ -51,7 +51,7 @@ pytestmark = pytest.mark.slow
 
 REFERENCE = DOCS / "reference"
 COMMANDS = REFERENCE / "commands.md"
-SETTINGS = {field.name.upper(): field for field in fields(conf.Settings)}
+SETTINGS = {field.name.upper(): field for field in fields(conf.Settings) if field.name != "frameworks"}
 
 
 def firsts(rows: list[list[str]]) -> list[str]:
@@ -106,7 +106,7 @@ def test_the_settings_table_lists_every_key_with_its_default() -> None:
     expected = {
         key: f'"{value}"' if isinstance(value, str) else repr(value) for key, value in defaults.items()
     }
-    assert shown == expected
+    assert shown == expected | {name.upper(): "None" for name in conf.installed_frameworks()}
 
 
 def test_the_ranges_of_the_settings_are_those_in_force() -> None:

@@ -151,14 +151,15 @@ def _go_on(
         delay = max((message.time("eta") or now) - now, timedelta(0))
     state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
     route = Route(message.queue, run_priority(message))
-    is_retry = message is attempt.message or message.retries > attempt.message.retries
+    # Celery's own tasks retry in order to poll, which is no failure.
+    is_retry = not message.is_celerys_own and message.nesting == attempt.message.nesting
     # Failures are not counted beyond the run's limit, because Celery's `max_retries` decides.
     if error is None or not is_retry or lease.failures >= lease.retry_limit:
         saved = _to_save(attempt, state)
         raise AttemptEnded(
             runs.Snoozed(running.lease, delay=delay, state=saved, consumed=running.taken, route=route)
         )
-    cause = error.exc if isinstance(error, Retry) and isinstance(error.exc, BaseException) else error
+    cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
     saved = _to_save(attempt, state | {"failures": lease.failures + 1})
     raise AttemptEnded(
         runs.Retry(running.lease, errors.error_record(cause), delay, saved, running.taken, route)

@@ -2,7 +2,8 @@
 
 The public modules:
 
-- Tasks: `backend`, `tenants`, `middleware`, `execution`, `signals`, `exceptions`, `testing`, `compat.task`.
+- Tasks: `backend`, `tenants`, `middleware`, `execution`, `signals`, `exceptions`, `compat.task`.
+- Tests: `testing`, `immediate`.
 - Runs and limits: `runs`, `policy`, `models`.
 - Workers: `worker`, `claim`.
 - Operations: `admin`, `audit`, `leases`, `moving`, `doctor`, `certify`.

@@ -66,7 +66,7 @@ __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_opt
 
 if TYPE_CHECKING:
     from tenantfair.runs import RunView
-    from tenantfair.runs.new import RunDefaults
+    from tenantfair.runs.new import Enqueued, NewRun, RunDefaults
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -131,7 +131,7 @@ class TenantFairBackend(BaseTaskBackend):
 
     @classproperty
     def supports_priority(cls) -> bool:
-        """True unless the engine is the legacy one. A priority orders the due runs of one tenant."""
+        """True unless the engine is FIFO. A priority orders the due runs of one tenant."""
         return supports_priorities()
 
     def validate_task(self, task: AnyTask) -> None:
@@ -160,22 +160,20 @@ class TenantFairBackend(BaseTaskBackend):
         """
         from tenantfair import runs
         from tenantfair.execution import change
-        from tenantfair.runs.enqueuing import create
         from tenantfair.runs.new import NewRun
 
         self.validate_task(task)
         result = self._queued(task, list(args), dict(kwargs))
         require_arguments_fit(task.func, task.takes_context + len(result.args), tuple(result.kwargs))
         try:
-            run_id, enqueued_at, is_new = create(
+            run_id, enqueued_at, is_new = self._create(
                 NewRun(
                     task=task,
                     args=result.args,
                     kwargs=result.kwargs,
                     tenant_id=self._tenant_of(task),
                     retry_limit=self._checked.retry_limit if options_of(task).retry_limit is None else None,
-                ),
-                using=self._checked.database,
+                )
             )
         except (InvalidRun, InvalidTenant) as error:
             raise InvalidTask(str(error)) from error
@@ -254,6 +252,11 @@ class TenantFairBackend(BaseTaskBackend):
     def _checked(self) -> Options:
         return Options.of(self.options, self.alias)
 
+    def _create(self, new: NewRun) -> Enqueued:
+        from tenantfair.runs.enqueuing import create
+
+        return create(new, using=self._checked.database)
+
     def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless | None:
         """Return the tenant of a new run. Raises `InvalidTask` if one is required and there is none."""
         tenant = getattr(task, "tenant", None)
@@ -261,7 +264,7 @@ class TenantFairBackend(BaseTaskBackend):
             tenant = self.default_tenant()
         if tenant is not None and tenant != "":
             return tenant
-        if get_settings().tenant_mode == "required":
+        if get_settings().has_tenants:
             raise InvalidTask(
                 f"no tenant for {task.module_path}: bind one by for_tenant(task, key) or `with tenant(key):`,"
                 " or name a callable in OPTIONS['tenant']"

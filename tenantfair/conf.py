@@ -25,9 +25,12 @@ from tenantfair.spelling import unknown_keys
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
 MOST_PAYLOAD_BYTES = 64 * 1024 * 1024
+# The remedy for whatever the FIFO engine refuses.
+LEAVE_FIFO: Final = f'set {SETTING}["TENANT_MODE"] = "single", whose ENGINE is "tenant_fair"'
 _LONGEST_RETENTION = 36_525 * 86_400
 
-TenantMode = Literal["required", "none"]
+TenantMode = Literal["required", "single", "none"]
+# The FIFO engine is stored and reported as "legacy". The setting takes "fifo" too.
 EngineName = Literal["tenant_fair", "legacy"]
 Share = Literal["starts", "slots"]
 LeaseRecovery = Literal["automatic", "manual"]
@@ -76,6 +79,11 @@ class Settings:
     retention: dict[str, float] = field(default_factory=dict, hash=False)
     # By name, the options of each enabled framework, which validates them itself. See `frameworks.py`.
     frameworks: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
+
+    @property
+    def has_tenants(self) -> bool:
+        """Whether runs have tenants. If not, all belong to the tenantless scope, and nothing shows it."""
+        return self.tenant_mode == "required"
 
     @property
     def aliases(self) -> tuple[str, ...]:
@@ -128,7 +136,8 @@ def require_default_cap(settings: Settings) -> int:
     """Return the configured default cap, or raise `ConfigurationError` with the line to add."""
     if settings.default_max_active_runs is None:
         raise ConfigurationError(
-            f'no default cap is configured. Add to settings: {SETTING} = {{"DEFAULT_MAX_ACTIVE_RUNS": 4}}'
+            f'no default cap is configured. Add to settings: {SETTING} = {{"DEFAULT_MAX_ACTIVE_RUNS": 4}},'
+            ' or {"TENANT_MODE": "single"} in a project without tenants'
         )
     return settings.default_max_active_runs
 
@@ -178,6 +187,9 @@ def _validated(raw: object) -> Settings:
     }
     if values.get("tenant_mode") == "none":
         values.setdefault("engine", "legacy")
+    if values.get("tenant_mode") == "single":
+        # The one tenant has no neighbour to protect, so only the workers' threads limit it.
+        values.setdefault("default_max_active_runs", MAX_CAP)
     if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
         values.setdefault("database", aliases[0])
     settings = Settings(**values)
@@ -188,15 +200,14 @@ def _validated(raw: object) -> Settings:
 def _check_combination(settings: Settings) -> None:
     """Raise `ConfigurationError` if values that are valid by themselves contradict each other."""
     if settings.engine == "legacy":
-        if settings.tenant_mode == "required":
+        if settings.has_tenants:
             raise ConfigurationError(
-                f"{SETTING}['ENGINE'] = 'legacy' knows no tenants; TENANT_MODE 'required' needs 'tenant_fair'"
+                f"{SETTING}['ENGINE']: FIFO knows no tenants, so TENANT_MODE 'required' needs 'tenant_fair'"
             )
         for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS"):
             if getattr(settings, key.lower()) != getattr(Settings(), key.lower()):
                 raise ConfigurationError(
-                    f"{SETTING}[{key!r}] has no effect with the legacy engine."
-                    " Remove it, or set 'ENGINE': 'tenant_fair'"
+                    f"{SETTING}[{key!r}] has no effect with the FIFO engine. Remove it, or {LEAVE_FIFO}"
                 )
     if settings.databases is None and settings.database_for_tenant is not None:
         raise ConfigurationError(
@@ -248,6 +259,12 @@ def _choice(literal: object, key: str, value: object) -> object:
     if value not in get_args(literal):
         raise _refused(key, f"one of {', '.join(get_args(literal))}", value)
     return value
+
+
+def _engine(key: str, value: object) -> str:
+    if value not in ("fifo", *get_args(EngineName)):
+        raise _refused(key, "one of tenant_fair, fifo", value)
+    return "tenant_fair" if value == "tenant_fair" else "legacy"
 
 
 def _boolean(key: str, value: object) -> bool:
@@ -335,7 +352,7 @@ def _age(key: str, state: str, value: object) -> float:
 
 _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "TENANT_MODE": partial(_choice, TenantMode),
-    "ENGINE": partial(_choice, EngineName),
+    "ENGINE": _engine,
     "CLAIM_COMMITS": partial(_choice, ClaimCommits),
     "LEASE_RECOVERY": partial(_choice, LeaseRecovery),
     "SHARE": partial(_choice, Share),

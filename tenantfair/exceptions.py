@@ -160,7 +160,7 @@ class SchemaMismatch(TenantFairError):
     def __init__(self, problems: list[str], remedy: str) -> None:
         self.problems = problems
         self.remedy = remedy
-        super().__init__(f"{'; '.join(problems)}. {remedy}")
+        super().__init__(f"{remedy} The database does not fit: {'; '.join(problems)}.")
 
 
 class ClaimUnavailable(TenantFairError):
@@ -244,7 +244,7 @@ class InactiveEngine(TenantFairError):
 
     def __init__(self, mode: str, detail: str = "") -> None:
         self.mode = mode
-        super().__init__(f"the domain runs in mode {mode!r}{detail}")
+        super().__init__(f"the database uses the {'FIFO' if mode == 'legacy' else mode} engine{detail}")
 
 
 class StaleVersion(TenantFairError):

@@ -18,7 +18,6 @@ from itertools import chain
 from typing import Any
 
 from django.db.models import F
-from psycopg.pq import TransactionStatus
 
 from tenantfair import claim, databases, periodic, policy, runs
 from tenantfair.claim.claiming import validate_queues
@@ -27,6 +26,7 @@ from tenantfair.compat import AnyTask, InvalidTask, Task
 from tenantfair.core import payloads, values
 from tenantfair.db import Database
 from tenantfair.db.tenant_schemas import schema_restored
+from tenantfair.db.transactions import kept_usable
 from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
@@ -220,20 +220,6 @@ def _batches_at(
 
 def _run(lease: Lease, database: Database) -> Outcome:
     """Run one attempt. In a transaction it gets a savepoint, so that its errors leave the test usable."""
-    connection = database.connection
-    # Not an atomic block: a task may open a durable one, which must not be nested.
-    savepoint = connection.savepoint()
-    monitor = LeaseMonitor(expects_other_code=False)
-    with schema_restored():
-        outcome = execute(
-            lease, using=database.alias, worker_id="drain", monitor=monitor, caches=SharedCaches()
-        )
-    if savepoint is None:
-        return outcome
-    status = connection.connection.info.transaction_status
-    if connection.needs_rollback or status == TransactionStatus.INERROR:
-        connection.set_rollback(False)
-        connection.savepoint_rollback(savepoint)
-    else:
-        connection.savepoint_commit(savepoint)
-    return outcome
+    monitor = LeaseMonitor(expects_other_code=False, backoff=longest_retry_backoff)
+    with kept_usable(database.connection), schema_restored():
+        return execute(lease, using=database.alias, worker_id="drain", monitor=monitor, caches=SharedCaches())

@@ -197,5 +197,16 @@ def test_a_wrong_scheduling_setting_is_named(key: str, value: Any) -> None:
 )
 def test_the_legacy_engine_refuses_scheduling_settings(key: str, value: Any) -> None:
     assert getattr(reading(TENANT_MODE="none", ENGINE="tenant_fair", **{key: value}), key.lower()) == value
-    with pytest.raises(ConfigurationError, match=f"{key}.*legacy engine"):
+    with pytest.raises(ConfigurationError, match=f"{key}.*FIFO engine"):
         reading(TENANT_MODE="none", **{key: value})
+
+
+def test_a_single_tenant_gets_the_fair_engine_and_no_cap_unless_one_is_named() -> None:
+    found = reading(TENANT_MODE="single")
+
+    assert (found.engine, found.has_tenants, require_default_cap(found)) == ("tenant_fair", False, 2**31 - 1)
+    assert reading(TENANT_MODE="single", DEFAULT_MAX_ACTIVE_RUNS=3).default_max_active_runs == 3
+
+
+def test_the_fifo_engine_has_two_names() -> None:
+    assert reading(TENANT_MODE="single", ENGINE="fifo") == reading(TENANT_MODE="single", ENGINE="legacy")

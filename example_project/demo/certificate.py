@@ -47,15 +47,13 @@ class Verdicts:
 
     def summary(self) -> str:
         """Return what was judged and what was found."""
-        calls = sum(document["calls"] for document in self.documents)
-        share = f" ({self.judged / self.waits:.1%})" if self.waits else ""
         found = (
             f"Violations: {self.violations:,}."
             if self.violations
             else "No cap was exceeded, and no tenant was passed over more often than the bound allows."
         )
-        judged = f"{self.judged:,} of {self.waits:,} waits{share} in {calls:,} claims"
-        return f"tenantfair_certify judged {judged}.\n{found}"
+        judged = f"{self.judged:,} of the {self.waits:,} times that a tenant waited for its turn"
+        return f"tenantfair_certify checked {judged}.\n{found}"
 
     def failures(self, *, at_least: int = 0) -> list[str]:
         """Return the broken rules, and a line if too few waits were judged."""

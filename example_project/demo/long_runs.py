@@ -26,7 +26,7 @@ def act(long_seconds: float, server_url: str, verdicts: Verdicts) -> Iterator[st
         f" {long_seconds / RATIO:g} s. All have a backlog.\n"
         f"   {THREADS} threads, no cap. Shares of the worker-seconds in {window:g} s:\n"
     )
-    yield _ROW.format("", "the tenant with long runs", "each of the others", "Jain's index")
+    yield _ROW.format("", "the tenant with long runs", "each of the others", "equal = 1.00")
     starts, slots, alone, unlimited = _run(long_seconds, server_url, verdicts)
     for engine, jobs in ((STARTS, starts), (SLOTS, slots)):
         share = shares(jobs, window)

@@ -30,6 +30,7 @@ from tenantfair.db import Database
 from tenantfair.db.integrations import cached_by_cacheops
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
 from tenantfair.periodic.entries import InvalidEntry, read_named
 
@@ -84,8 +85,8 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
 
 
 def _is_dormant(settings: Settings) -> bool:
-    """Return whether the app is installed but unused, as in test settings with SQLite and another backend."""
-    return _is_foreign(settings.database) and not any(_our_entries())
+    """Return whether no run is stored, as in test settings with SQLite and an immediate backend."""
+    return _is_foreign(settings.database) and not any(_our_entries(storing=True))
 
 
 def _middleware_problem(path: str | None) -> str | None:
@@ -102,14 +103,18 @@ def _middleware_problem(path: str | None) -> str | None:
     return f"the callable at {path!r} is asynchronous" if iscoroutinefunction(function) else None
 
 
-def _our_entries() -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the alias and the parameters of each entry of TASKS that uses tenantfair's backend."""
+def _our_entries(*, storing: bool = False) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield the alias and the parameters of each entry of TASKS with a backend of tenantfair.
+
+    `storing` leaves out the immediate backend.
+    """
     for alias, params in getattr(django_settings, "TASKS", {}).items():
         try:
             backend = import_string(params["BACKEND"])
         except (ImportError, KeyError):
             continue  # Django's own check reports it.
-        if isinstance(backend, type) and issubclass(backend, TenantFairBackend):
+        is_ours = isinstance(backend, type) and issubclass(backend, TenantFairBackend)
+        if is_ours and not (storing and issubclass(backend, ImmediateBackend)):
             yield alias, params
 
 
@@ -154,7 +159,7 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
 
 
 def _vendor_error(alias: str) -> Error:
-    return _error("tenantfair.E003", f"the alias {alias!r} is {connections[alias].display_name}")
+    return _error("tenantfair.E003", f'DATABASES["{alias}"] is {connections[alias].display_name}')
 
 
 def _driver_messages(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:

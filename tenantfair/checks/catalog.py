@@ -29,8 +29,7 @@ CHECKS: Final = {
         Check(
             "tenantfair.E003",
             "The database is not PostgreSQL.",
-            'Let TENANTFAIR["DATABASE"], TENANTFAIR["LISTEN_DATABASE"] and OPTIONS["database"] of entries of'
-            ' TASKS name aliases with ENGINE "django.db.backends.postgresql".',
+            'Runs need PostgreSQL: set its "ENGINE" to "django.db.backends.postgresql".',
         ),
         Check(
             "tenantfair.E004",

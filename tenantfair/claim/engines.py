@@ -57,7 +57,7 @@ class TenantFair:
 
 
 class Legacy:
-    """Claims the oldest runs and ignores tenants. It is the default only for TENANT_MODE "none"."""
+    """The FIFO engine: claims the oldest runs and ignores tenants. The default of TENANT_MODE "none"."""
 
     name = "legacy"
 

@@ -18,6 +18,8 @@ from typing import Any, Final
 
 from django.db import connections
 
+from tenantfair.exceptions import TenantFairError
+
 MAX_FRAMES: Final = 64
 _MAX_EXCEPTIONS: Final = 32
 _MAX_NOTES: Final = 32
@@ -29,6 +31,31 @@ ERROR_BYTES: Final = 8192
 _PATH_BYTES: Final = 512
 _REPLACEMENT: Final = "\N{REPLACEMENT CHARACTER}"
 _CUT: Final = "\n[... cut ...]\n"
+# The packages whose frames lie between a worker and the function of a task.
+_CALLERS: Final = (
+    *("tenantfair.", "django.tasks.", "django_tasks.", "celery.", "sentry_sdk."),
+    *("asgiref.", "asyncio.", "concurrent.futures.", "contextlib."),
+)
+
+
+def from_task(error: BaseException) -> BaseException:
+    """Make the tracebacks of `error` and its causes start at their first frame that is not a caller's.
+
+    Without such a frame, one of our own errors keeps its last, as its message says all. Any other keeps all.
+    """
+    for member in _members(error):
+        entry = _slot(member, "__traceback__")
+        if entry is None:
+            continue
+        while _is_callers(entry) and entry.tb_next is not None:
+            entry = entry.tb_next
+        if not _is_callers(entry) or issubclass(type(member), TenantFairError):
+            BaseException.with_traceback(member, entry)
+    return error
+
+
+def _is_callers(entry: TracebackType) -> bool:
+    return f"{entry.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS)
 
 
 def bounded(error: BaseException) -> BaseException:

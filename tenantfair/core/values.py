@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
 from tenantfair.compat import AnyTask, task_backends
-from tenantfair.conf import get_settings
+from tenantfair.conf import LEAVE_FIFO, get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidRun
 from tenantfair.quantities import is_integer, read_seconds, shown
 
@@ -121,8 +121,7 @@ def validate_priority(value: object) -> int:
         )
     if value and not supports_priorities():
         raise InvalidRun(
-            'the legacy engine cannot order runs by priority: set TENANTFAIR["ENGINE"] = "tenant_fair",'
-            " or leave the priority at 0"
+            f"the FIFO engine cannot order runs by priority: leave the priority at 0, or {LEAVE_FIFO}"
         )
     return int(value)
 

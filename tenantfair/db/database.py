@@ -51,8 +51,8 @@ class Database:
         if (vendor := self.connection.vendor) != "postgresql":
             raise SchemaMismatch(
                 [f"found the database vendor {vendor}, need postgresql"],
-                'Let TENANTFAIR["DATABASE"], or --database, name an alias with ENGINE'
-                ' "django.db.backends.postgresql".',
+                f'Set the "ENGINE" of DATABASES["{self.alias}"] to "django.db.backends.postgresql", or let'
+                ' TENANTFAIR["DATABASE"] or --database name such a database.',
             )
         return self
 

@@ -1,4 +1,4 @@
-"""Commits transactions on several databases one after another, and notes how far that got."""
+"""Commits transactions on several databases one after another, and keeps a test's transaction usable."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from django.db import Error, InterfaceError, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.pq import TransactionStatus
 
 from tenantfair.db import sqlstates
 from tenantfair.db.database import Database
@@ -44,3 +46,21 @@ class Transactions:
                 self.in_doubt.append(alias)
             raise
         self.committed.append(alias)
+
+
+@contextmanager
+def kept_usable(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Roll back the writes of the block if one of its statements has failed the open transaction."""
+    # Not an atomic block: a task may open a durable one, which must not be nested.
+    savepoint = connection.savepoint()
+    yield
+    if savepoint is None:
+        return
+    if connection.needs_rollback or (
+        connection.vendor == "postgresql"
+        and connection.connection.info.transaction_status == TransactionStatus.INERROR
+    ):
+        connection.set_rollback(False)
+        connection.savepoint_rollback(savepoint)
+    else:
+        connection.savepoint_commit(savepoint)

@@ -37,6 +37,7 @@ from tenantfair.core import payloads, values
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
+from tenantfair.runs.outcomes import retry_backoff
 from tenantfair.runs.progress import Meter, checked
 from tenantfair.runs.running import saved_checkpoint
 
@@ -49,6 +50,7 @@ class LeaseMonitor:
     `excuses(error)` tells whether the task raised `error` because of a database outage.
     `control` lets the worker stop the task, and `meter` has its progress. Without `expects_other_code`, no
     other version of the task will come, so arguments that do not fit fail the run at once.
+    `backoff(failures)` is the wait before a retry, for tasks without a `retry_backoff`.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
@@ -57,6 +59,7 @@ class LeaseMonitor:
     control: CallControl = field(default_factory=CallControl, repr=False)
     meter: Meter = field(default_factory=Meter, repr=False)
     expects_other_code: bool = True
+    backoff: Callable[[int], timedelta] = field(default=retry_backoff, repr=False)
 
 
 class AttemptEnded(BaseException):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import time
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import Context
@@ -44,7 +45,7 @@ from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.tracing import traced
 from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
-from tenantfair.runs.log_facts import about
+from tenantfair.runs.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import set_run_tenant
@@ -91,9 +92,12 @@ def execute(
     return Steps(attempt, worker_id, caches).take_all()
 
 
-def fail_attempt(lease: Lease, error: Exception, *, using: str, worker_id: str) -> Outcome:
-    """Return and report the outcome that `execute()` gives when the task raises `error`, without a call."""
-    return Steps(Attempt(lease, using=using, monitor=LeaseMonitor()), worker_id, None, error).take_all()
+def fail_attempt(
+    lease: Lease, error: Exception, *, using: str, worker_id: str, seconds: float = 0
+) -> Outcome:
+    """Return and report the outcome that `execute()` gives when the task raises `error` after `seconds`."""
+    attempt = Attempt(lease, using=using, monitor=LeaseMonitor())
+    return Steps(attempt, worker_id, None, error, seconds).take_all()
 
 
 class Call(NamedTuple):
@@ -141,7 +145,7 @@ _Course: TypeAlias = Generator[Call, Callable[[], Any], Outcome]
 class Steps:
     """The steps of `execute()` before and after the call of the task. They run in `context`, and never raise.
 
-    With a `failure` they count that instead of asking for a call.
+    With a `failure` they count that instead of asking for a call. The task has then run for `seconds`.
     """
 
     def __init__(
@@ -150,12 +154,14 @@ class Steps:
         worker_id: str | None,
         caches: SharedCaches | None,
         failure: Exception | None = None,
+        seconds: float = 0,
     ) -> None:
         self.context = Context()
         self._attempt = attempt
         self._worker_id = worker_id
         self._caches = caches
         self._failure = failure
+        self._began_at = time.monotonic() - seconds
         self._course: _Course
 
     def take_all(self) -> Outcome:
@@ -170,7 +176,8 @@ class Steps:
             return Expired(lease)
         try:
             task = resolve(lease.task_path, lease.backend, lease.queue_name)
-            course = _Execution(task, self._attempt, self._worker_id).outcome(self._caches, self._failure)
+            execution = _Execution(task, self._attempt, self._worker_id, self._began_at)
+            course = execution.outcome(self._caches, self._failure)
             self._course = traced(course, lease, self._worker_id)
             return self.context.run(next, self._course)
         except UnknownTask as error:
@@ -214,8 +221,9 @@ def _abandon(outcome: Abandoned, worker_id: str | None) -> Abandoned:
 class _Execution:
     """The rules that give one attempt its outcome."""
 
-    def __init__(self, task: AnyTask, attempt: Attempt, worker_id: str | None) -> None:
+    def __init__(self, task: AnyTask, attempt: Attempt, worker_id: str | None, began_at: float) -> None:
         self.task = task
+        self._began_at = began_at
         self.attempt = attempt
         self.worker_id = worker_id
         self.backend = task_backends[attempt.lease.backend]
@@ -264,6 +272,8 @@ class _Execution:
                 return self._misfit(error)
             if (ended := _ended_by(error)) is None:
                 return self._retry(error)
+            if isinstance(ended.outcome, Retry):  # another framework has decided on it
+                self._log_retry(ended.outcome)
             # Use the current lease: this exception may have rolled back a block with checkpoints.
             return replace(ended.outcome, lease=self.attempt.lease)
         try:
@@ -319,7 +329,7 @@ class _Execution:
 
     def _fail(self, error: BaseException) -> Outcome:
         """End the run as failed; call it while `error` is being handled."""
-        safe_error = errors.bounded(error)
+        safe_error = errors.bounded(errors.from_task(error))
         record = errors.error_record(safe_error)
         self._finish_failed(safe_error, record)
         return Failed(self.attempt.lease, record)
@@ -330,23 +340,25 @@ class _Execution:
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):
             return self._fail(error)
-        safe_error = errors.bounded(error)
-        lease, record, delay = self.attempt.lease, errors.error_record(safe_error), None
+        safe_error = errors.bounded(errors.from_task(error))
+        lease, record = self.attempt.lease, errors.error_record(safe_error)
         if lease.failures + 1 > lease.retry_limit:
             self._finish_failed(safe_error, record)
-        else:
-            delay = self._retry_delay()
-            log_safely(
-                logger,
-                logging.WARNING,
-                "Run %s: attempt failed, failure %d of %d allowed",
-                lease.run_id,
-                lease.failures + 1,
-                lease.retry_limit,
-                exc_info=safe_error,
-                extra=about("attempt_failed", lease, self.worker_id),
-            )
-        return Retry(lease, record, delay)
+            return Retry(lease, record, None)
+        retry = Retry(
+            lease, record, self._retry_delay(), backoff=self.attempt.monitor.backoff(lease.failures)
+        )
+        self._log_retry(retry, safe_error)
+        return retry
+
+    def _log_retry(self, retry: Retry, safe_error: BaseException | None = None) -> None:
+        """Log a failure that another attempt follows. Without an exception it shows the stored traceback."""
+        lease, seconds = retry.lease, time.monotonic() - self._began_at
+        message, *arguments = end_line(lease, "failed", seconds, again=retry.wait())
+        if safe_error is None:
+            message, arguments = f"{message}\n%s", [*arguments, retry.error["traceback"].rstrip()]
+        facts = about("attempt_failed", lease, self.worker_id) | end_facts(lease, seconds)
+        log_safely(logger, logging.WARNING, message, *arguments, exc_info=safe_error, extra=facts)
 
     def _retry_delay(self) -> timedelta | None:
         """Return the wait that the task's `retry_backoff` asks for; None, the default, if that fails."""
@@ -369,13 +381,12 @@ class _Execution:
         if monitor.lost.is_set() or monitor.control.is_abandoned:
             return  # this outcome will be dropped, so the run has not failed
         monitor.control.reported_failure = record
+        seconds = time.monotonic() - self._began_at
         report_failure(
             logger,
-            "Run %s of %s failed",
-            lease.run_id,
-            lease.task_path,
+            *end_line(lease, "failed for good", seconds),
             error=safe_error,
-            extra=about("run_failed", lease, self.worker_id),
+            extra=about("run_failed", lease, self.worker_id) | end_facts(lease, seconds),
             tenant_id=lease.tenant_id,
         )
         change(

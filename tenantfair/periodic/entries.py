@@ -157,9 +157,11 @@ def read_tenant(raw: Mapping[str, Any]) -> str | Tenantless:
     """Return the tenant that the key `tenant` names; None is the tenantless scope."""
     tenant = raw.get("tenant")
     is_named = tenant is not None and tenant is not TENANTLESS
-    if get_settings().tenant_mode == "none":
+    if not (settings := get_settings()).has_tenants:
         if is_named or "tenants" in raw:
-            raise InvalidEntry("tenant", "and 'tenants' must be left out, because TENANT_MODE is 'none'")
+            raise InvalidEntry(
+                "tenant", f"and 'tenants' must be left out, because TENANT_MODE is {settings.tenant_mode!r}"
+            )
     elif ("tenant" in raw) == ("tenants" in raw):
         hint = "'tenant': None asks for the tenantless scope"
         raise InvalidEntry("tenant", f"or 'tenants' must be given, and not both; {hint}")

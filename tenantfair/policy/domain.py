@@ -13,7 +13,7 @@ from django.db.models import Case, F, When
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases
-from tenantfair.conf import LeaseRecovery, Share, get_settings, is_queue_name
+from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings, is_queue_name
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import (
     InactiveEngine,
@@ -264,7 +264,7 @@ def require_scheduler(alias: str) -> None:
     """Raise `InactiveEngine` or `NotInitialized` unless the domain accepts scheduling options."""
     # A legacy domain accepts them if the next worker will switch it to tenant-fair claims.
     if get_settings().engine == "legacy" and get_default(using=alias).mode == "legacy":
-        raise InactiveEngine("legacy", ", which has no weights, rates, groups or pauses")
+        raise InactiveEngine("legacy", f", which has no weights, rates, groups or pauses: {LEAVE_FIFO}")
     require_initialized(alias)
 
 

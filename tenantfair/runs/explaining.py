@@ -423,7 +423,7 @@ def _turn(why: Explanation) -> Iterator[str]:
             text = ngettext("They have %s thread.", "They have %s threads.", why.threads)
             yield text % _number(why.threads)
     elif why.is_legacy:
-        yield _("A worker has a free thread. The legacy engine starts the oldest run of any tenant first.")
+        yield _("A worker has a free thread. The FIFO engine starts the oldest run first.")
     else:
         yield _("No limit applies and a worker has a free thread: the tenant waits for its turn.")
     if why.max_other_starts == 0:

@@ -36,7 +36,6 @@ from tenantfair.runs.outcomes import (
     Waiting,
     Yielded,
     abandon_backoff,
-    retry_backoff,
 )
 from tenantfair.runs.running import by_database
 from tenantfair.telemetry.failures import report_failure
@@ -338,8 +337,8 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "completed", result=payloads.encode(result, what="result"))
         case Failed(error=error):
             return _row(lease, "failed", error=_error(error))
-        case Retry(error=error, delay=delay, state=state, consumed=consumed):
-            backoff = retry_backoff(lease.failures) if delay is None else delay
+        case Retry(error=error, state=state, consumed=consumed):
+            backoff = outcome.wait()
             row = _row(lease, "retry", state=state, consumed=consumed, error=_error(error), delay=backoff)
             return _routed(row, outcome.route)
         case Yielded(consumed=consumed):

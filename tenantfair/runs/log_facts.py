@@ -1,12 +1,15 @@
-"""Builds the `extra` of log records about one run, and reports poisoned runs."""
+"""Builds the text and the `extra` of log records about one run, and reports poisoned runs."""
 
 from __future__ import annotations
 
 import logging
+from datetime import timedelta
 from typing import Any
 
+from tenantfair import frameworks
 from tenantfair.claim.records import Lease, Poisoned
 from tenantfair.conf import get_settings
+from tenantfair.core.display import quoted
 from tenantfair.exceptions import RunPoisoned
 from tenantfair.telemetry.failures import report_failure
 
@@ -24,12 +27,45 @@ def run_facts(run: Lease | Poisoned) -> dict[str, Any]:
     return facts | {"tenant": run.tenant_id} if get_settings().log_tenants else facts
 
 
+def end_facts(lease: Lease, seconds: float) -> dict[str, Any]:
+    """Return the attributes that a record about the end of an attempt has besides `run_facts()`."""
+    return {"duration_ms": round(seconds * 1000), "waited_ms": round(lease.waited * 1000)}
+
+
+def end_line(lease: Lease, what: str, seconds: float, again: timedelta | None = None) -> tuple[Any, ...]:
+    """Return the message and the arguments of the record for an attempt that ended after `seconds`.
+
+    Attempts are numbered by failures, as `retry_limit` counts them. `again` is the wait before a retry.
+    """
+    details = f"attempt {lease.failures + 1}"
+    # Another framework has its own limit.
+    if not frameworks.is_foreign(lease.task_path):
+        details += f" of {max(lease.failures, lease.retry_limit) + 1}"
+    if again is not None:
+        details += f", again in {_duration(again.total_seconds())}"
+    details += f", waited {_duration(lease.waited)}"
+    if lease.tenant_id is not None and get_settings().log_tenants:
+        details += f", tenant {quoted(lease.tenant_id)}"
+    return "Run %s of %s %s after %s (%s)", lease.run_id, lease.task_path, what, _duration(seconds), details
+
+
+def _duration(seconds: float) -> str:
+    if seconds < 1:
+        return f"{seconds * 1000:.0f} ms"
+    if seconds < 10:
+        return f"{seconds:.1f} s"
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
+
+
 def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None) -> None:
     """Report a poisoned run as a failure. Its attempts left no exception, so there are no frames to show."""
     report_failure(
         logger,
-        "Run %s is poisoned: %s",
+        "Run %s of %s is poisoned: %s",
         run.run_id,
+        run.task_path,
         run.poison_reason,
         error=RunPoisoned(
             f"{run.task_path} was started too often without an outcome; it may kill its worker"

@@ -230,9 +230,9 @@ class Preparation:
         wanted = getattr(task, "tenant", None) if given is None else given
         if wanted is TENANTLESS:
             return None
-        if self._settings.tenant_mode == "none":
+        if not self._settings.has_tenants:
             if wanted is not None:
-                raise InvalidTenant("TENANT_MODE is 'none': runs have no tenant")
+                raise InvalidTenant(f"TENANT_MODE is {self._settings.tenant_mode!r}: runs have no tenant")
             return None
         if wanted is None:
             raise InvalidTenant("a run needs a tenant id; runs.TENANTLESS asks for the tenantless scope")

@@ -76,11 +76,19 @@ class Retry:
     state: Any = field(default=UNSET, repr=False)
     consumed: int = 0
     route: Route | None = None
+    # The default back-off, if it has been drawn already for the log.
+    backoff: timedelta | None = field(default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
         if self.delay is not None:
             object.__setattr__(self, "delay", values.delay(self.delay, what="delay"))
+
+    def wait(self) -> timedelta:
+        """Return the delay, or else the default back-off."""
+        if self.delay is not None:
+            return self.delay
+        return retry_backoff(self.lease.failures) if self.backoff is None else self.backoff
 
 
 @dataclass(frozen=True, slots=True)

@@ -59,6 +59,19 @@ def already_reported(logger: logging.Logger, error: BaseException) -> Iterator[N
         _reported.reset(token)
 
 
+def quiet_framework(ours: logging.Logger) -> None:
+    """Turn off the framework's lines for each start and end, if they only go where those of `ours` do."""
+    line = logging.makeLogRecord({"levelno": logging.INFO})
+    served = [*map(_destination, _handlers(ours, line))] if ours.isEnabledFor(logging.INFO) else []
+    for theirs in map(logging.getLogger, FRAMEWORK_LOGGERS):
+        if (
+            served
+            and not theirs.level
+            and all(_destination(each) in served for each in _handlers(theirs, line))
+        ):
+            theirs.setLevel(logging.WARNING)
+
+
 def _deliver_once(record: logging.LogRecord) -> bool:
     reported = _reported.get()
     if reported is None or record.levelno < logging.ERROR:

@@ -10,7 +10,7 @@ from typing import Final
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from tenantfair.conf import doubtful_retention
+from tenantfair.conf import LEAVE_FIFO, doubtful_retention
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
@@ -93,10 +93,7 @@ def check_queues(config: WorkerConfig) -> None:
     if config.queues is None:
         return
     if config.settings.engine != "tenant_fair":
-        raise ConfigurationError(
-            'the legacy engine serves all queues: set TENANTFAIR["ENGINE"] = "tenant_fair",'
-            " or leave out --queue"
-        )
+        raise ConfigurationError(f"the FIFO engine serves all queues: leave out --queue, or {LEAVE_FIFO}")
     for name in config.queues:
         if problem := queue_problem(name):
             _warn(config, problem)

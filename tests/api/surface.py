@@ -37,7 +37,7 @@ MODULES = [
     f"tenantfair.{name}"
     for name in (
         *("backend", "tenants", "middleware", "execution", "signals", "exceptions", "testing"),
-        *("runs", "policy", "models", "worker", "claim"),
+        *("immediate", "runs", "policy", "models", "worker", "claim"),
         *("admin", "audit", "leases", "moving", "doctor", "certify"),
         *("metrics", "monitoring", "monitoring.prometheus", "contrib.django_tenants", "contrib.sentry"),
     )
@@ -63,7 +63,8 @@ _INTERNAL = {
     "Call": {"was_blocked"},
     "Figures": {"__init__", "among", "using"},
     "Lease": {"waited"},
-    "LeaseMonitor": {"control", "excuses"},
+    "LeaseMonitor": {"backoff", "control", "excuses"},
+    "Retry": {"backoff", "wait"},
     "TenantLoad": {"__init__", "counts"},
     "Wait": {"unexplained"},
     "Worker": {

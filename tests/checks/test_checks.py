@@ -272,14 +272,14 @@ def test_another_vendor_in_the_options_of_tasks(settings: Any) -> None:
     with another_vendor() as alias:
         beside(settings, alias)
 
-        assert found([alias]) == {"tenantfair.E003": f"the alias {alias!r} is SQLite"}
+        assert found([alias]) == {"tenantfair.E003": f'DATABASES["{alias}"] is SQLite'}
 
 
 def test_another_vendor_to_listen_on(settings: Any) -> None:
     with another_vendor() as alias:
         settings.TENANTFAIR = {**FAIR, "LISTEN_DATABASE": alias}
 
-        assert found() == {"tenantfair.E003": f"the alias {alias!r} is SQLite"}
+        assert found() == {"tenantfair.E003": f'DATABASES["{alias}"] is SQLite'}
 
 
 @database

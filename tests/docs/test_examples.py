@@ -120,7 +120,11 @@ class Page:
             case ["python", "manage.py", *_]:
                 for part in command.split(" && "):
                     parse(shlex.split(part, comments=True)[2:], where)
-            case ["python", "-m", "pip", "install", *_]:
+            case (
+                ["python", "-m", "pip", "install", *_]
+                | ["django-admin", "startproject", *_]
+                | ["createdb", _]
+            ):
                 pass
             case _:
                 pytest.fail(f"{where}: nobody runs {command!r}")

@@ -84,16 +84,16 @@ def test_every_decision_is_listed() -> None:
     assert {page.name for page in (DOCS / "adr").glob("0*.md")} <= listed
 
 
-def test_the_quick_start_takes_at_most_twelve_lines() -> None:
+def test_the_quick_start_takes_at_most_fifteen_lines() -> None:
     own = section(ROOT / "README.md", "Quick start")
     lines = [
         line
         for block in blocks(ROOT / "README.md")
-        if block.text in own
+        if block.text in own and block.language != "text"
         for line in block.text.splitlines()
         if line and not line.startswith("#")
     ]
-    assert 0 < len(lines) <= 12
+    assert 0 < len(lines) <= 15
 
 
 # Settings

@@ -34,4 +34,7 @@ def test_failures(documents, failures):
 def test_the_summary_adds_up_the_recordings_and_counts_violations():
     summary = Verdicts([certificate(900, 1000), certificate(1000, 1000, BROKEN)]).summary()
 
-    assert summary == "tenantfair_certify judged 1,900 of 2,000 waits (95.0%) in 14 claims.\nViolations: 1."
+    assert (
+        summary == "tenantfair_certify checked 1,900 of the 2,000 times that a tenant waited for its turn."
+        "\nViolations: 1."
+    )

@@ -72,7 +72,7 @@ def test_the_demo_shows_its_acts_and_is_certified() -> None:
     assert row(output, "crashing", "# +# +# +#")[:3] == [20, 0, 20]
     assert row(output, "quiet-1", "# +# +#") == [11, 11, 0]
     assert "killed by signal 11 (SIGSEGV)" in output
-    assert re.search(r"judged [\d,]+ of [\d,]+ waits", output)
+    assert re.search(r"checked [\d,]+ of the [\d,]+ times", output)
     assert "No cap was exceeded" in output
     assert leftovers(demo) == []
 

@@ -34,7 +34,7 @@ def lease_for(function: Callable[[], Any], *, through: Any = step, **changes: An
     now, key = datetime.now(UTC), uuid.uuid4()
     _STEPS[str(key)] = function
     values = dict.fromkeys(Lease._fields) | {
-        **dict.fromkeys(["claimed_at", "enqueued_at", "started_at"], now),
+        **dict.fromkeys(["claimed_at", "enqueued_at", "started_at", "eligible_at"], now),
         **dict.fromkeys(["checkpoint_seq", "failures", "retry_limit", "abandons"], 0),
         **dict.fromkeys(["signals", "errors", "worker_ids"], ()),
         **dict.fromkeys(["queue_name", "backend"], "default"),

@@ -22,6 +22,15 @@ def require(package: str) -> None:
         pytest.skip(f"{package} is not installed")
 
 
+def build_wheel(folder: Path) -> Path:
+    """Build the wheel of the working tree in `folder`."""
+    command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(folder), str(ROOT)]
+    built = subprocess.run(command, check=False, text=True, capture_output=True)
+    assert built.returncode == 0, built.stdout + built.stderr
+    (wheel,) = folder.glob("tenantfair-*.whl")
+    return wheel
+
+
 def postgresql() -> dict[str, object]:
     """Return an entry of DATABASES for this run's test database."""
     keys = ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT", "OPTIONS")

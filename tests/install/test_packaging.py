@@ -1,11 +1,11 @@
 """The built wheel is the package, whole and alone."""
 
-import subprocess
-import sys
 import zipfile
 from pathlib import Path
 
 import pytest
+
+from tests.install.project import build_wheel
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "tenantfair"
@@ -14,12 +14,7 @@ PACKAGE = ROOT / "tenantfair"
 @pytest.fixture(scope="module")
 def wheel_names(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
     """Names of the files in a freshly built wheel, less those of its metadata folder."""
-    folder = tmp_path_factory.mktemp("wheel")
-    command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(folder), str(ROOT)]
-    built = subprocess.run(command, check=False, text=True, capture_output=True)
-    assert built.returncode == 0, built.stdout + built.stderr
-    (wheel,) = folder.glob("tenantfair-*.whl")
-    with zipfile.ZipFile(wheel) as content:
+    with zipfile.ZipFile(build_wheel(tmp_path_factory.mktemp("wheel"))) as content:
         return {name for name in content.namelist() if ".dist-info/" not in name}
 
 

@@ -99,12 +99,22 @@ def test_the_projects_tests_run_on_sqlite(tmp_path: Path, more: str) -> None:
     assert "Ran 3 tests" in run(tmp_path, ALONE + more, "call_command('test', 'host_tests')")
 
 
+def test_our_immediate_backend_on_sqlite_needs_no_other_setting_and_gives_no_warning(tmp_path: Path) -> None:
+    (tmp_path / "host_tests.py").write_text(HOST_TESTS)
+    settings = ALONE + "TASKS['default']['BACKEND'] = 'tenantfair.immediate.ImmediateBackend'"
+
+    printed = run(tmp_path, settings, "call_command('test', 'host_tests')")
+
+    assert "Ran 3 tests" in printed
+    assert "no issues" in printed
+
+
 def test_the_backend_on_sqlite_is_one_error_and_no_warning(tmp_path: Path) -> None:
     code = "call_command('check', databases=['default'])"
 
     printed = run(tmp_path, f"DATABASES = {{'default': {LITE}}}", code, succeeds=False)
 
-    assert "tenantfair.E003" in printed
+    assert '(tenantfair.E003) DATABASES["default"] is SQLite' in printed
     assert "identified 1 issue" in printed
 
 

@@ -132,7 +132,7 @@ def test_a_legacy_domain_is_shown_and_says_so(settings: Any) -> None:
     make_run("acme")
     settings.TENANTFAIR = {"TENANT_MODE": "none"}
 
-    assert run().splitlines()[0] == "mode legacy: caps do not hold here"
+    assert run().splitlines()[0] == "FIFO: the oldest due run starts next, and caps do not hold"
     assert [one["queued"] for one in scopes()] == [1]
 
 

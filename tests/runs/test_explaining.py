@@ -186,7 +186,7 @@ def test_the_legacy_engine_has_no_limits_and_no_bound():
     report_worker()
     found = runs.explain(enqueue(count=9))
     assert (found.reason, found.ahead, found.max_other_starts) == ("awaiting_turn", None, None)
-    assert "legacy engine" in found.sentence
+    assert "FIFO engine" in found.sentence
 
 
 def test_a_tenant_is_explained_by_its_longest_waiting_run():

@@ -241,7 +241,8 @@ def test_a_record_about_one_run_names_its_tenant_if_and_only_if_that_is_allowed(
     assert {(record.run_id, record.task) for record in found} == {
         (str(run.run_id), run.task_path) for run in Run.objects.all()
     }
-    assert not any(TENANT in record.getMessage() for record in found)
+    for record in found:
+        assert (TENANT in record.getMessage()) == (shown and hasattr(record, "duration_ms"))
 
 
 def test_these_are_all_events_about_one_run() -> None:
@@ -253,7 +254,7 @@ def test_these_are_all_events_about_one_run() -> None:
         if isinstance(node, ast.Call)
     ]
     written = [
-        call.args[0].value
+        next(each.value for each in call.args if isinstance(each, ast.Constant))
         for call in calls
         if ast.unparse(call.func) == "about"
         or any("run_facts(" in ast.unparse(each) for each in call.keywords)

@@ -161,9 +161,8 @@ def _go_on(
         )
     cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
     saved = _to_save(attempt, state | {"failures": lease.failures + 1})
-    raise AttemptEnded(
-        runs.Retry(running.lease, errors.error_record(cause), delay, saved, running.taken, route)
-    )
+    record = errors.error_record(errors.from_task(cause))
+    raise AttemptEnded(runs.Retry(running.lease, record, delay, saved, running.taken, route))
 
 
 def _to_save(attempt: current.Attempt, state: dict[str, Any]) -> Any:

@@ -122,7 +122,7 @@ def _priorities(app: Celery) -> Iterator[CheckMessage]:
 
 def check_tenants(aliases: Sequence[str]) -> Iterator[CheckMessage]:
     """Warn if most of the newest Celery runs have no tenant."""
-    if get_settings().tenant_mode == "none":
+    if not get_settings().has_tenants:
         return
     tenants: list[str | None] = []
     for alias in aliases:

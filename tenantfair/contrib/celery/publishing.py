@@ -99,7 +99,7 @@ def _current_tenant(task: CeleryTask) -> TenantKey | Tenantless | None:
 
 
 def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> TenantKey | Tenantless:
-    if get_settings().tenant_mode == "none":
+    if not get_settings().has_tenants:
         return TENANTLESS
     # Celery's own tasks have arguments that the project's function does not know.
     is_projects = message is not None and not message.name.startswith("celery.")

@@ -88,7 +88,7 @@ def _summary(default: DefaultPolicy) -> str:
     if default.mode == "legacy":
         if get_settings().engine == "tenant_fair":
             return "caps take effect when the first worker starts with these settings"
-        return "mode legacy: caps do not hold here"
+        return "FIFO: the oldest due run starts next, and caps do not hold"
     return (
         f"mode {default.mode}, default cap {default.cap}, version {default.version},"
         f" scan budget {default.scan_budget}"

@@ -19,8 +19,9 @@ from tenantfair.exceptions import InactiveEngine
 from tenantfair.management.base import EXIT_CONFIG, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
 from tenantfair.quantities import DAY, HOUR
-from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
+from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
+from tenantfair.worker.config import logger as worker_logger
 from tenantfair.worker.isolated import launcher
 from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.exit import command_line, is_own_command_line, own_environment
@@ -98,6 +99,12 @@ class Command(BaseCommand):
         _add_flags(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
+        try:
+            self._handle(options)
+        finally:
+            worker_logger.removeFilter(_is_no_line_of_a_run)
+
+    def _handle(self, options: dict[str, Any]) -> None:
         with exit_codes():
             preflight.require_posix()
         process = self._process = WorkerProcess()
@@ -176,7 +183,7 @@ def _run(process: WorkerProcess, worker: Worker) -> int:
         try:
             return process.run(worker)
         except InactiveEngine as error:
-            # A legacy worker cannot work in a domain that was switched, so its settings are at fault.
+            # A FIFO worker cannot work in a database that was switched, so its settings are at fault.
             raise command_error(error, EXIT_CONFIG) from error
 
 
@@ -261,12 +268,21 @@ def _show_log(verbosity: int) -> None:
         # With DEBUG, Django's default logging prints the start and the end of each task.
         for name in FRAMEWORK_LOGGERS:
             logging.getLogger(name).setLevel(logging.WARNING)
-    if verbosity == 0 or logger.hasHandlers():
+    if verbosity == 0:
+        worker_logger.addFilter(_is_no_line_of_a_run)
         return
-    handler = logging.StreamHandler()
-    handler.setFormatter(logging.Formatter("{asctime} {levelname} {message}", style="{"))
-    logger.addHandler(handler)
-    logger.setLevel(logging.DEBUG if verbosity > 1 else logging.INFO)
+    if not logger.hasHandlers():
+        handler = logging.StreamHandler()
+        handler.setFormatter(logging.Formatter("{asctime} {levelname} {message}", style="{"))
+        logger.addHandler(handler)
+        if verbosity > 1 or not logger.level:
+            logger.setLevel(logging.DEBUG if verbosity > 1 else logging.INFO)
+    quiet_framework(worker_logger)
+
+
+def _is_no_line_of_a_run(record: logging.LogRecord) -> bool:
+    """Drop the line for each run, unless the project's LOGGING asks for everything."""
+    return getattr(record, "event", None) != "run_settled" or worker_logger.isEnabledFor(logging.DEBUG)
 
 
 def _add_flags(parser: CommandParser) -> None:

@@ -189,11 +189,13 @@ class IsolatedAttempt:
                 return Released(lease, started=False)
             return not_launched(self._held, self._context, "the launcher has ended, hangs or cannot fork")
         if self.has_timed_out:
-            error = timeout_error(self._timeout)
-            return fail_attempt(lease, error, using=config.using, worker_id=config.worker_id)
+            error, seconds = timeout_error(self._timeout), time.monotonic() - self._began_at
+            return fail_attempt(lease, error, using=config.using, worker_id=config.worker_id, seconds=seconds)
         what = "ended" if self._exit_code is None else describe_exit(self._exit_code)
-        message = "The process of run %s %s"
-        self._context.log.error("run_crashed", message, lease.run_id, what, **run_facts(lease))
+        message = "The process of run %s %s, in %s"
+        self._context.log.error(
+            "run_crashed", message, lease.run_id, what, lease.task_path, **run_facts(lease)
+        )
         text = f"{_PROCESS_DIED}: the task's process {what} before the task had returned"
         return Crashed(lease, {"exception_class_path": _PROCESS_DIED, "traceback": text})
 

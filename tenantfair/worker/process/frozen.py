@@ -5,6 +5,7 @@ The watchdog process imports this only then, after it has set Django up.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Mapping
 from typing import Final
 from uuid import UUID
@@ -26,13 +27,17 @@ def settle(held: Mapping[UUID, UUID], overdue: Collection[UUID], *, using: str, 
     """
     rows = Run.objects.using(using).filter(run_id__in=held.values(), claim_token__in=held)
     outcomes = [
-        fail_attempt(lease, timeout_error(None), using=using, worker_id=worker_id)
+        fail_attempt(lease, timeout_error(None), using=using, worker_id=worker_id, seconds=_age(lease))
         if lease.claim_token in overdue
         else runs.Released(lease, started=False, interrupted=True)
         for lease in map(_lease, rows)
     ]
     runs.finish(outcomes, using=using)
     flush_reports(_FLUSH_SECONDS)
+
+
+def _age(lease: Lease) -> float:
+    return max(0.0, time.time() - lease.claimed_at.timestamp())
 
 
 def _lease(run: Run) -> Lease:

@@ -26,7 +26,7 @@ from tenantfair.db import sqlstates
 from tenantfair.metrics.families import DURATION
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.log_facts import end_facts, end_line, run_facts
 from tenantfair.runs.outcomes import outcome_name
 from tenantfair.worker.config import logger
 from tenantfair.worker.context import Context
@@ -51,6 +51,15 @@ _RELEASES: Final = {
     "abandoned": "abandoned",
     "crashed": "crashed",
     "expired": "expired",
+}
+# The words for the outcomes that have no log record of their own.
+_ENDS: Final = {
+    "completed": "completed",
+    "snoozed": "snoozed",
+    "waiting": "began to wait for a signal",
+    "yielded": "yielded",
+    "released": "was given back",
+    "expired": "was cancelled as expired",
 }
 # A batch may be too large for its deadline, so each failure in a row extends that.
 _LONGEST_DEADLINE_FACTOR: Final = 8
@@ -315,16 +324,21 @@ class Completer(Service):
         observe(DURATION, durations)
         self.context.activity.count_outcomes(zip((pending.outcome for pending in batch), names, strict=True))
         self._leases.drop(*(pending.held for pending in batch))
-        if logger.isEnabledFor(logging.DEBUG):
+        if logger.isEnabledFor(logging.INFO):
             for pending, outcome in zip(batch, names, strict=True):
-                lease, millis = pending.held.lease, round(pending.seconds * 1000)
-                self.log.debug(
-                    "run_settled", "Run %s %s", lease.run_id, outcome, duration_ms=millis, **run_facts(lease)
-                )
+                self._log_end(pending, outcome)
         for pending, outcome in zip(batch, names, strict=True):
             self.context.notify(
                 "run_settled", lease=pending.held.lease, outcome=outcome, seconds=pending.seconds
             )
+
+    def _log_end(self, pending: _Pending, outcome: str) -> None:
+        """Log a stored outcome. Failures have had their line, and a run that has not begun needs none."""
+        level = logging.INFO if outcome in _ENDS and pending.seconds else logging.DEBUG
+        if logger.isEnabledFor(level):
+            lease, seconds = pending.held.lease, pending.seconds
+            line, facts = end_line(lease, _ENDS.get(outcome, outcome), seconds), end_facts(lease, seconds)
+            self.log.log(level, "run_settled", *line, outcome=outcome, **facts, **run_facts(lease))
 
     def _refuse(self, pending: _Pending) -> None:
         metrics.increment("tenantfair_fences_lost_total", operation="finish")

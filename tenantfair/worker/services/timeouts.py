@@ -28,7 +28,6 @@ from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.interrupting import in_thread, interrupt, interrupt_softly
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import run_facts
-from tenantfair.runs.outcomes import retry_backoff
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
@@ -201,10 +200,16 @@ class Timeouts(Service):
             return Failed(held.lease, record)  # its thread is held up in a log handler or a receiver
         if error is None:
             return Released(held.lease, started=False, interrupted=True)
-        outcome = fail_attempt(held.lease, error, using=self.config.using, worker_id=self.config.worker_id)
+        seconds = time.monotonic() - held.taken_at
+        outcome = fail_attempt(
+            held.lease,
+            error,
+            using=self.config.using,
+            worker_id=self.config.worker_id,
+            seconds=seconds,
+        )
         if isinstance(outcome, Retry):
-            delay = retry_backoff(held.lease.failures) if outcome.delay is None else outcome.delay
-            return replace(outcome, delay=max(delay, _SHORTEST_RETRY))
+            return replace(outcome, delay=max(outcome.wait(), _SHORTEST_RETRY))
         return outcome
 
 

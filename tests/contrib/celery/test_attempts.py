@@ -14,6 +14,7 @@ from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.models import Run
 from tenantfair.testing import drain
+from tests.contrib.celery import project
 from tests.contrib.celery.project import again, app, calls, errback, hooked, note, reject
 
 pytestmark = pytest.mark.django_db
@@ -209,3 +210,14 @@ def test_no_argument_or_result_is_logged(caplog):
         drain()
     assert caplog.records
     assert not any("s3cret" in repr(vars(record)) for record in caplog.records)
+
+
+def test_each_failure_is_one_line_whose_traceback_starts_in_the_task(caplog):
+    result = hooked.delay("connection")
+    drain(now=LATER)
+    *retries, last = [record for record in caplog.records if hasattr(record, "run_id")]
+    assert ({record.event for record in retries}, last.event) == ({"attempt_failed"}, "run_failed")
+    assert "(attempt 1, again in " in retries[0].getMessage()
+    logged = [logging.Formatter().format(record) for record in (*retries, last)]
+    for text in (*logged, *(error["traceback"] for error in runs.get(result.id).errors)):
+        assert text.split('File "')[1].startswith(project.__file__)

@@ -1,0 +1,152 @@
+"""Keeps the runs of the immediate backend in memory, and takes their attempts one after another."""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from contextlib import ExitStack
+from contextvars import ContextVar
+from copy import deepcopy
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, Final
+from uuid import uuid4
+
+from django.db import connections
+from django.utils import timezone
+
+from tenantfair.claim.records import Lease
+from tenantfair.compat import AnyTaskResult, TaskResultStatus
+from tenantfair.core import payloads
+from tenantfair.db.tenant_schemas import schema_restored
+from tenantfair.db.transactions import kept_usable
+from tenantfair.execution.context import Attempt, LeaseMonitor, change, task_errors
+from tenantfair.execution.execute import Steps
+from tenantfair.execution.isolation import SharedCaches
+from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
+from tenantfair.runs.new import Enqueued, NewRun, Preparation
+from tenantfair.runs.outcomes import outcome_name
+
+_WORKER_ID: Final = "immediate"
+_MOST_ATTEMPTS: Final = 10_000
+_MOST_RUNS: Final = 10_000
+# As many as a stored run keeps.
+_ERRORS_KEPT: Final = 10
+_STARTS_KEPT: Final = 32
+
+
+@dataclass(slots=True)
+class _Run:
+    """A run: the lease that its next attempt starts from, and the result that its enqueue returned."""
+
+    lease: Lease
+    result: Any = None
+
+
+class _Attempt(Attempt):
+    """An attempt whose checkpoints go to its run in memory."""
+
+    def __init__(self, run: _Run) -> None:
+        monitor = LeaseMonitor(expects_other_code=False, backoff=lambda failures: timedelta(0))
+        # A copy, because a task may change its arguments and its state in place.
+        super().__init__(deepcopy(run.lease), using=None, monitor=monitor)
+        self._run = run
+
+    def save(self, state: Any) -> None:
+        self._run.lease = self._run.lease._replace(state=payloads.normalize(state, what="state"))
+        self._lease = deepcopy(self._run.lease)
+
+
+# By id, oldest first. Not in the backend, because Django builds another backend in each context.
+_runs: Final[dict[str, _Run]] = {}
+# Set in a task: the runs that follow it.
+_following: Final[ContextVar[deque[_Run] | None]] = ContextVar("tenantfair_following", default=None)
+
+
+def create(new: NewRun) -> Enqueued:
+    """Validate a run as any enqueue does, and keep it."""
+    row, now = Preparation().columns(new), timezone.now()
+    lease = Lease(
+        **{name: getattr(row, name) for name in Lease._fields if name in row._fields}
+        | {"args": json.loads(row.args), "kwargs": json.loads(row.kwargs)},
+        claim_token=uuid4(),
+        claimed_at=now,
+        attempt=1,
+        checkpoint_seq=0,
+        state=None,
+        signals=[],
+        failures=0,
+        abandons=0,
+        enqueued_at=now,
+        started_at=now,
+        errors=[],
+        worker_ids=[],
+        work_class="queued_ready",
+        eligible_at=now,
+    )
+    _runs[str(row.run_id)] = _Run(lease)
+    if len(_runs) > _MOST_RUNS:
+        _runs.pop(next(iter(_runs)), None)
+    return Enqueued(row.run_id, now, is_new=True)
+
+
+def result_of(run_id: str) -> AnyTaskResult | None:
+    """Return the result of a run, or None if it is not kept."""
+    return None if (run := _runs.get(run_id)) is None else run.result
+
+
+def start(result: AnyTaskResult) -> None:
+    """Execute a created run and all that it enqueues, and update their results. In a task, only queue it."""
+    run = _runs[result.id]
+    run.result = result
+    if (due := _following.get()) is not None:
+        due.append(run)
+        return
+    due = deque([run])
+    for _ in range(_MOST_ATTEMPTS):
+        run = due.popleft()
+        if _store(run, _execute(run, due)):
+            due.append(run)
+        if not due:
+            return
+    raise RuntimeError(f"{_MOST_ATTEMPTS} attempts have run, and {due[0].lease.task_path} is still due")
+
+
+def _execute(run: _Run, due: deque[_Run]) -> Outcome:
+    starts = [*run.lease.worker_ids, _WORKER_ID][-_STARTS_KEPT:]
+    run.lease = run.lease._replace(claimed_at=timezone.now(), worker_ids=starts)
+    steps = Steps(_Attempt(run), _WORKER_ID, SharedCaches())
+    steps.context.run(_following.set, due)
+    with schema_restored(), ExitStack() as stack:
+        for connection in connections.all(initialized_only=True):
+            if connection.in_atomic_block:
+                stack.enter_context(kept_usable(connection))
+        return steps.take_all()
+
+
+def _store(run: _Run, outcome: Outcome) -> bool:
+    """Apply an outcome to the run and its result. Return whether the run is due again."""
+    lease, result, name = run.lease, run.result, outcome_name(outcome)
+    match outcome:
+        case Completed(result=value):
+            change(result, status=TaskResultStatus.SUCCESSFUL, _return_value=value)
+        case Failed(error=error) | Retry(error=error):
+            lease = lease._replace(failures=lease.failures + 1, errors=[*lease.errors, error])
+        case Abandoned(reason=reason, error_class=error_class):
+            # No other worker will come that can import the task.
+            error = {"exception_class_path": error_class, "traceback": reason}
+            lease, name = lease._replace(errors=[*lease.errors, error]), "failed"
+        case Snoozed() | Waiting() | Yielded() if outcome.state is not UNSET:
+            lease = lease._replace(state=outcome.state)
+    run.lease = lease = lease._replace(errors=lease.errors[-_ERRORS_KEPT:])
+    if name == "failed":
+        change(result, status=TaskResultStatus.FAILED)
+    change(
+        result,
+        started_at=lease.started_at,
+        last_attempted_at=lease.claimed_at,
+        finished_at=timezone.now() if result.is_finished else None,
+        errors=task_errors(lease.errors),
+        worker_ids=lease.worker_ids,
+    )
+    return not result.is_finished and name != "waiting"

@@ -31,6 +31,7 @@ from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
+from tenantfair.policy import aside
 from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, expiring, follow_ups
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
@@ -75,6 +76,7 @@ def drain(
     until = _moment(now, Database(aliases[0]))
     for alias in aliases:
         policy.synchronize(using=alias)
+        aside.finish(aside.put_back(Database(alias)))
         if until is not None:
             periodic.fire_due(using=alias, now=until)
     outcomes: list[Outcome] = []
@@ -209,6 +211,7 @@ def _batches_at(
         )
         for run in batch.poisoned:
             report_poisoned(logger, run, "drain")
+        aside.finish(aside.set_aside_behind(database, set(map(aside.Lane.of, batch.set_aside))))
         yield batch.leases
         if batch.call.outcomes:
             since = None

@@ -91,6 +91,16 @@ def decode_outcomes(answer: Answer) -> tuple[list[Lease], list[Poisoned]]:
     )
 
 
+def split_off_aside(answer: Answer, leases: list[Lease]) -> tuple[list[Lease], Sequence[Lease]]:
+    """Return the leases that stand, and those whose runs the claim has set aside."""
+    flag, run_id = answer.columns.index("is_set_aside"), answer.columns.index("run_id")
+    if not (aside := {row[run_id] for row in answer.rows if row[flag]}):
+        return leases, ()
+    return [each for each in leases if each.run_id not in aside], [
+        each for each in leases if each.run_id in aside
+    ]
+
+
 # A getter for some columns of a row.
 _Reader = Callable[[tuple[Any, ...]], tuple[Any, ...]]
 

@@ -7,7 +7,13 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
 
-from tenantfair.claim.decode import decode_outcomes, known_shape, refuse_error_row, rows_of_kind
+from tenantfair.claim.decode import (
+    decode_outcomes,
+    known_shape,
+    refuse_error_row,
+    rows_of_kind,
+    split_off_aside,
+)
 from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db.prepared import text_array
@@ -39,10 +45,12 @@ class TenantFair:
         """Return the outcomes and the call's totals. Raises `ClaimUnavailable` for an error row."""
         refuse_error_row(answer)
         leases, poisoned = decode_outcomes(answer)
+        leases, set_aside = split_off_aside(answer, leases)
         (call,) = rows_of_kind(answer, "call")
         return ClaimBatch(
             leases=leases,
             poisoned=poisoned,
+            set_aside=set_aside,
             call=Call(
                 demand=demand,
                 inspections=call["inspections"],

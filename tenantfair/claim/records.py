@@ -116,12 +116,14 @@ class ClaimBatch:
     """The outcomes of one claim call in the order they were granted.
 
     `earlier` lists the preceding calls of a `claim_due(until=...)`, which granted nothing.
+    `set_aside` are leases that the claim took back at once, because their tasks are paused.
     """
 
     leases: Sequence[Lease]
     poisoned: Sequence[Poisoned]
     call: Call
     earlier: Sequence[Call] = ()
+    set_aside: Sequence[Lease] = ()
 
 
 class Plan(NamedTuple):

@@ -88,6 +88,7 @@ WORDING: Final[Mapping[Reason, Wording]] = {
             "move": _("The tenant is held."),
             "parent": _("The tenant's group is paused."),
             "queue": _("The queue %s is paused."),
+            "task": _("The run's task is paused."),
         },
         advice={
             "domain": _("End the pause in the policy."),
@@ -95,6 +96,7 @@ WORDING: Final[Mapping[Reason, Wording]] = {
             "move": _("Finish the move with tenantfair_move, and switch the map in every process."),
             "parent": _("Resume the group's parent."),
             "queue": _("Resume the queue."),
+            "task": _("Resume the task."),
         },
     ),
     "at_cap": Wording(

@@ -84,6 +84,7 @@ def domain_lines(default: DefaultPolicy) -> list[str]:
     lines = [
         (default.paused, "the domain is paused: nothing starts"),
         (default.paused_queues, f"paused queues: {', '.join(map(quoted, default.paused_queues))}"),
+        (default.paused_tasks, f"paused tasks: {', '.join(map(quoted, default.paused_tasks))}"),
         (default.share == "slots", "share: slots"),
         (default.rate, f"default rate: {default.rate}"),
         (default.burst, f"default burst: {default.burst}"),

@@ -57,6 +57,14 @@ class Migration(migrations.Migration):
         migrations.AddField(
             "run", "debounce_key", models.TextField(db_collation="C", null=True, verbose_name="debounce key")
         ),
+        migrations.AddField("run", "paused_due_at", models.DateTimeField(null=True)),
+        migrations.AddField(
+            "policy",
+            "paused_tasks",
+            models.JSONField(
+                db_default=models.Value([], models.JSONField()), default=list, verbose_name="paused tasks"
+            ),
+        ),
         migrations.AddField("policy", "settings_digest", models.TextField(editable=False, null=True)),
         migrations.AddField("policy", "settings_history", models.JSONField(editable=False, null=True)),
         migrations.AddField("policy", "leases_spared_up_to", models.DateTimeField(editable=False, null=True)),

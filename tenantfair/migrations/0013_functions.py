@@ -25,7 +25,7 @@ class Migration(migrations.Migration):
             + load("enlist_all")
             + pinned(load("record_arrivals")),
             load("lock_beside_workers")
-            + pinned(load("forget_arrivals"))
+            + pinned(load("forget_arrivals") + load("put_all_back"))
             + "".join(map(install, SUPERSEDED))
             + pinned(f"DROP FUNCTION {', '.join(ADDED)} CASCADE;"),
         ),

@@ -55,6 +55,7 @@ class Policy(models.Model):
     paused_queues = models.JSONField(
         _("paused queues"), default=list, db_default=Value([], models.JSONField())
     )
+    paused_tasks = models.JSONField(_("paused tasks"), default=list, db_default=Value([], models.JSONField()))
     lease_recovery = models.TextField(
         _("recovery of expired leases"), choices=LeaseRecovery, db_default=LeaseRecovery.AUTOMATIC
     )

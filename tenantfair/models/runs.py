@@ -68,6 +68,8 @@ class Run(models.Model):
     finished_at = models.DateTimeField(_("finished at"), null=True)
     tick = models.DateTimeField(_("tick"), null=True)
     expires_at = models.DateTimeField(_("expires at"), null=True)
+    # The due time of a run that the pause of its task has set aside (decision 0052).
+    paused_due_at = models.DateTimeField(null=True)
     # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
     # The batch's `on_failure` run has none.
     batch_id = models.UUIDField(_("batch"), null=True)

@@ -12,11 +12,13 @@ from tenantfair.policy.domain import (
     get_default,
     pause_domain,
     pause_queue,
+    pause_task,
     put_default,
     put_reaper,
     put_scan_budget,
     resume_domain,
     resume_queue,
+    resume_task,
 )
 from tenantfair.policy.inspection import Inspection, inspect, inspect_many, list_scopes
 from tenantfair.policy.options import UNLIMITED, TenantOptions
@@ -37,6 +39,7 @@ __all__ = [
     "pause",
     "pause_domain",
     "pause_queue",
+    "pause_task",
     "put_default",
     "put_override",
     "put_reaper",
@@ -46,5 +49,6 @@ __all__ = [
     "resume",
     "resume_domain",
     "resume_queue",
+    "resume_task",
     "synchronize",
 ]

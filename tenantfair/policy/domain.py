@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
+from itertools import islice
 from typing import Any, Final, Literal, cast
 
-from django.db import models, transaction
+from django.db import Error, models, transaction
 from django.db.models import Case, F, When
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases
+from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings, is_queue_name
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import (
@@ -24,11 +27,14 @@ from tenantfair.exceptions import (
     StaleVersion,
 )
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Policy
+from tenantfair.policy import aside
 from tenantfair.policy.options import validate_cap
 from tenantfair.quantities import is_integer, shown
 from tenantfair.signals import cap_changed
 
 MAX_VERSION: Final = 2**63 - 1
+# How many batches of runs the pause or the resume of a task goes through before it returns.
+_BATCHES_AT_ONCE: Final = 200
 
 Mode = Literal["legacy", "tenant_fair"]
 
@@ -58,6 +64,7 @@ class DefaultPolicy:
     lease_recovery: LeaseRecovery = "automatic"
     reaper_enabled: bool = False
     reaper_dry_run_only: bool = True
+    paused_tasks: tuple[str, ...] = ()
 
 
 # The values of a new policy row, also used while the row is missing.
@@ -90,6 +97,7 @@ def describe(row: Policy) -> DefaultPolicy:
         queue_caps=row.queue_caps,
         paused=row.paused,
         paused_queues=tuple(row.paused_queues),
+        paused_tasks=tuple(row.paused_tasks),
         lease_recovery=cast(LeaseRecovery, row.lease_recovery),
         reaper_enabled=row.reaper_enabled,
         reaper_dry_run_only=row.reaper_dry_run_only,
@@ -180,7 +188,7 @@ def pause_domain(*, expected_version: int | None = None, using: str | None = Non
 
 
 def resume_domain(*, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
-    """End the pause of the domain. Paused tenants and queues stay paused."""
+    """End the pause of the domain. Paused tenants, queues and tasks stay paused."""
     return _write_pause(lambda row: {"paused": False}, expected_version, using)
 
 
@@ -203,6 +211,51 @@ def resume_queue(
     return _write_pause(
         lambda row: {"paused_queues": sorted(set(row.paused_queues) - {name})}, expected_version, using
     )
+
+
+def pause_task(
+    task: AnyTask | str, *, expected_version: int | None = None, using: str | None = None
+) -> DefaultPolicy:
+    """Start no more runs of this task, or of the task with this path, and return the policy.
+
+    Its runs keep their order and delay no others. Raises the errors of `pause_queue()`.
+    """
+    path = _task_path(task)
+    written = _write_pause(
+        lambda row: {"paused_tasks": sorted({*row.paused_tasks, path})}, expected_version, using
+    )
+    _begin_after_commit(aside.set_aside, using)
+    return written
+
+
+def resume_task(
+    task: AnyTask | str, *, expected_version: int | None = None, using: str | None = None
+) -> DefaultPolicy:
+    """End the pause of this task, and return the policy."""
+    path = _task_path(task)
+    written = _write_pause(
+        lambda row: {"paused_tasks": sorted(set(row.paused_tasks) - {path})}, expected_version, using
+    )
+    _begin_after_commit(aside.put_back, using)
+    return written
+
+
+def _begin_after_commit(begin: Callable[[Database], Iterator[None]], using: str | None) -> None:
+    """Take the first steps of a pass once the policy row is free for claims. Workers do what is left."""
+
+    def take_steps(alias: str) -> None:
+        with suppress(Error):
+            aside.finish(islice(begin(Database(alias)), _BATCHES_AT_ONCE))
+
+    for alias in databases.aliases(using):
+        transaction.on_commit(partial(take_steps, alias), using=alias)
+
+
+def _task_path(task: object) -> str:
+    path = task.module_path if isinstance(task, Task) else task
+    if not isinstance(path, str) or not path or not path.isprintable() or path != path.strip():
+        raise InvalidOption("task", f"task is a Task or its dotted path, not {shown(task)}")
+    return path
 
 
 def _write_pause(

@@ -57,7 +57,7 @@ class Explanation:
     will_be_poisoned: bool = False
     is_legacy: bool = False
     # Whose pause, cap or rate holds the run back.
-    limited_by: Literal["tenant", "parent", "queue", "domain", "move"] | None = None
+    limited_by: Literal["tenant", "parent", "queue", "domain", "move", "task"] | None = None
     parent: str | None = None
     # The database that the tenant has left this one for, or that it is arriving from.
     moved_to: str | None = None
@@ -157,7 +157,7 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     queue, moving_to, abandons = run
     capacity = read_capacity(database.alias)
     queues = _competing_queues(capacity, queue)
-    params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT}
+    params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT, "not_due": list(NOT_DUE)}
     if not (rows := database.dicts("explain_run", params)):
         raise RunNotFound(run_id)
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
@@ -226,7 +226,7 @@ def _scope_key(tenant_id: object) -> str:
 def _of_tenants(
     now: datetime | None, scope_keys: list[str], capacity: Capacity, database: Database
 ) -> dict[str | None, Explanation]:
-    rows = database.dicts("explain_tenants", {"scope_keys": scope_keys, "now": now})
+    rows = database.dicts("explain_tenants", {"scope_keys": scope_keys, "now": now, "not_due": list(NOT_DUE)})
     tenant_ids = [scope_key or None for scope_key in scope_keys]
     idle = {each: Explanation(reason="finished", subject="tenant", tenant_id=each) for each in tenant_ids}
     explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in rows}
@@ -276,6 +276,10 @@ def _competing_queues(capacity: Capacity, queue: str) -> list[str] | None:
 
 
 def _explanation(facts: dict[str, Any], subject: Literal["run", "tenant"], capacity: Capacity) -> Explanation:
+    if (since := facts.pop("paused_since")) is not None:
+        # The claim knows no such pause, so its numbers are about other limits.
+        facts |= dict.fromkeys(("parent", "running", "idle_slots", "cap", "next_token_at", "ahead"))
+        facts |= {"reason": "paused", "limited_by": "task", "due_at": since}
     if facts["reason"] in NOT_DUE:
         return Explanation(subject=subject, **facts)
     serving = capacity.serving(facts["queue"])

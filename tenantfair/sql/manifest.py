@@ -94,6 +94,7 @@ INSTALLED_BY: Final = {
         "tenantfair_batch_notes.v1",
         "tenantfair_take_key.v1",
         "tenantfair_debounce.v1",
+        "tenantfair_aside.v1",
     ),
 }
 

@@ -14,6 +14,7 @@ from tenantfair import policy, schema
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
 from tenantfair.jitter import jittered
+from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker import preflight
@@ -42,6 +43,8 @@ class DatabaseState:
         )
         self.dispatcher_wakeup = Wakeup()
         self.maintenance_wakeup = Wakeup()
+        # Where claims have met a paused task. The dispatcher adds, and the maintenance thread takes.
+        self.paused_lanes: set[Lane] = set()
         self.threads = ThreadShare(pool, self.dispatcher_wakeup)
         self.limits = Limits(config)
         # The length of the domain's leases, which other workers' settings may decide.

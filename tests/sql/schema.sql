@@ -253,13 +253,14 @@ CREATE TABLE tenantfair_policy (
     lease_recovery text DEFAULT 'automatic'::text NOT NULL,
     reaper_enabled boolean DEFAULT false NOT NULL,
     reaper_dry_run_only boolean DEFAULT true NOT NULL,
+    paused_tasks jsonb DEFAULT '[]'::jsonb NOT NULL,
     settings_digest text,
     settings_history jsonb,
     leases_spared_up_to timestamp with time zone,
     CONSTRAINT tenantfair_policy_shape CHECK (tenantfair_policy_shape(id, (admission_mode)::text, max_active, configured_max_active, lease_seconds, max_attempts, scan_budget, policy_version, scan_ring_position, scan_laps, scan_fruitless, initialized_at)),
     CONSTRAINT tenantfair_policy_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
-CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused, paused_queues, lease_recovery, reaper_enabled, reaper_dry_run_only ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'paused', 'paused_queues', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only');
+CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused, paused_queues, paused_tasks, lease_recovery, reaper_enabled, reaper_dry_run_only ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only');
 CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
 
 CREATE TABLE tenantfair_progress (
@@ -336,6 +337,7 @@ CREATE TABLE tenantfair_run (
     batch_id uuid,
     batch_stage integer,
     debounce_key text COLLATE "C",
+    paused_due_at timestamp with time zone,
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
@@ -488,6 +490,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS TABLE(room integer, opens_at timestamp with time zone, reason text)
 --     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 06f0ab89812e51e1f13ec335f400e1c8
+
+-- FUNCTION tenantfair_aside_at(p_task text)
+--     RETURNS timestamp with time zone
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 79de4b2f2b6e2e736a5e411e667d8d7c
 
 -- FUNCTION tenantfair_audit()
 --     RETURNS trigger
@@ -1047,6 +1054,16 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 56c047ce7f04cbd74042d27ad0d1d4c7
 
+-- FUNCTION tenantfair_paused_since(p_run_id uuid, p_due_at timestamp with time zone)
+--     RETURNS timestamp with time zone
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 50d1d18feacf94596cff62263bbf46f3
+
+-- FUNCTION tenantfair_paused_tasks()
+--     RETURNS jsonb
+--     sql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 55cd5cd36ec7582af2557ce2222f1fe4
+
 -- FUNCTION tenantfair_pending_fold()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY DEFINER
@@ -1293,6 +1310,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 243f46035f91337e118b4a458ba65074
 
+-- FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestamp with time zone)
+--     RETURNS boolean
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 cde55eb642feb8c43481e2f8a4da35d8
+
 -- FUNCTION tenantfair_shipment_guard()
 --     RETURNS trigger
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -1439,4 +1463,4 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 3c90ddfe56d9ad28b447eb07448d662e
 
--- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null}
+-- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "paused_tasks": [], "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null}

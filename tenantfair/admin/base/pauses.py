@@ -53,13 +53,15 @@ def pause_origin(access: Access, scope_key: str | None) -> str:
 
 
 def pause_notes(access: Access, scope_key: str | None = None) -> list[tuple[str, str]]:
-    """Return a sentence and the origin for each pause: of all tenants, of queues, and of this tenant."""
+    """Return a sentence and the origin for each pause: of all tenants, queues, tasks and this tenant."""
     default = policy.get_default(using=access.using)
     notes = []
     if default.paused:
         notes.append((_("All tenants are paused: no run starts."), pause_origin(access, None)))
     if default.paused_queues:
         notes.append((_("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)), ""))
+    if default.paused_tasks:
+        notes.append((_("Paused tasks: %s.") % ", ".join(map(quoted, default.paused_tasks)), ""))
     if scope_key is not None:
         partitions = Partition.objects.using(access.using)
         own = partitions.filter(pk=scope_key)

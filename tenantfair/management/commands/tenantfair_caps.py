@@ -17,6 +17,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted, scope_label
 from tenantfair.core.values import queue_problem
 from tenantfair.exceptions import StaleVersion
+from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,
@@ -169,18 +170,22 @@ class Command(DomainCommand):
         return _options_answer(entry)
 
     def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
-        """Pause or resume the queue that the command line names, or else the domain."""
+        """Pause or resume the queue or the task that the command line names, or else the domain."""
         (queue,), expected = options["queues"] or [None], options["expected_version"]
         with _initialized(alias, policy_version=expected):
-            if queue is None:
-                write: Any = policy.pause_domain if paused else policy.resume_domain
+            if options["tasks"]:
+                write: Any = partial(policy.pause_task if paused else policy.resume_task, *options["tasks"])
+            elif queue is None:
+                write = policy.pause_domain if paused else policy.resume_domain
             else:
                 write = partial(policy.pause_queue if paused else policy.resume_queue, queue)
             default = write(expected_version=expected, using=alias)
         if queue is not None and (problem := queue_problem(queue)):
             self.warn(f"Warning: {problem}")
+        if paused and options["tasks"]:
+            self.warn(_unknown_task_warning(*options["tasks"]))
         lines = [f"version {default.version}", *domain_lines(default)]
-        if not default.paused and not default.paused_queues:
+        if not (default.paused or default.paused_queues or default.paused_tasks):
             lines.append("neither the domain nor a queue is paused")
         return Answer("\n".join(lines), _domain_document(default))
 
@@ -246,13 +251,23 @@ def _is_about_domain(options: dict[str, Any]) -> bool:
 
 
 def _names_no_scope(options: dict[str, Any]) -> bool:
-    """Return whether a pause is for a queue or the domain. Raise `CommandError` unless it names one thing."""
+    """Return whether a pause is for all tenants. Raise `CommandError` unless it names one thing."""
     scopes = len(options["values"]) + (options["scope"] is not None) + options["tenantless"]
-    if scopes + len(options["queues"] or ()) + options["domain"] != 1:
+    if scopes + len(options["queues"] or ()) + len(options["tasks"] or ()) + options["domain"] != 1:
         raise CommandError(
-            "name one SCOPE, --tenantless, one --queue NAME, or --domain", returncode=EXIT_USAGE
+            "name one SCOPE, --tenantless, one --queue NAME, one --task PATH, or --domain",
+            returncode=EXIT_USAGE,
         )
     return not scopes
+
+
+def _unknown_task_warning(path: str) -> str | None:
+    """Return a warning if the path leads to no task. It is paused anyway: workers may have other code."""
+    try:
+        find_task(path)
+    except UnknownTask:
+        return f"Warning: this code has no task {quoted(path)}. Give the whole path, as its runs have it."
+    return None
 
 
 def _new_parent_warning(parent: str | None, alias: str) -> str | None:
@@ -286,7 +301,7 @@ def _options_answer(entry: TenantOptions) -> Answer:
 
 
 def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
-    names = ("share", "rate", "burst", "queue_caps", "paused", "paused_queues", "version")
+    names = ("share", "rate", "burst", "queue_caps", "paused", "paused_queues", "paused_tasks", "version")
     return {name: getattr(default, name) for name in names}
 
 
@@ -356,8 +371,8 @@ def _add_actions(parser: CommandParser) -> None:
         _add_pause_arguments(
             actions.add_parser(
                 name,
-                help=f"{purpose} one scope, one queue or the domain",
-                usage="%(prog)s (SCOPE | --tenantless | --queue NAME | --domain) [options]",
+                help=f"{purpose} one scope, one queue, one task or the domain",
+                usage="%(prog)s (SCOPE | --tenantless | --queue NAME | --task PATH | --domain) [options]",
             )
         )
 
@@ -391,6 +406,9 @@ def _add_pause_arguments(parser: ArgumentParser) -> None:
     # Collected, because argparse would silently drop all but the last.
     parser.add_argument(
         "--queue", action="append", dest="queues", metavar="NAME", help="one queue, for all tenants"
+    )
+    parser.add_argument(
+        "--task", action="append", dest="tasks", metavar="PATH", help="one task, for all tenants"
     )
     parser.add_argument("--domain", action="store_true", help="all tenants and queues")
     _add_write_arguments(parser, scoped=True)

@@ -41,13 +41,13 @@ $tenantfair_audit$;
 CREATE OR REPLACE TRIGGER tenantfair_policy_audit
     AFTER UPDATE OF
         admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused,
-        paused_queues, lease_recovery, reaper_enabled, reaper_dry_run_only
+        paused_queues, paused_tasks, lease_recovery, reaper_enabled, reaper_dry_run_only
     ON tenantfair_policy
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_audit(
         'policy',
         'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst',
-        'queue_caps', 'paused', 'paused_queues', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only'
+        'queue_caps', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only'
     );
 
 CREATE OR REPLACE TRIGGER tenantfair_partition_audit

@@ -45,6 +45,9 @@ SELECT
     ) AS isolation,
     (run).poisoned_at,
     (run).poison_reason,
+    CASE
+        WHEN at.paused_tasks ? (run).task_path THEN tenantfair_set_aside(claimed.run_id, claimed.eligible_at)
+    END AS is_set_aside,
     -- the call
     claimed.inspections,
     claimed.outcome_count,
@@ -62,20 +65,22 @@ FROM (
         %(own)s::boolean AND NOT pg_try_advisory_xact_lock(
             8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint
         ) AS contended,
-        (
-            SELECT ARRAY[policy.lease_seconds, policy.max_attempts]
-            FROM tenantfair_policy AS policy
-            -- Reads the index backwards, which finds the newest version of the row first.
-            WHERE policy.id >= 1
-            ORDER BY policy.id DESC
-            LIMIT 1
-        ) AS lease_and_attempts
+        policy.*
+    FROM (SELECT) AS always
+    LEFT JOIN (
+        SELECT lease_seconds, max_attempts, paused_tasks
+        FROM tenantfair_policy
+        -- Reads the index backwards, which finds the newest version of the row first.
+        WHERE id >= 1
+        ORDER BY id DESC
+        LIMIT 1
+    ) AS policy ON true
 ) AS at
 CROSS JOIN LATERAL tenantfair_claim_queues(
     at.now,
-    at.now - make_interval(secs => coalesce(at.lease_and_attempts[1], 60)),
+    at.now - make_interval(secs => coalesce(at.lease_seconds, 60)),
     %(demand)s::integer,
-    coalesce(at.lease_and_attempts[2], 5),
+    coalesce(at.max_attempts, 5),
     %(preference)s::text,
     false,
     %(queues)s::text[],

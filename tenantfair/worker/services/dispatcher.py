@@ -20,6 +20,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final
 
 from django.db import Error
@@ -37,6 +38,7 @@ from tenantfair.exceptions import (
 from tenantfair.jitter import jittered
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
+from tenantfair.policy import aside
 from tenantfair.runs.log_facts import report_poisoned, run_facts
 from tenantfair.worker.availability import DISPATCHER, read_only_error
 from tenantfair.worker.config import logger
@@ -216,6 +218,8 @@ class Dispatcher(Service):
             self._ahead.note_claim(batch.call, self.answered_at - asked_at)
             was_granted = was_granted or batch.call.outcomes > 0
             self._start(batch, asked_at)
+            if batch.set_aside:
+                self._clear_lanes(batch)
             if batch.call.outcomes >= demand:
                 # The call was filled. If poisoned runs or ended tasks leave threads free, a new walk begins.
                 end = None
@@ -255,6 +259,17 @@ class Dispatcher(Service):
         self._expect_work_in(batch.call.next_in)
         self._more_until = time.monotonic() + _MORE_SECONDS if batch.call.outcomes >= demand else 0.0
         return batch, asked_at
+
+    def _clear_lanes(self, batch: ClaimBatch) -> None:
+        """Have the paused runs behind those that a claim has met set aside in bulk, and not one by one."""
+        state = self.context.state
+        state.paused_lanes.update(map(aside.Lane.of, batch.set_aside))
+        if not self.config.until_idle:
+            state.maintenance_wakeup.request()
+            return
+        # Such a worker has no maintenance while it claims.
+        with self.context.connections.deadline(DISPATCHER):
+            aside.finish(islice(aside.set_aside_behind(self.context.database, state.paused_lanes), 1))
 
     def _expect_work_in(self, seconds: float | None) -> None:
         self._due_at = math.inf if seconds is None else time.monotonic() + seconds

@@ -27,6 +27,7 @@ from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
+from tenantfair.policy import aside
 from tenantfair.runs import expiring, follow_ups, pruning
 from tenantfair.sql import statement
 from tenantfair.worker.availability import read_only_error
@@ -108,11 +109,16 @@ class Maintenance(Service):
         self._prune_job = Job("Pruning", self._retention.step)
         follow_up = Pass(lambda: follow_ups.create_in_batches(context.database))
         expire = Pass(lambda: expiring.expire_in_batches(context.database))
+        lanes = context.state.paused_lanes
+        set_aside = Pass(lambda: aside.set_aside_behind(context.database, lanes))
+        put_back = Pass(lambda: aside.put_back(context.database))
         self._jobs = [
             self._entries_job,
             self._rows_job,
             Job("Creating follow-ups", lambda: follow_up.step(has_work=self._may_have_absorbed)),
             Job("Expiring runs", lambda: expire.step(has_work=self._has_late)),
+            Job("Pausing tasks", lambda: set_aside.step(has_work=bool(lanes))),
+            Job("Resuming tasks", lambda: put_back.step(has_work=self._has_aside)),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
             Job("Surveying the tenants", self._survey),
@@ -123,7 +129,7 @@ class Maintenance(Service):
         # What the last look has found. Without one, expiry waits, and each other job asks for itself.
         self._is_read_only = False
         self._may_have_absorbed = True
-        self._has_late = False
+        self._has_late = self._has_aside = False
         self._rows_due_at = 0.0
         self._has_caught_up = False
         # In a worker that ends when idle, the database's time at the start. No later tick fires.
@@ -182,6 +188,7 @@ class Maintenance(Service):
     def _step_until_idle(self) -> None:
         self._attempt(Job("Expiring runs", self._expire_all))
         self._attempt(Job("Creating follow-ups", self._follow_up_all))
+        self._attempt(Job("Resuming tasks", lambda: aside.finish(aside.put_back(self.context.database))))
         if self._has_caught_up:
             self._forward_all()
         else:
@@ -233,13 +240,13 @@ class Maintenance(Service):
         It fails on a read-only connection, and on a deaf one sooner than the long deadline of a job would.
         """
         self._is_read_only, self._may_have_absorbed, self._rows_due_at = False, True, 0.0
-        self._has_late = False
+        self._has_late = self._has_aside = False
         with self.context.connections.deadline("maintenance thread"):
             if (found := self._read_look()) is None:
                 self._is_read_only, _ = self.context.database.one("read_only")
             else:
                 self._is_read_only, self._may_have_absorbed = found["is_read_only"], found["has_absorbed"]
-                self._has_late = found["has_late"]
+                self._has_late, self._has_aside = found["has_late"], found["has_aside"]
         if self._is_read_only:
             raise read_only_error()
         if found is not None and self._may_fire_rows:

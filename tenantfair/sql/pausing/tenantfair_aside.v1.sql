@@ -1,0 +1,64 @@
+-- A due run of a paused task is set aside: its due time moves to `paused_due_at`, and it is scheduled for an instant in
+-- the year 9000 that stands for its task. So the claim needs no rule for it, and the index of due times finds a task's
+-- runs. A run is aside for exactly as long as it has that time, so any write of `wake_at` ends it.
+
+-- The same on every database, because a move copies the time.
+CREATE OR REPLACE FUNCTION tenantfair_aside_at(p_task text)
+    RETURNS timestamptz
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_aside_at$
+    SELECT timestamptz '9000-01-02 00:00+00' + interval '1 microsecond'
+        * ('x' || left(encode(sha256(convert_to(p_task, 'UTF8')), 'hex'), 11))::bit(44)::bigint
+$tenantfair_aside_at$;
+
+-- The FIFO engine has no pauses.
+CREATE OR REPLACE FUNCTION tenantfair_paused_tasks()
+    RETURNS jsonb
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_paused_tasks$
+    SELECT coalesce((SELECT paused_tasks FROM tenantfair_policy WHERE id = 1 AND admission_mode = 'tenant_fair'), '[]')
+$tenantfair_paused_tasks$;
+
+-- Takes back the lease that the calling statement has granted, sets the run aside and returns true. No other
+-- transaction sees the lease, so no attempt can be lost. A run that is past its expiry is left to its worker.
+CREATE OR REPLACE FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestamptz)
+    RETURNS boolean
+    LANGUAGE plpgsql
+    SET search_path FROM CURRENT
+    SET enable_seqscan = off
+AS $tenantfair_set_aside$
+BEGIN
+    UPDATE tenantfair_run
+    SET
+        wake_at = tenantfair_aside_at(task_path),
+        paused_due_at = p_due_at,
+        claim_token = NULL,
+        claimed_at = NULL,
+        claimed_by = NULL,
+        tenant_admitted_at = NULL,
+        claim_attempts = claim_attempts - 1,
+        worker_ids = worker_ids - -1,
+        started_at = CASE WHEN jsonb_array_length(worker_ids) > 1 THEN started_at END,
+        last_attempted_at = CASE WHEN jsonb_array_length(worker_ids) > 1 THEN last_attempted_at END
+    WHERE run_id = p_run_id AND claim_token IS NOT NULL AND (started_at >= expires_at) IS NOT TRUE
+        -- The caller's snapshot is from before it had locked the policy.
+        AND tenantfair_paused_tasks() ? task_path;
+    RETURN FOUND;
+END
+$tenantfair_set_aside$;
+
+-- Since when a run has been due, if the pause of its task holds it back. p_due_at is null for one that is not due.
+CREATE OR REPLACE FUNCTION tenantfair_paused_since(p_run_id uuid, p_due_at timestamptz)
+    RETURNS timestamptz
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_paused_since$
+    SELECT CASE
+        WHEN wake_at = tenantfair_aside_at(task_path) THEN coalesce(paused_due_at, enqueued_at)
+        WHEN tenantfair_paused_tasks() ? task_path THEN p_due_at
+    END
+    FROM tenantfair_run
+    WHERE run_id = p_run_id
+$tenantfair_paused_since$;

@@ -161,7 +161,7 @@ def _go_on(
         )
     cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
     saved = _to_save(attempt, state | {"failures": lease.failures + 1})
-    record = errors.error_record(errors.from_task(cause))
+    record = errors.error_record(errors.from_task(cause if isinstance(cause, BaseException) else error))
     raise AttemptEnded(runs.Retry(running.lease, record, delay, saved, running.taken, route))
 
 

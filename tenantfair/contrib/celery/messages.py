@@ -79,6 +79,11 @@ class Message:
         return str(self.headers["task"])
 
     @property
+    def is_celerys_own(self) -> bool:
+        """Whether the task is one that Celery defines, such as the one that waits for a chord."""
+        return self.name.startswith("celery.")
+
+    @property
     def retries(self) -> int:
         """How often the task has been retried before this message."""
         return int(self.headers.get("retries") or 0)

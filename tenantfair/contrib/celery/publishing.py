@@ -102,7 +102,7 @@ def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> T
     if not get_settings().has_tenants:
         return TENANTLESS
     # Celery's own tasks have arguments that the project's function does not know.
-    is_projects = message is not None and not message.name.startswith("celery.")
+    is_projects = message is not None and not message.is_celerys_own
     if tenant is None and message and is_projects and (function := options.tenant_function()):
         args, kwargs, _ = message.decode(options.get_app())
         tenant = function(message.name, args, kwargs)

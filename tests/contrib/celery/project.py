@@ -66,6 +66,14 @@ def again(self, word, **options):
     raise self.retry(args=[word + "!"], exc=ValueError(word), **{"countdown": 60, **options})
 
 
+@app.task(name="shop.polite", bind=True)
+def polite(self):
+    try:
+        return 1 / 0
+    except ZeroDivisionError:
+        self.retry()
+
+
 @app.task(name="shop.reject")
 def reject(requeue):
     calls.append("reject")

@@ -2,7 +2,6 @@
 
 import logging
 from contextlib import ExitStack
-from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -15,7 +14,7 @@ from tenantfair.execution.execute import fail_attempt
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tests.contrib.celery import project
-from tests.contrib.celery.project import again, app, calls, errback, hooked, note, reject
+from tests.contrib.celery.project import again, app, calls, errback, hooked, note, polite, reject
 
 pytestmark = pytest.mark.django_db
 
@@ -88,6 +87,12 @@ def test_retry_continues_the_same_run_with_its_new_arguments_and_records_the_err
     assert (Run.objects.count(), runs.get(result.id).state) == (1, "failed")
 
 
+def test_a_retry_without_exc_records_the_error_that_is_being_handled():
+    result = polite.delay()
+    drain()
+    assert error_classes(result) == ["builtins.ZeroDivisionError"]
+
+
 def test_retry_may_choose_another_queue():
     result = again.delay("a", queue="slow", countdown=0)
     assert len(drain(queues=["celery"])) == 1
@@ -117,11 +122,10 @@ def test_ignore_completes_the_run():
     assert (runs.get(result.id).state, calls) == ("completed", ["before_start"])
 
 
-@pytest.mark.parametrize(("requeue", "state"), [(True, "scheduled"), (False, "failed")])
-def test_reject_delivers_again_only_with_requeue(requeue, state):
-    result = reject.delay(requeue)
-    runs.finish([replace(outcome, delay=LATER) if requeue else outcome for outcome in [execute(lease())]])
-    assert runs.get(result.id).state == state
+@pytest.mark.parametrize(("requeue", "outcome"), [(True, runs.Retry), (False, runs.Failed)])
+def test_reject_delivers_again_only_with_requeue(requeue, outcome):
+    reject.delay(requeue)
+    assert type(execute(lease())) is outcome
 
 
 def test_an_expired_task_is_revoked_and_not_called(sent_signals):

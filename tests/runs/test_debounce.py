@@ -329,6 +329,6 @@ def test_a_worker_with_free_threads_makes_the_second_call_after_the_first(of):
 def test_debounce_needs_a_key_and_a_duration_and_survives_pickling():
     with pytest.raises(InvalidTask, match="debounce needs unique_key"):
         task_options(debounce=5)(task(reindex.func))
-    with pytest.raises(InvalidTask, match="debounce is seconds"):
+    with pytest.raises(InvalidTask, match="debounce must be seconds"):
         task_options(unique_key=str, debounce=-1)
     assert pickle.loads(pickle.dumps(for_tenant(reindex, "acme"))).options.debounce == 3600

@@ -139,7 +139,7 @@ def test_django_tasks_and_ticks_take_the_tasks_expiry():
     assert [error.exception_class for error in result.errors] == [RunExpired]
 
 
-@pytest.mark.parametrize("bad", [0, -1, True, "60", float("nan"), timedelta(days=366), datetime(2030, 1, 1)])
+@pytest.mark.parametrize("bad", [0, -1, True, "soon", float("nan"), timedelta(days=366), datetime(2030, 1, 1)])
 def test_an_expiry_that_cannot_work_is_refused(bad):
     with pytest.raises(InvalidTask, match="expires"):
         task_options(expires=bad)
@@ -351,6 +351,18 @@ def test_a_run_expires_with_the_last_enqueue_that_it_stands_for(later, hours):
     follow_ups.create_all(DATABASE)
     run = runs.get(first)
     assert (run.expires_at and (run.expires_at - run.wake_at) // HOUR, records()) == (hours, 0)
+
+
+@pytest.mark.parametrize("of", [notify, debounced], ids=["keyed", "debounced"])
+@pytest.mark.parametrize(("later", "calls"), [(HOUR, []), (3 * HOUR, ["first"]), (None, ["first"])])
+def test_a_claim_that_is_given_back_keeps_the_expiry_of_the_enqueues_that_it_saw(of, later, calls):
+    for name, expires in (("first", HOUR), ("second", later), ("third", HOUR)):
+        runs.enqueue(of, args=[name], tenant_id="acme", unique_key="k", expires=expires)
+    runs.finish([runs.Released(lease, started=False) for lease in claim()])
+    assert records() == 0
+    two_hours_pass()
+    drain()
+    assert calls == CALLS
 
 
 def one_by_one(new_runs):

@@ -753,7 +753,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET enable_seqscan=off
 --     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 8f2dd2a2f76a3f10e197f21987f23d5a
+--     body md5 1be22f26ed33c2c59bfff12f5320091c
 
 -- FUNCTION tenantfair_group_admission(p_parent tenantfair_partition,
 --         p_policy tenantfair_policy,

@@ -79,6 +79,8 @@ CREATE OR REPLACE FUNCTION tenantfair_forget_absorbed()
     SET enable_seqscan = off
     SET enable_bitmapscan = off
 AS $tenantfair_forget_absorbed$
+DECLARE
+    v_expires_at timestamptz;
 BEGIN
     IF TG_RELID NOT IN ('tenantfair_run'::regclass::oid, 'tenantfair_partition'::regclass::oid) THEN
         RAISE EXCEPTION '% fires for tenantfair_run and tenantfair_partition alone', TG_NAME
@@ -95,13 +97,21 @@ BEGIN
         NULL;
     -- Deleting or cancelling a run withdraws the enqueues that it has absorbed so far.
     ELSIF TG_OP = 'DELETE' OR NEW.status = 'cancelled' OR tenantfair_starts_afresh(OLD.wake_at, OLD.state) THEN
-        DELETE FROM tenantfair_absorbed WHERE id = ANY (ARRAY (
-            SELECT id FROM tenantfair_absorbed
-            WHERE scope_key = OLD.scope_key AND unique_key = OLD.unique_key AND task_path = OLD.task_path
-            -- All claims of the domain wait for this one. What it leaves costs a needless run.
-            LIMIT CASE WHEN NEW.claim_token IS NOT NULL THEN 1000 END
-            FOR UPDATE SKIP LOCKED
-        ));
+        WITH seen AS (
+            DELETE FROM tenantfair_absorbed WHERE id = ANY (ARRAY (
+                SELECT id FROM tenantfair_absorbed
+                WHERE scope_key = OLD.scope_key AND unique_key = OLD.unique_key AND task_path = OLD.task_path
+                -- All claims of the domain wait for this one. What it leaves costs a needless run.
+                LIMIT CASE WHEN NEW.claim_token IS NOT NULL THEN 1000 END
+                FOR UPDATE SKIP LOCKED
+            ))
+            RETURNING coalesce(run ->> 'expires_at', 'infinity')::timestamptz AS expires_at
+        )
+        SELECT max(expires_at) INTO v_expires_at FROM seen;
+        -- A first claim may be given back, and the run can then still expire.
+        IF NEW.claim_token IS NOT NULL AND OLD.started_at IS NULL AND v_expires_at > NEW.expires_at THEN
+            UPDATE tenantfair_run SET expires_at = nullif(v_expires_at, 'infinity') WHERE id = NEW.id;
+        END IF;
     END IF;
     RETURN NULL;
 END

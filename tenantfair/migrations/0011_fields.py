@@ -157,6 +157,7 @@ class Migration(migrations.Migration):
             "ALTER TABLE tenantfair_pending"
             " DROP batch_id, DROP completed, DROP failed, DROP cancelled, DROP cancels, DROP adds_to;",
         ),
+        migrations.RunSQL(install("grant_new_tables"), migrations.RunSQL.noop),
         # Last, so that going back takes the locks first.
         migrations.RunSQL(migrations.RunSQL.noop, LOCKS),
     ]

@@ -35,24 +35,3 @@ CREATE INDEX tenantfair_roster_slots ON tenantfair_roster (group_key, scope_key)
 
 -- Without a key, a publication FOR ALL TABLES would refuse deletes.
 ALTER TABLE tenantfair_roster REPLICA IDENTITY FULL;
-
--- Roles that could inspect a group or claim for it can do so afterwards.
-DO $grants$
-DECLARE
-    v_grant record;
-BEGIN
-    FOR v_grant IN
-        SELECT wanted.rights, CASE held.grantee WHEN 0 THEN 'PUBLIC' ELSE held.grantee::regrole::text END AS role
-        FROM (
-            VALUES
-                ('tenantfair_partition'::regclass, 'SELECT', 'SELECT'),
-                ('tenantfair_nudge', 'DELETE', 'SELECT, INSERT, UPDATE, DELETE')
-        ) AS wanted (older_table, older_right, rights)
-        JOIN pg_class ON pg_class.oid = wanted.older_table
-        JOIN aclexplode(coalesce(pg_class.relacl, acldefault('r', pg_class.relowner))) AS held
-            ON held.privilege_type = wanted.older_right
-    LOOP
-        EXECUTE format('GRANT %s ON tenantfair_roster TO %s', v_grant.rights, v_grant.role);
-    END LOOP;
-END
-$grants$;

@@ -7,7 +7,7 @@ they can; otherwise the cell is refused.
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 
 _LARGEST = Decimal(10) ** 10
@@ -22,8 +22,14 @@ _NUMBERS = {
     sign: re.compile(rf"([0-9]*|[1-9][0-9]{{0,2}}(?:[{other} '\u2019][0-9]{{3}})+)(?:[{sign}]([0-9]+))?")
     for sign, other in (".,", ",.")
 }
-_NEGATIVE = re.compile(r"[-\u2212] ?(.+)|(.+)-|\((.+)\)")
-_CURRENCY = re.compile(r"^([-+\u2212(]?)[$€£] ?| ?[$€£]$")
+_EXPONENT = re.compile(r"[0-9]([.,])[0-9]+E[-+]?[0-9]{1,2}", re.IGNORECASE)
+_DASHES = re.compile("[\u2010-\u2014\u2212]")
+_NEGATIVE = re.compile(r"- ?(.+)|(.+)-|\((.+)\)")
+_SYMBOLS = {"$": "USD", "€": "EUR", "£": "GBP"}
+# A list, because other letters may change the amount: 4.50 DEB, 1.5 MIO.
+_CODES = "AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HUF|INR|JPY|MXN|NOK|NZD|PLN|RON|SEK|TRY|USD|ZAR"
+_CURRENCY = re.compile(rf" ?([$€£]|{_CODES}) ?")
+_YEAR = timedelta(days=365)
 
 
 class BadCell(ValueError):
@@ -34,7 +40,8 @@ class Dates:
     """Reads the cells of one date column."""
 
     def __init__(self, column: Iterable[str]) -> None:
-        self.orders = _conventions(map(_date_readings, column))
+        readings = list(map(_date_readings, column))
+        self.orders = _conventions(readings) or _order_within_a_year(readings)
 
     def read(self, cell: str) -> date:
         readings = _date_readings(cell)
@@ -55,12 +62,18 @@ class Amounts:
     """Reads the cells of one amount column."""
 
     def __init__(self, column: Iterable[str]) -> None:
-        self.decimal_signs = _conventions(map(_amount_readings, column))
+        cells = list(column)
+        self.decimal_signs = _conventions(map(_amount_readings, cells))
+        self.currency = next(filter(None, map(_currency, cells)), None)
 
     def read(self, cell: str) -> Decimal:
         readings = _amount_readings(cell)
         if not readings:
             raise BadCell(f"{cell[:40]!r} is not an amount")
+        if _currency(cell) not in (None, self.currency):
+            raise BadCell(f"{cell[:40]!r} is not in {self.currency}, as earlier amounts are")
+        if _EXPONENT.search(cell) and any(each.as_tuple().exponent > -2 for each in readings.values()):
+            raise BadCell(f"{cell[:40]!r} is not an amount to the cent; save it without an exponent")
         fraction, amount = min(readings.values(), key=abs), max(readings.values(), key=abs)
         # Money has two decimals, so the column can only confirm that 1.250 is thousands, not the opposite.
         if fraction != amount and [readings[sign] for sign in self.decimal_signs] != [amount]:
@@ -75,6 +88,25 @@ class Amounts:
 def _conventions(column: Iterable[dict[str, object]]) -> set[str]:
     """Return the conventions of the cells that fit only one."""
     return {name for readings in column if len(readings) == 1 for name in readings}
+
+
+def _order_within_a_year(column: list[dict[str, date]]) -> set[str]:
+    """Return the order under which dates such as 15/01/26 are sorted and within a year, unlike year first.
+
+    It never decides for year first, which few people write with two digits.
+    """
+    orders = [order for order in _DATE_FORMATS if all(order in cell for cell in column)]
+    if len(orders) != 2 or orders[1] != "year first":
+        return set()
+    days, year_first = ([cell[order] for cell in column] for order in orders)
+    is_sorted = sorted(days) in (days, days[::-1])
+    fits = is_sorted and max(days) - min(days) < _YEAR <= max(year_first) - min(year_first)
+    return {orders[0]} if fits else set()
+
+
+def _currency(cell: str) -> str | None:
+    match = _CURRENCY.search(cell)
+    return match and _SYMBOLS.get(match[1], match[1])
 
 
 def _date_readings(cell: str) -> dict[str, date]:
@@ -96,9 +128,15 @@ def _date_readings(cell: str) -> dict[str, date]:
 
 def _amount_readings(cell: str) -> dict[str, Decimal]:
     """Return what `cell` means under each decimal sign that fits it."""
-    text = _CURRENCY.sub(r"\1", " ".join(cell.split()), count=1)
+    text = _DASHES.sub("-", " ".join(cell.split()))
+    if (currency := _CURRENCY.search(text)) and not (
+        re.search("[0-9]", text[: currency.start()]) and re.search("[0-9]", text[currency.end() :])
+    ):
+        text = text.replace(currency[0], "", 1)
     negative = _NEGATIVE.fullmatch(text)
     digits = negative[negative.lastindex] if negative else text.removeprefix("+")
+    if exponent := _EXPONENT.fullmatch(digits):
+        return {exponent[1]: Decimal(f"{'-' if negative else ''}{digits.replace(',', '.')}")}
     readings = {}
     for sign, pattern in _NUMBERS.items():
         if digits and (match := pattern.fullmatch(digits)):

@@ -9,14 +9,14 @@ from datetime import date
 from decimal import Decimal
 from io import StringIO
 
-from charset_normalizer import from_bytes
-
 from example_project.statements.cells import Amounts, BadCell, Dates
 
 HEADER = ["date", "text", "amount"]
 _DELIMITERS = ",;\t|"
-# Signs of another 8-bit encoding read as Windows-1252: a symbol or an accented capital inside a word.
-_MISREAD = re.compile(r"[a-z][ŒŠŽŸÀ-ÖØ-Þ]|[A-Z][ŠŽŸ][a-z]|[^\W\d_][\u201aƒ„†‡‰¢¥§¯±³¶¹¼¿]+[^\W\d_]")
+# The two halves of 1,250.00 or 4,50, if the comma was taken for a delimiter.
+_THOUSANDS = re.compile(r"[^0-9]{0,5}[1-9][0-9]{0,2},[0-9]{3}(?:\.[0-9]+)?[^0-9]{0,5}")
+_CENTS = re.compile(r"[^0-9]{0,5}[0-9]+(?:[. ][0-9]{3})*,[0-9]{1,2}[^0-9]{0,5}")
+_QUOTE = "put each number in quotation marks"
 
 
 class BadStatement(ValueError):
@@ -30,21 +30,6 @@ class Line:
     booked_on: date
     text: str
     amount: Decimal
-
-
-def decode(content: bytes) -> str:
-    """Return the text of a file in UTF-8, UTF-16 or Windows-1252; raise `BadStatement` for anything else."""
-    try:
-        text = content.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        # A statement is too short to tell one 8-bit encoding from another, so only one is considered.
-        match = from_bytes(content, cp_isolation=["utf_16", "cp1252"]).best()
-        text = "" if match is None else str(match)
-        if not text or (match.encoding == "cp1252" and _MISREAD.search(text)):
-            raise BadStatement("The file is not text in UTF-8. Save it as CSV in UTF-8.") from None
-    if "\x00" in text:
-        raise BadStatement("The file is not text. Save it as CSV in UTF-8.")
-    return text
 
 
 def read_statement(content: str) -> list[Line]:
@@ -69,17 +54,40 @@ def _rows(lines: list[str]) -> Iterator[tuple[int, list[str]]]:
     header_number, delimiter, names = _find_header(lines)
     reader = csv.reader(lines[header_number:], delimiter=delimiter, skipinitialspace=True, strict=True)
     number = header_number + 1
+    amount_at = names.index("amount")
+    # The first row that may have a split number, and whether any other shows that cents are left out.
+    doubt, omits_cents = "", False
     try:
         for row in reader:
-            cells = [cell.strip() for cell in row]
+            cells, last = [cell.strip() for cell in row], header_number + reader.line_num
             if any(cells):
                 # A surplus cell may be the cents of an amount whose decimal comma was not quoted.
                 if len(cells) < len(names) or any(cells[len(names) :]):
                     raise BadStatement(f"line {number}: {len(cells)} columns instead of {len(names)}")
+                if joined := _split_number(cells, amount_at, "".join(lines[number - 1 : last])):
+                    problem = f"line {number}: {joined[:40]!r} can be one number or two cells; {_QUOTE}"
+                    if not cells[-1]:  # the empty cell may be the surplus one
+                        raise BadStatement(problem)
+                    doubt = doubt or problem
+                elif not re.search("[.,][0-9]{2}", cells[amount_at]):
+                    omits_cents = True
                 yield number, [cells[names.index(name)] for name in HEADER]
-            number = header_number + reader.line_num + 1
+            number = last + 1
     except csv.Error as error:
         raise BadStatement(f"line {number}: a quotation mark is misplaced, or a cell is too long") from error
+    if doubt and not omits_cents:
+        raise BadStatement(doubt)
+
+
+def _split_number(cells: list[str], amount_at: int, row: str) -> str | None:
+    """Return a number whose unquoted comma may have cut the amount short, or moved it to the right."""
+    if not re.search("[0-9]", "".join(cells[amount_at + 1 : amount_at + 2])):
+        return None
+    for at in range(amount_at if cells[-1] else 0, amount_at + 1):
+        joined = f"{cells[at]},{cells[at + 1]}"
+        if joined in row and (_THOUSANDS.fullmatch(joined) or _CENTS.fullmatch(joined)):
+            return joined
+    return None
 
 
 def _find_header(lines: list[str]) -> tuple[int, str, list[str]]:

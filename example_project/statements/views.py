@@ -69,6 +69,6 @@ class Upload(FormView):
         return super().get_context_data(customer=self.customer, **kwargs)
 
     def form_valid(self, form: UploadForm) -> HttpResponse:
-        statement = submit(self.customer, *form.cleaned_data["file"])
+        statement = submit(self.customer, form.cleaned_data["file"].name, form.cleaned_data["text"])
         messages.success(self.request, f"{statement.file_name} was taken in and will be booked soon.")
         return redirect(self.customer)

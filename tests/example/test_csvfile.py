@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from example_project.statements.csvfile import BadStatement, Line, decode, read_statement
+from example_project.statements.csvfile import BadStatement, Line, read_statement
+from example_project.statements.decoding import BadEncoding, decode
 
 BOOKED = [
     Line(date(2026, 3, 2), "Bücher", Decimal("-34.90")),
@@ -48,11 +49,78 @@ def test_every_layout_and_encoding_books_the_same(content, encoding):
 
 @pytest.mark.parametrize(
     ("text", "encoding"),
-    [("Bücher", "mac_roman"), ("Opłata", "cp1250"), ("Аренда квартиры", "cp1251"), ("Rent", "utf-16-le")],
+    [
+        *((text, "cp1250") for text in ("Opłata", "Příjem", "Győr", "Łask")),
+        *((text, "cp1251") for text in ("Зарплата", "д")),
+        *((text, "mac_roman") for text in ("Bücher", "España", "García", "Ärzte")),
+        *((text, "cp850") for text in ("Café", "Bär")),
+        ("Νερό", "cp1253"),
+        ("Kadıköy", "cp1254"),  # noqa: RUF001
+        ("Rīga", "cp1257"),
+        ("Crème", "cp1252"),
+    ],
 )
-def test_another_encoding_is_refused(text, encoding):
-    with pytest.raises(BadStatement, match="Save it as CSV in UTF-8"):
-        decode(f"date,text,amount\n2026-03-02,{text},1\n".encode(encoding))
+def test_the_encoding_is_asked_for_where_the_text_has_several_readings(text, encoding):
+    content = f"date,text,amount\n2026-03-02,Tea {text},1\n"
+
+    with pytest.raises(BadEncoding, match=f"“{text}” in .*Save it as CSV in UTF-8, or choose its encoding"):
+        decode(content.encode(encoding))
+    assert decode(content.encode(encoding), encoding) == decode(content.encode(), encoding) == content
+
+
+def test_what_is_surely_windows_1252_needs_no_question():
+    text = "Größe, Öl, été, MÜLLER \u2013 Joe\u2019s,£4,1\xa0250 €"
+
+    assert decode(text.encode("cp1252")) == text
+
+
+@pytest.mark.parametrize("text", ["Rent", "Bücher"])
+def test_utf_16_without_its_mark_is_refused(text):
+    with pytest.raises(BadEncoding, match="Save it as CSV in UTF-8"):
+        decode(text.encode("utf-16-le"))
+
+
+@pytest.mark.parametrize(
+    ("columns", "rows", "joined"),
+    [
+        ("amount,balance", ["2,300.00,", "-4.5,90"], "2,300.00"),
+        ("amount,balance", ["-$2,300", "-4.50,90.00"], r"-\$2,300"),
+        ("amount,balance", ["-34,90,"], "-34,90"),
+        ("amount,balance,note", ["2,300.00,950.00,"], "2,300.00"),
+        ("balance,amount,note", ["2,300.00,-4.50,"], "2,300.00"),
+    ],
+)
+def test_an_unquoted_comma_in_a_number_is_refused(columns, rows, joined):
+    with pytest.raises(BadStatement, match=f"line 2: '{joined}' can be one number or two cells"):
+        read_statement(f"date,text,{columns}\n" + "".join(f"2026-03-02,Rent,{row}\n" for row in rows))
+
+
+@pytest.mark.parametrize(
+    "rows", [['"20","300.00"'], ["20, 300.00"], ["20,1300.00"], ["20,300.5", "-4.5,296"]]
+)
+def test_a_whole_amount_before_a_balance_is_read_where_that_is_clear(rows):
+    content = "date,text,amount,balance\n" + "".join(f"2026-03-02,Rent,{row}\n" for row in rows)
+
+    assert read_statement(content)[0].amount == 20
+
+
+def test_two_currencies_are_refused():
+    assert amounts("1 €", "2", "3 EUR") == ["1.00", "2.00", "3.00"]
+    with pytest.raises(BadStatement, match="line 3: '2 USD' is not in EUR"):
+        amounts("1 €", "2 USD")
+
+
+def test_a_year_of_two_digits_is_last_if_the_statement_would_otherwise_span_years():
+    assert dates("20/03/26", "17/03/26") == dates("3/20/26", "3/17/26") == ["2026-03-20", "2026-03-17"]
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [["17/03/26"], ["26/03/17", "26/03/20"], ["03/04/26", "04/05/26"], ["25/01/15", "25/12/15", "26/01/15"]],
+)
+def test_a_year_of_two_digits_is_otherwise_refused_with_its_readings(cells):
+    with pytest.raises(BadStatement, match=r"line 2: .* can be .* or "):
+        dates(*cells)
 
 
 def test_dates_are_read_in_each_usual_form():
@@ -83,6 +151,7 @@ def test_a_date_with_two_readings_is_refused_with_both(others):
 def test_amounts_are_read_in_each_usual_form():
     forms = ["-2300.5", "-2,300.50", "-2.300,50", "-2\u202f300,50", "-2'300.50", "(2300.50)", "2300,50-"]
     forms += ["\u22122300.50", "-$2,300.50", "-2.300,50 €", "-2300.500"]
+    forms += ["-2300.50 EUR", "CHF -2'300.50", "-USD2300.5", "\u20132300.50", "-2.30050E+03", "-2,300500e3"]
 
     assert [amounts(form) for form in forms] == [["-2300.50"]] * len(forms)
 
@@ -100,7 +169,25 @@ def test_an_amount_with_two_readings_is_refused_with_both(cells):
 
 
 @pytest.mark.parametrize(
-    "cell", ["", "much", "NaN", "1e3", "1_000", "0.001", "--1", "1,23,4", "9" * 40, "-", "$"]
+    "cell",
+    [
+        "",
+        "much",
+        "NaN",
+        "1e3",
+        "1_000",
+        "0.001",
+        "--1",
+        "1,23,4",
+        "9" * 40,
+        "-",
+        "$",
+        "2.3E+03",
+        "1.23457E+05",
+        "4.50 DEB",
+        "4 EUR 50",
+        "1.0E+999",
+    ],
 )
 def test_what_is_no_money_is_refused(cell):
     with pytest.raises(BadStatement, match=r"line 2: .* is not an amount"):
@@ -133,7 +220,7 @@ CONTENT = st.text() | st.builds(PLAIN.replace, st.sampled_from(["2026-03-02", "-
 @seed(1)
 @given(st.binary() | CONTENT.map(str.encode))
 def test_any_file_gives_transactions_or_says_what_is_wrong(content):
-    with suppress(BadStatement):
+    with suppress(BadStatement, BadEncoding):
         lines = read_statement(decode(content))
         assert lines
         assert all(line.amount == round(line.amount, 2) for line in lines)

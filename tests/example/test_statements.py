@@ -208,3 +208,15 @@ def test_only_customers_with_refused_statements_are_reminded(customer: Any) -> N
         drain(now=timedelta(days=1))
 
     assert [(sent.to, sent.body.count("no header")) for sent in mail.outbox] == [([customer.email], 2)]
+
+
+def test_the_form_asks_for_an_encoding_and_takes_the_answer(site: Client, customer: Any) -> None:
+    content = "date,text,amount\n2026-03-02,Příjem,1\n"
+
+    def upload(encoding: str) -> Any:
+        file = SimpleUploadedFile("march.csv", content.encode("cp1250"))
+        return site.post("/customers/acme/upload/", {"file": file, "encoding": encoding})
+
+    assert "“Příjem” in Windows-1250" in upload("").content.decode()
+    assert upload("cp1250").status_code == 302
+    assert customer.import_set.get().content == content

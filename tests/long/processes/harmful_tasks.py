@@ -9,14 +9,16 @@ import signal
 import subprocess
 import threading
 import time
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from django.db import connection
+from django.db import connection, transaction
 
 from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
+from tenantfair.exceptions import BacklogFull
 from tenantfair.worker import ahead
 from tests.long.processes import ledger, tasks
 from tests.long.processes.limited_tasks import HANGS
@@ -212,3 +214,14 @@ def apart_reporting(context):
         for done in range(9000):
             context.progress(done)
             time.sleep(0.01)  # the work between two reports
+
+
+@task_options(isolated=True, retry_limit=0)
+@task
+def fill_the_backlog():
+    """Enqueue in one transaction up to the quota, and then once more."""
+    enqueue = partial(runs.enqueue, apart_unlimited, args=["sleep"], run_after="1d")
+    with transaction.atomic(), suppress(BacklogFull):
+        for _ in range(10):
+            enqueue()
+    enqueue()

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.long.processes.stage import is_running, until
+from tests.long.processes.test_processes_supervisor import counter, free_port
 
 TASKS = "tests.long.processes.harmful_tasks"
 
@@ -365,3 +366,14 @@ def test_an_isolated_run_reports_its_progress(stage):
     assert children(stage, run_id) != [None]
     first = until(reported, "a report arrives")
     until(lambda: reported() > first, "another arrives")
+
+
+def test_an_isolated_run_keeps_the_backlog_quota_and_its_worker_counts_the_refusals(make_stage):
+    stage, port = make_stage(DEFAULT_MAX_BACKLOG=3), free_port()
+    stage.start_worker(f"--metrics-port={port}")
+
+    (run_id,) = stage.enqueue("harmful_tasks.fill_the_backlog")
+
+    assert first_error(stage, run_id)["exception_class_path"] == "tenantfair.exceptions.BacklogFull"
+    assert (stage.statuses(), marks(stage)) == ({"failed": 1, "running": 2}, {})
+    assert counter(port, "tenantfair_backlog_refusals_total") == 2

@@ -13,6 +13,7 @@ from django.utils import translation
 
 from tenantfair.backend import TenantFairBackend, task_options
 from tenantfair.compat import task
+from tenantfair.exceptions import BacklogFull
 from tenantfair.models import Run
 from tenantfair.tenants import current_tenant
 from tenantfair.worker.loop.shared import current_guest
@@ -294,3 +295,15 @@ async def ignore_cancellation(gate):
             await at_gate(gate)
         except asyncio.CancelledError:
             continue
+
+
+@once
+@task
+async def fill_the_backlog(gate):
+    """Enqueue up to the quota, wait at the gate, and enqueue once more."""
+    later = echo.using(run_after="1d")
+    with suppress(BacklogFull):
+        for _ in range(10):
+            await later.aenqueue("")
+    await at_gate(gate)
+    await later.aenqueue("")

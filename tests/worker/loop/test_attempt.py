@@ -8,7 +8,7 @@ from django.core.management import call_command
 from django.db import connections
 from django.utils import translation
 
-from tenantfair import runs
+from tenantfair import policy, runs
 from tenantfair.compat import signals
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, Worker
@@ -277,3 +277,19 @@ def test_slots_on_the_loop_do_not_count_as_connections(caplog, is_on):
     run_until_idle(concurrency=1000, event_loop=is_on)
 
     assert any("connections" in each.getMessage() for each in records(caplog, "settings_doubtful")) != is_on
+
+
+def test_each_coroutine_keeps_the_backlog_quota_of_its_own_tenant(configure):
+    configure(DEFAULT_MAX_BACKLOG=3)
+    policy.synchronize()
+    policy.configure("big", max_backlog=policy.UNLIMITED)
+    gates = {"acme": gate(), "big": gate()}
+    run_ids = [enqueue(tasks.fill_the_backlog, name, tenant=tenant) for tenant, name in gates.items()]
+
+    with running(Worker(concurrency=2)):
+        until(lambda: set(gates.values()) <= set(tasks.GUESTS), "both are on the loop at once")
+        for name in gates.values():
+            GATES[name].set()
+        assert list(map(end_of, run_ids)) == [["failed", "tenantfair.exceptions.BacklogFull"], ["completed"]]
+
+    assert [Run.objects.filter(tenant_id=tenant, finished_at=None).count() for tenant in gates] == [2, 11]

@@ -106,6 +106,19 @@ def kill_marked(prefix: str, session: int) -> None:
     kill([(None, mark) for mark in Table((), session).marks(prefix)], (), session)
 
 
+def kill_forks(parent: int, *, since: int) -> None:
+    """Kill the children in the process group of `parent` that are no older than the process `since`.
+
+    A child that was only forked, as by `multiprocessing`, shows no mark.
+    """
+    if (first := read(since)) is not None:
+        for child in filter(None, map(read, pids())):
+            with suppress(ProcessLookupError):
+                is_young_child = child.parent == parent and child.started >= first.started
+                if is_young_child and os.getpgid(child.pid) == os.getpgid(parent):
+                    _signal(child.pid)
+
+
 def _signal(pid: int) -> bool:
     """Kill a process. Return False if it belongs to another user."""
     try:

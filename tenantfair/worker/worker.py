@@ -146,6 +146,8 @@ class Worker:
         self._is_draining = False
         self._requests = StopRequests()
         self._databases = Databases(self.config, self._requests)
+        # For the command: where the tasks left and the requests to stop can be read without running code.
+        self.counters = self._databases.pool, self._requests
         self._executor = Executor(self.config)
         # One for each database that is served. The list is replaced whole, because other threads read it.
         self._runtimes: list[Runtime] = []

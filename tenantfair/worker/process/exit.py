@@ -10,7 +10,6 @@ id.
 from __future__ import annotations
 
 import atexit
-import ctypes
 import faulthandler
 import logging
 import multiprocessing
@@ -21,11 +20,14 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.worker.pool import ThreadPool
+from tenantfair.worker.process import thawing
+from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.process.watchdog_process import REPLACE_SIGNAL
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -165,8 +167,6 @@ class Replacer:
     def __init__(self, environment: Mapping[str, str] | None = None) -> None:
         self._folder = os.getcwd()
         self._environment = {**own_environment(), **(environment or {})}
-        # Keeps the signal handler alive, because the C library holds no reference to it.
-        self._handler: Any = None
 
     def bequeath(self, bequest: str) -> None:
         """Make the next process the supervisor of the workers in `bequest`."""
@@ -182,7 +182,6 @@ class Replacer:
         """Flush the output and replace the process; exit hooks do not run."""
         # A task's thread may hold the lock of a stream for ever.
         call_later(_GRACE_SECONDS, lambda: self.replace_now(tasks_left))
-        # Not in `replace_now()`, which must stay fit for a signal handler. The watchdog kills them then.
         leftovers.kill_all()
         with suppress(OSError, ValueError):
             sys.stdout.flush()
@@ -196,12 +195,6 @@ class Replacer:
         environment = {**self._environment, _TASKS_LEFT: str(tasks_left or "")}
         os.execve(sys.executable, command_line(), environment)  # noqa: S606
 
-    def when_frozen(self, end: Callable[[], object]) -> None:
-        """Have the watchdog's signal call `end`, which must not return, although a C call holds the GIL.
-
-        A handler of the `signal` module would wait for the GIL. A ctypes callback runs at once in the thread
-        that holds it; any other thread waits inside it, so that the next signal goes to another. This is not
-        async-signal-safe. If it crashes or hangs, the process is killed, as it would be without it.
-        """
-        self._handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda _: end())
-        ctypes.CDLL(None).signal(int(REPLACE_SIGNAL), self._handler)
+    def when_frozen(self, pool: ThreadPool, stops: StopRequests) -> None:
+        """Have the watchdog's signal replace the process, although a C call holds the GIL."""
+        thawing.prepare(command_line(), {**self._environment, _TASKS_LEFT: ""}, self._folder, pool, stops)

@@ -14,6 +14,7 @@ from typing import Final
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.isolated.launcher import Launcher
+from tenantfair.worker.process import thawing
 from tenantfair.worker.process.exit import (
     BEQUEST,
     Replacer,
@@ -84,8 +85,11 @@ class WorkerProcess:
         """
         self._make_supervisor = make_supervisor
         tasks_left = take_over(max_tasks)
+        if note := thawing.take_note():
+            if note.is_asked_to_stop or note.tasks_left == 0:
+                exit_now(EXIT_UNDRAINED)
+            tasks_left = note.tasks_left
         self._replacer = Replacer(self.inheritance)
-        self._replacer.when_frozen(self._end_frozen)
         return tasks_left
 
     def run(self, worker: Worker) -> int:
@@ -94,6 +98,8 @@ class WorkerProcess:
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         self._worker = worker
         worker.on_drain = abort_if_frozen
+        if self._replacer is not None:
+            self._replacer.when_frozen(*worker.counters)
         if self.is_replaceable:
             worker.isolate_with(Launcher(command_line(), self._environment))
         if self.link is not None:
@@ -156,13 +162,6 @@ class WorkerProcess:
         hold_signals()
         self._replacer.bequeath(self._supervisor.bequeath(EXIT_DRAINED if _has_retired(worker) else code))
         return True
-
-    def _end_frozen(self) -> None:
-        """End all tasks at the watchdog's signal. The watchdog then records their outcomes."""
-        worker = self._worker
-        if self._replacer is None or worker is None or worker.is_asked_to_stop or worker.tasks_left == 0:
-            os._exit(EXIT_UNDRAINED)
-        self._replacer.replace_now(worker.tasks_left)
 
 
 def _needs_successor(worker: Worker) -> bool:

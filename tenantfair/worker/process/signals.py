@@ -28,9 +28,9 @@ class StopRequests:
     """Counts requests to stop: signals, when used as a context manager in the main thread, and `add()`."""
 
     def __init__(self) -> None:
-        self._own = self._passed_on = 0
-        self._reader, self._writer = os.pipe()
-        os.set_blocking(self._reader, False)
+        self.own = self._passed_on = 0
+        self.reader, self._writer = os.pipe()
+        os.set_blocking(self.reader, False)
         os.set_blocking(self._writer, False)
         self._previous: dict[int, Any] = {}
         self._previous_fd: int | None = None
@@ -38,7 +38,7 @@ class StopRequests:
     @property
     def count(self) -> int:
         """How many requests there were. A signal sent to a supervisor and its children counts once."""
-        return max(self._own, self._passed_on)
+        return max(self.own, self._passed_on)
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
@@ -55,11 +55,11 @@ class StopRequests:
             signal.set_wakeup_fd(self._previous_fd)
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
-        self._own += 1
+        self.own += 1
 
     def add(self) -> None:
         """Count one request and wake the waiter. Any thread may call it."""
-        self._own += 1
+        self.own += 1
         self.poke()
 
     def pass_on(self, count: int) -> None:
@@ -74,15 +74,15 @@ class StopRequests:
 
     def wait(self, seconds: float) -> None:
         """Wait for a signal or a poke, at most `seconds`."""
-        multiprocessing.connection.wait([self._reader], max(0.0, seconds))
+        multiprocessing.connection.wait([self.reader], max(0.0, seconds))
         with suppress(BlockingIOError):
-            while os.read(self._reader, 512):
+            while os.read(self.reader, 512):
                 pass
 
     def close(self) -> None:
         """Close the pipe."""
         # A late poke must not reach a file that has reused the descriptor.
-        reader, writer, self._writer = self._reader, self._writer, -1
+        reader, writer, self._writer = self.reader, self._writer, -1
         os.close(reader)
         os.close(writer)
 

@@ -215,6 +215,9 @@ class _Watch:
             os.write(self._ending["shared_file"], b".")
         self.kill_leftovers()
         if self._ending["supervisor"] is None:
+            from tenantfair.process_table import kill_forks  # noqa: PLC0415 - needs the worker's path
+
+            kill_forks(self._worker, since=os.getpid())
             # The worker's end of the pipe closes when its process is replaced.
             give_up_at = time.monotonic() + _REPLACE_SECONDS
             while self._lines.wait(_SIGNAL_SECONDS) and time.monotonic() < give_up_at:

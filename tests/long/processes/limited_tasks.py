@@ -2,10 +2,12 @@
 
 import ctypes
 import hashlib
+import multiprocessing
 import os
 import re
 import subprocess
 import time
+from pathlib import Path
 
 from django.db import connection, transaction
 
@@ -35,12 +37,20 @@ def _sleep_with_the_gil():
     ctypes.PyDLL(None).sleep(_HANG_SECONDS)
 
 
+def _fork_and_sleep_with_the_gil():
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[_HANG_SECONDS])
+    child.start()
+    Path(os.environ[ledger.VARIABLE]).with_name(f"fork-{child.pid}").touch()
+    _sleep_with_the_gil()
+
+
 HANGS = {
     "loop": _loop,
     "sleep": lambda: time.sleep(_HANG_SECONDS),
     "c_call": lambda: hashlib.pbkdf2_hmac("sha256", b"a", b"b", 100_000_000),
     "gil_asleep": _sleep_with_the_gil,
     "gil_busy": _backtrack,
+    "gil_forked": _fork_and_sleep_with_the_gil,
 }
 
 

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.long.processes.stage import until
+from tests.long.processes.stage import is_running, until
 
 PLAIN, SUPERVISED = (), ("--processes=1",)
 either_way = pytest.mark.parametrize("options", [PLAIN, SUPERVISED], ids=["plain", "supervised"])
@@ -148,6 +148,19 @@ def test_a_cancelled_task_that_holds_the_gil_is_ended_too(stage):
 
     until(lambda: stage.run(quiet)["status"] == "completed", "the other tenant's run completes")
     assert stage.run(quiet)["result"] == worker.pid
+
+
+def test_a_frozen_worker_that_gets_a_signal_ends_with_its_forks_and_is_not_replaced(stage):
+    worker = stage.start_worker()
+    (frozen,) = stage.enqueue("limited_tasks.unlimited", "gil_forked")
+    (path,) = until(lambda: list(stage.folder.glob("fork-*")), "the task has forked")
+    fork = int(path.name.removeprefix("fork-"))
+    worker.signal(signal.SIGTERM)
+
+    cancel(stage, frozen)
+
+    assert worker.exit_code() == 75
+    until(lambda: not is_running(fork), "the fork ends")
 
 
 def test_max_tasks_counts_on_in_the_process_that_replaces_a_stuck_one(stage):

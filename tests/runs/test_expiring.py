@@ -139,7 +139,9 @@ def test_django_tasks_and_ticks_take_the_tasks_expiry():
     assert [error.exception_class for error in result.errors] == [RunExpired]
 
 
-@pytest.mark.parametrize("bad", [0, -1, True, "soon", float("nan"), timedelta(days=366), datetime(2030, 1, 1)])
+@pytest.mark.parametrize(
+    "bad", [0, -1, True, "soon", float("nan"), timedelta(days=366), datetime(2030, 1, 1)]
+)
 def test_an_expiry_that_cannot_work_is_refused(bad):
     with pytest.raises(InvalidTask, match="expires"):
         task_options(expires=bad)

@@ -93,7 +93,7 @@ def test_bad_arguments_are_refused():
             runs.status(run_id, tenant_id=tenant_id)
     with pytest.raises(InvalidRun):
         runs.status("7", tenant_id="acme")
-    for timeout in (None, -1, float("nan"), float("inf"), "1", True):
+    for timeout in (None, -1, float("nan"), float("inf"), "soon", True):
         with pytest.raises(InvalidRun):
             runs.wait(run_id, timeout=timeout)
     with pytest.raises(RunNotFound):

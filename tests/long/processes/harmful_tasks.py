@@ -220,7 +220,7 @@ def apart_reporting(context):
 @task
 def fill_the_backlog():
     """Enqueue in one transaction up to the quota, and then once more."""
-    enqueue = partial(runs.enqueue, apart_unlimited, args=["sleep"], run_after="1d")
+    enqueue = partial(runs.enqueue, apart_unlimited, args=["sleep"], tenant_id="acme", run_after="1d")
     with transaction.atomic(), suppress(BacklogFull):
         for _ in range(10):
             enqueue()

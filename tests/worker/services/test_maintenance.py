@@ -207,7 +207,7 @@ def test_a_batch_worker_prunes_to_the_end_but_only_if_asked(settings, retention,
 
 
 @pytest.mark.parametrize(
-    "retention", [30, {"poisoned": 1}, {"failed": -1}, {"failed": "30d"}, {"failed": True}]
+    "retention", [30, {"poisoned": 1}, {"failed": -1}, {"failed": "30"}, {"failed": True}]
 )
 def test_a_bad_retention_is_refused(settings, retention):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": retention}

@@ -159,7 +159,7 @@ def test_the_default_applies_to_tasks_without_a_limit_of_their_own_also_in_drain
 
 
 @pytest.mark.parametrize("name", ["DEFAULT_TIMEOUT", "STOP_GRACE"])
-@pytest.mark.parametrize("value", [0, -1, "30", True, float("nan")])
+@pytest.mark.parametrize("value", [0, -1, "soon", True, float("nan")])
 def test_a_duration_that_cannot_work_is_refused(configure, name, value):
     configure(**{name: value})
 

@@ -12,9 +12,9 @@ from typing import Any, Final, NoReturn
 from celery import Celery, Task, states
 from celery.exceptions import Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
 
-from tenantfair import runs
-from tenantfair.contrib.celery import canvas, current, lifecycle, tracer
-from tenantfair.contrib.celery.messages import Message
+from tenantfair import databases, runs
+from tenantfair.contrib.celery import canvas, current, lifecycle, revoking, tracer
+from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
@@ -41,11 +41,6 @@ def celery_task(name: str) -> Task:
     return task
 
 
-def latest_message(first: Any, state: Any) -> Message:
-    """Return the last message that a run has received, from its argument and its state."""
-    return Message.load((state or {}).get("message") or first)
-
-
 def time_limits(app: Celery, message: Message) -> tuple[float | None, float | None]:
     """Return the hard and the soft limit in seconds: those of the call, else of the task, else of the app."""
     hard, soft = message.headers.get("timelimit") or (None, None)
@@ -61,6 +56,9 @@ def execute(context: RunContext, first: Any) -> Any:
     attempt = current.Attempt(context, _message(context, first))
     current.attempt.set(attempt)
     message, lease = attempt.message, context.running.lease
+    if revoking.SIGNAL in lease.signals:
+        revoking.cancel(message, lease.tenant_id, databases.of_tenant(lease.tenant_id, lease.database).alias)
+        raise AttemptEnded(runs.Released(lease, started=True))  # the cancel has taken the lease
     if (context.state or {}).get("is_replaced"):
         # The replacement's last step has this task's id, and comes as a signal.
         if not context.signals:
@@ -74,7 +72,7 @@ def execute(context: RunContext, first: Any) -> Any:
     request = tracer.request_of(task, message, is_redelivered=lease.attempt > 1)
     canvas.name_steps(request.get("callbacks"), attempt.sender)
     if (expires := message.time("expires")) is not None and expires < datetime.now(UTC):
-        tracer.expire(task, request)
+        tracer.revoke(task, request, "expired")
         raise AttemptEnded(runs.Expired(lease))
     hard, soft = time_limits(task.app, message)
     control = context.running.monitor.control

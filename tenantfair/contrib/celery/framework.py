@@ -13,7 +13,7 @@ from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.contrib.celery import attempts, backend, checks, lifecycle
-from tenantfair.contrib.celery.messages import Message
+from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import RunContext
@@ -56,7 +56,7 @@ class CeleryFramework(Framework):
         """Isolate a task or a call with a soft limit of its own: only a signal can end a sleep or a wait."""
         with suppress(LookupError, TypeError, ValueError):  # the attempt will report what is wrong
             app = loaded_app()
-            _, soft = attempts.time_limits(app, attempts.latest_message(args[0], state))
+            _, soft = attempts.time_limits(app, latest_message(args[0], state))
             return bool(soft != app.conf.task_soft_time_limit)
         return False
 

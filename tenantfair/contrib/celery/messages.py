@@ -131,5 +131,10 @@ class Message:
         )
 
 
+def latest_message(first: Any, state: Any) -> Message:
+    """Return the last message that a run has received, from its argument and its state."""
+    return Message.load((state or {}).get("message") or first)
+
+
 def _text(value: object) -> str:
     return str(saferepr(value, _REPR_CHARACTERS))

@@ -12,7 +12,7 @@ from kombu.exceptions import KombuError
 from tenantfair import runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import current, options
+from tenantfair.contrib.celery import current, options, revoking
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
@@ -114,6 +114,9 @@ def _publish_again(message: Message, run: runs.NewRun) -> None:
     using = run_defaults(run.task).database
     with suppress(RunNotFound):  # it has been pruned meanwhile
         other = runs.get(message.run_id, using=using)
+        if other.task_path == PREFIX + revoking.PLACEHOLDER:
+            revoking.announce(message)
+            return
         if other.task_path.startswith(PREFIX):
             if is_repeated(message, other):
                 return

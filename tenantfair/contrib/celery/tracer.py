@@ -8,7 +8,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 from functools import cache
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from billiard.einfo import ExceptionInfo
 from celery import Task, signals, states
@@ -111,13 +111,19 @@ def fail(task: Task, request: dict[str, Any], error: BaseException) -> None:
         task.request_stack.pop()
 
 
-def expire(task: Task, request: dict[str, Any]) -> None:
-    """Revoke a task whose `expires` has passed."""
+def revoke(task: Task, request: dict[str, Any], reason: Literal["expired", "revoked", "terminated"]) -> None:
+    """Tell the result backend and the receivers of `task_revoked` that the task will not run, or not end."""
     context = Context(request)
     task.backend.mark_as_revoked(
-        context.id, "expired", request=context, store_result=_stores_errors(task, context)
+        context.id, reason, request=context, store_result=reason != "expired" or _stores_errors(task, context)
     )
-    signals.task_revoked.send(sender=task, request=context, terminated=False, signum=None, expired=True)
+    signals.task_revoked.send(
+        sender=task,
+        request=context,
+        terminated=reason == "terminated",
+        signum=None,
+        expired=reason == "expired",
+    )
 
 
 def _stores_errors(task: Task, request: Context) -> bool:

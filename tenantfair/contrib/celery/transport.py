@@ -1,29 +1,39 @@
-"""The kombu transport of `tenantfair://`. It only publishes: tenantfair's workers claim the runs."""
+"""The kombu transport of `tenantfair://`. It delivers no task: tenantfair's workers claim the runs."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
-from django.db import connections
+from django.db import OperationalError, connections
+from kombu import serialization
 from kombu.transport import virtual
 
+from tenantfair.contrib.celery import control, current, inspection
 from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
+from tenantfair.db import sqlstates
 
 T = TypeVar("T")
+
+_MAILBOX: Final = ".pidbox"
+# The unread replies to the last control command, with their queue. kombu reads them on another connection.
+_replies: Final[ContextVar[list[tuple[dict[str, Any], str]]]] = ContextVar("tenantfair_celery_replies")
 
 
 class Channel(virtual.Channel):  # type: ignore[misc]
     """Routes a task message to its queues as a broker would, and creates a run for it."""
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **kwargs: Any) -> None:
-        """Create the run of a task message."""
+        """Create the run of a task message, or execute a control command."""
+        if exchange.endswith(_MAILBOX):
+            self._command(message)
+            return
         if "task" not in message["headers"]:
             raise NotSupported(
                 "tenantfair:// carries only Celery's tasks, with task_protocol = 2. Give events and other"
@@ -40,7 +50,54 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             priority=None if priority is None else int(priority),
             reply_to=properties.get("reply_to") or None,
         )
-        outside_event_loop(partial(publish, task))
+        _with_database(partial(publish, task))
+
+    def basic_consume(self, queue: str, *args: Any, **kwargs: Any) -> None:
+        """Let the sender of a control command read its replies. Nothing else can be consumed."""
+        if not (queue.endswith(_MAILBOX) and ".reply." in queue):
+            self.basic_get(queue)
+        super().basic_consume(queue, *args, **kwargs)
+
+    def basic_get(self, queue: str, *args: Any, **kwargs: Any) -> NoReturn:
+        """Raise `NotSupported`."""
+        raise NotSupported(f"nothing can be consumed from tenantfair://. {control.USE_OUR_WORKER}")
+
+    def queue_declare(self, queue: str | None = None, passive: bool = False, **kwargs: Any) -> Any:
+        """Return the queue's name and length. Queues need no declaring."""
+        declared = super().queue_declare(queue, passive, **kwargs)
+        # kombu passes `nowait` when it declares a queue in order to publish, and does not read the length.
+        if passive or "nowait" not in kwargs:
+            return declared._replace(message_count=self.client.llen(declared.queue))
+        return declared
+
+    def queue_purge(self, queue: str, *args: Any, **kwargs: Any) -> NoReturn:
+        """Raise `NotSupported`, because a purge would cancel the runs of every tenant."""
+        raise NotSupported(f"queues are not purged: use `manage.py tenantfair_cancel --queue {queue}`")
+
+    queue_delete = queue_purge
+
+    def after_reply_message_received(self, queue: str) -> None:
+        """Do nothing: a queue of replies keeps no message."""
+
+    @property
+    def client(self) -> _RedisClient:
+        """What a project's health check expects of Redis's channel."""
+        return _RedisClient()
+
+    def _command(self, message: dict[str, Any]) -> None:
+        kind, encoding = message["content-type"], message["content-encoding"]
+        # This process has just serialized it, so even a pickle is safe.
+        command = serialization.loads(message["body"], kind, encoding, accept=[kind])
+        answers = _with_database(partial(control.execute, command))
+        if reply_to := command.get("reply_to"):
+            queue = f"{reply_to['routing_key']}.{reply_to['exchange']}"
+            _replies.set([(self._reply(answer, kind), queue) for answer in reversed(answers)])
+
+    def _reply(self, answer: dict[str, Any], content_type: str) -> dict[str, Any]:
+        kind, encoding, body = serialization.dumps(answer, serialization.registry.type_to_name[content_type])
+        message: dict[str, Any] = self.prepare_message(body, content_type=kind, content_encoding=encoding)
+        self._inplace_augment_message(message, "", "")
+        return message
 
     def _queue(self, exchange: str, routing_key: str) -> str:
         if not exchange:
@@ -63,6 +120,44 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     Channel = Channel
     driver_type = driver_name = "tenantfair"
+
+    def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        """Deliver the next reply to a control command. All are there already, so it never waits."""
+        if not (replies := _replies.get(None)):
+            raise TimeoutError
+        self._deliver(*replies.pop())
+
+
+class _RedisClient:
+    def llen(self, queue: str) -> int:
+        """Return the number of the queue's due runs."""
+        return _with_database(partial(inspection.queue_length, queue))
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(f"tenantfair:// is no Redis, and its client has llen() but no {name}")
+
+
+def _with_database(function: Callable[[], T]) -> T:
+    return outside_event_loop(partial(_reconnecting, function))
+
+
+def _reconnecting(function: Callable[[], T]) -> T:
+    """Return `function()`, which is called again if it finds that the database has closed the connection.
+
+    Django replaces a dead connection only between requests. Without this, `celery beat` would lose the first
+    task after a restart of the database, and all later ones. A worker repeats the whole attempt instead.
+    """
+    try:
+        return function()
+    except OperationalError as error:
+        opened = [each for each in connections.all(initialized_only=True) if each.connection is not None]
+        is_repeatable = current.attempt.get() is None and all(each.autocommit for each in opened)
+        if not (is_repeatable and sqlstates.is_disconnect(error)):
+            raise
+        for each in opened:
+            if not each.is_usable():
+                each.close()
+    return function()
 
 
 def outside_event_loop(function: Callable[[], T]) -> T:

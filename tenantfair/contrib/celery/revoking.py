@@ -1,0 +1,112 @@
+"""Revokes a Celery task: cancels its run, and tells the result backend as a worker of Celery's would."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import nullcontext
+from functools import partial
+from typing import Final
+
+from celery import states
+from celery.backends.base import DisabledBackend
+from django.db import IntegrityError, transaction
+from django.db.models.functions import Now
+
+from tenantfair import databases, runs
+from tenantfair.contrib.celery import tracer
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
+from tenantfair.contrib.celery.tasks import loaded_app, task_named
+from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
+from tenantfair.models import Run
+from tenantfair.runs.new import run_defaults
+from tenantfair.tenants import tenant
+
+# The signal that keeps a running task from starting again, after `retry()` or the death of its worker.
+SIGNAL: Final = "revoked"
+# The task of a cancelled run that holds the id of a task that was revoked before it was sent.
+PLACEHOLDER: Final = f"{OWN_TASKS}revoked"
+
+
+def revoke(task_ids: Iterable[str], *, terminate: bool) -> None:
+    """Revoke the tasks, in the caller's transaction. A running one is stopped only with `terminate`.
+
+    If another transaction has locked a run, the others are revoked and then `RunBusy` is raised.
+    """
+    using = run_defaults(task_named(PLACEHOLDER)).database
+    busy: RunBusy | None = None
+    for task_id in task_ids:
+        try:
+            databases.search(partial(_revoke_run, task_id, terminate), using)
+        except RunNotFound:
+            _revoke_unsent(task_id, terminate, using)
+        except RunBusy as error:
+            busy = error
+    if busy is not None:
+        raise busy
+
+
+def cancel(message: Message, tenant_id: str | None, alias: str, *, terminated: bool = False) -> None:
+    """Cancel the message's run and announce that, or do neither."""
+    # The error callbacks of a chord belong to the task's tenant.
+    with transaction.atomic(using=alias), tenant(tenant_id) if tenant_id else nullcontext():
+        runs.cancel(message.run_id, using=alias)
+        announce(message, terminated=terminated)
+
+
+def announce(message: Message, *, terminated: bool = False) -> None:
+    """Store the state REVOKED, fail the task's chord if it has one, and send `task_revoked`."""
+    app = loaded_app()
+    if (task := app.tasks.get(message.name)) is None:
+        app.backend.mark_as_revoked(message.task_id, "revoked")
+        return
+    try:
+        request = tracer.request_of(task, message)
+    except Exception:  # a message that cannot be decoded can still be revoked
+        request = dict(message.headers)
+    tracer.revoke(task, request, "terminated" if terminated else "revoked")
+
+
+def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:
+    run_id = run_id_of(task_id)
+    run = runs.get(run_id, using=alias)
+    if not run.task_path.startswith(PREFIX) or (SIGNAL in run.pending_signals and not terminate):
+        return
+    with transaction.atomic(using=alias):
+        try:
+            # This locks the run, so no worker claims it between here and the cancel.
+            run = runs.signal(run_id, SIGNAL, using=alias)
+        except RunNotActive:
+            return
+        is_running = run.state == "claimed"
+        if terminate or not is_running:
+            cancel(latest_message(run.args[0], run.saved_state), run.tenant_id, alias, terminated=is_running)
+
+
+def _revoke_unsent(task_id: str, terminate: bool, using: str | None) -> None:
+    """Take the id on each database, because the task's tenant is not known yet."""
+    backend = loaded_app().backend
+    if not isinstance(backend, DisabledBackend) and backend.get_state(task_id) in states.READY_STATES:
+        return  # its run has been pruned
+    message = Message(
+        headers={"id": task_id, "task": PLACEHOLDER},
+        body="[[], {}, {}]",
+        content_type="application/json",
+        content_encoding="utf-8",
+        queue="celery",
+    )
+    columns = {"run_id": message.run_id, "task_path": PREFIX + PLACEHOLDER}
+    aliases = databases.aliases(using)
+    for alias in aliases:
+        try:
+            # It waits for an open transaction that has sent the task.
+            with transaction.atomic(using=alias):
+                Run.objects.using(alias).create(
+                    **columns, args=[message.stored()], status=Run.Status.CANCELLED, finished_at=Now()
+                )
+        except IntegrityError:
+            if runs.get(message.run_id, using=alias).task_path != columns["task_path"]:
+                for other in aliases:
+                    Run.objects.using(other).filter(**columns).delete()
+                _revoke_run(task_id, terminate, alias)
+                return
+    announce(message)

@@ -139,6 +139,10 @@ class WorkloadEnvironment:
             raise NotRun("needs the environment that `make bench-peers` installs")
         return self._client(PEERS_PYTHON, adapter, **variables)
 
+    def celery(self, adapter, broker):
+        """Return a client with the Celery of this environment, so that every broker gets the same version."""
+        return self._client(sys.executable, adapter, BENCH_BROKER=broker)
+
     def beside(self, client):
         """Return one more process like `client`, on the same database."""
         other = Client(client.command, client.environment)

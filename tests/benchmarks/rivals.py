@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from tenantfair.conf import MAX_CAP
 from tests.benchmarks import workers
+from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
 
@@ -110,6 +111,19 @@ def coroutines(bench):
         yield Row(f"the same: {name}", most, str(most), beside, at_most=target)
 
 
+def celery(bench):
+    if not shutil.which("redis-server"):
+        raise NotRun("needs redis-server")
+    ours, redis = bench.celery("celery_on_ours", "tenantfair://"), bench.celery("celery", _start_redis(bench))
+    sides = [(redis, 3000), (ours, 5000, 1), (ours, 5000, 2)]
+    theirs, one, two = workers.compare(bench, *(partial(workers.measure, bench, *side) for side in sides))
+
+    for what, (rates, _) in (("1 process", one), ("2 processes", two)):
+        target = 0.8 if rates is max(one[0], two[0], key=median) else None
+        yield ratio(f"no-op Celery tasks, {what}", rates, "on Redis", theirs[0], "tasks/s", at_least=target)
+    yield ratio("delay() to start", one[1], "on Redis", theirs[1])
+
+
 def _start_redis(bench):
     """Start a Redis without persistence on a free loopback port, and return its URL."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
@@ -124,4 +138,10 @@ def _start_redis(bench):
     return f"redis://127.0.0.1:{port}/0"
 
 
-WORKLOADS = {"shapes": shapes, "throughput": throughput, "sharing": sharing, "coroutines": coroutines}
+WORKLOADS = {
+    "shapes": shapes,
+    "throughput": throughput,
+    "sharing": sharing,
+    "coroutines": coroutines,
+    "celery": celery,
+}

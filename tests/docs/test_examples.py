@@ -11,6 +11,7 @@ import shlex
 import subprocess
 import sys
 from contextlib import ExitStack
+from copy import deepcopy
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -79,7 +80,7 @@ class Page:
     def settings(self, code: Any) -> None:
         """Put a page's settings in force for the rest of it."""
         before: dict[str, Any] = {name: getattr(settings, name) for name in (*FIXED, *CHANGEABLE)}
-        namespace = {name: value.copy() for name, value in before.items()}
+        namespace = deepcopy(before)
         exec(code, namespace)
         for alias in namespace["DATABASES"].keys() - settings.DATABASES.keys():
             settings.DATABASES[alias] = namespace["DATABASES"][alias]

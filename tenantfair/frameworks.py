@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any
 
 from django.core.checks import CheckMessage
+from django.db.models import Expression
 
 from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.conf import SETTING, get_settings, installed_frameworks
@@ -54,6 +55,10 @@ class Framework:
     def shown_arguments(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
         """Return stored arguments as the caller wrote them, as JSON values. It must execute none of them."""
         return args, kwargs
+
+    def searched_arguments(self) -> Expression | None:
+        """Return the text in which a search looks for a run's arguments; None for the stored values."""
+        return None
 
 
 def enabled() -> Mapping[str, Framework]:

@@ -32,6 +32,7 @@ _ACTIONS: Final = {
     "pause_reason": gettext_lazy("gave a reason for the pause"),
     "cancel_many": gettext_lazy("cancelled runs"),
     "retry_many": gettext_lazy("retried runs"),
+    "run_now_many": gettext_lazy("made scheduled runs due"),
     "remove_tenant": gettext_lazy("removed the tenant"),
     "move_started": gettext_lazy("began to move the tenant"),
     "move_finished": gettext_lazy("moved the tenant"),

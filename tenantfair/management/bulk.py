@@ -5,16 +5,19 @@ from __future__ import annotations
 import signal
 import threading
 from argparse import ArgumentParser
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, TypeVar, get_args
 
 from django.core.management.base import CommandError, CommandParser
 from tqdm import tqdm
 
+from tenantfair import databases
 from tenantfair.core.values import queue_problem
+from tenantfair.management import selected
 from tenantfair.management.base import (
     EXIT_INTERRUPTED,
     EXIT_USAGE,
@@ -34,8 +37,8 @@ from tenantfair.management.output import counted
 from tenantfair.management.values import duration, time_or_age
 from tenantfair.quantities import DAY
 from tenantfair.runs import TENANTLESS, BulkResult
-from tenantfair.runs.selection import databases_with_runs, scope_key_of
-from tenantfair.runs.states import Transition
+from tenantfair.runs.selection import databases_with_runs, scope_key_of, select, state_names
+from tenantfair.runs.states import Transition, Word
 from tenantfair.tenants import tenant_text
 
 R = TypeVar("R")
@@ -148,11 +151,12 @@ class BulkCommand(ConfirmedCommand):
         whose = parser.add_mutually_exclusive_group()
         whose.add_argument("--tenant", metavar="ID", help="only the runs of this tenant")
         whose.add_argument("--tenantless", action="store_true", help="only the runs without a tenant")
-        parser.add_argument("--task", metavar="PATH", help="only the runs of the task with this dotted path")
         parser.add_argument(
-            "--state",
-            action="append",
-            help=f"only the runs in this state; repeatable: {', '.join(self.transition.states)}",
+            "--task", metavar="NAME", help="only the runs of this task: its path or short name"
+        )
+        words = ", ".join(name for name in state_names(self.transition) if name in get_args(Word))
+        parser.add_argument(
+            "--state", action="append", help=f"only the runs in this state; repeatable: {words}"
         )
         parser.add_argument("--queue", metavar="NAME", help="only the runs in this queue")
         parser.add_argument(
@@ -166,7 +170,27 @@ class BulkCommand(ConfirmedCommand):
             aliases: Sequence[str] = aliases_of(options["database"])
             if "tenant_id" in filters and not options["database"]:
                 aliases = databases_with_runs(scope_key_of(filters["tenant_id"]))
+            self._spell_out(filters, options, aliases)
             self.on_these(options, aliases, self._prepare(filters, options, aliases))
+
+    def _spell_out(self, filters: dict[str, Any], options: Mapping[str, Any], aliases: Sequence[str]) -> None:
+        """Replace a task's short name by its path, and say on standard error what is selected."""
+        census: selected.Census = Counter()
+        for alias in aliases:
+            # The action meets the same error, and reports it.
+            with suppress(CommandError), exit_codes():
+                chosen = select(self.transition, **{"tenant_id": None, **filters})
+                census += chosen.census(databases.get(checked_alias(alias)))
+        if isinstance(name := filters["task"], str) and name:
+            tasks = {task for task, _ in census}
+            filters["task"] = selected.resolve_task(name, tasks)
+            if filters["task"] not in tasks:
+                self.warn(selected.task_hint(name, tasks))
+        elif name is not None:  # A `Task` from `call_command()`, whose backend may select a database.
+            return
+        if options["verbosity"] > 0 or options["interactive"]:
+            for line in selected.describe(census, filters):
+                self.stderr.write(line, style_func=str)
 
     def _prepare(
         self, filters: Mapping[str, Any], options: Mapping[str, Any], aliases: Sequence[str]

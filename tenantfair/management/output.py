@@ -82,7 +82,7 @@ def domain_lines(default: DefaultPolicy) -> list[str]:
     caps = ", ".join(f"{quoted(queue)} {cap}" for queue, cap in sorted(default.queue_caps.items()))
     quota = get_settings().default_max_backlog
     lines = [
-        (default.paused, "the domain is paused: nothing starts"),
+        (default.paused, "all tenants are paused: nothing starts"),
         (default.paused_queues, f"paused queues: {', '.join(map(quoted, default.paused_queues))}"),
         (default.paused_tasks, f"paused tasks: {', '.join(map(quoted, default.paused_tasks))}"),
         (default.share == "slots", "share: slots"),

@@ -26,6 +26,19 @@ class Migration(migrations.Migration):
 
     operations = [
         migrations.AlterModelOptions(
+            name="run",
+            options={
+                "permissions": [
+                    ("retry_run", "Can retry a run"),
+                    ("cancel_run", "Can cancel a run"),
+                    ("signal_run", "Can send a signal to a run"),
+                    ("view_payload", "Can see arguments, state and results of runs"),
+                ],
+                "verbose_name": "run",
+                "verbose_name_plural": "runs",
+            },
+        ),
+        migrations.AlterModelOptions(
             name="auditentry",
             options={
                 "default_permissions": ("view",),

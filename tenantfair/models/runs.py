@@ -111,6 +111,7 @@ class Run(models.Model):
         permissions: ClassVar = [
             ("retry_run", _("Can retry a run")),
             ("cancel_run", _("Can cancel a run")),
+            ("signal_run", _("Can send a signal to a run")),
             ("view_payload", _("Can see arguments, state and results of runs")),
         ]
         constraints: ClassVar = [

@@ -28,7 +28,7 @@ from tenantfair.run_ids import new_run_id
 from tenantfair.runs import selection, unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.new import run_defaults
-from tenantfair.runs.states import CANCEL, RETRY, State, Transition, ids_in_states, in_states
+from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
 from tenantfair.tenants import TenantKey, Tenantless
 
 BATCH_SIZE: Final = 1_000
@@ -68,7 +68,7 @@ def cancel_many(
     *,
     tenant_id: TenantKey | Tenantless | None = None,
     task: AnyTask | str | None = None,
-    state: State | Iterable[State] | None = None,
+    state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
     before: datetime | timedelta | str | None = None,
     dry_run: bool = False,
@@ -93,7 +93,7 @@ def retry_many(
     *,
     tenant_id: TenantKey | Tenantless | None = None,
     task: AnyTask | str | None = None,
-    state: State | Iterable[State] | None = None,
+    state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
     before: datetime | timedelta | str | None = None,
     dry_run: bool = False,
@@ -105,6 +105,7 @@ def retry_many(
 
     The arguments are those of `cancel_many()`. A failed run is skipped while an unfinished run has its unique
     key. Of several failed runs with one key, the oldest is retried. Runs of a cancelled batch are skipped.
+    With `state="retrying"` it does the same to runs that await their next attempt.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
     return _change_matching(RETRY, filters, dry_run, progress, actor, using)
@@ -138,10 +139,15 @@ def _change_matching(
         runs, described = chosen.on(database)
         ends_batches = transition is CANCEL and not (dry_run or described)
         if ends_batches and not cancel_batches(database, None, scope_key=chosen.scope_key, filters=described):
-            note(all_locked(transition, runs))
+            note(all_locked(chosen.transition, runs))
             return
         so_far[alias] = change_all(
-            transition, runs, scope_key=chosen.scope_key, filters=described, dry_run=dry_run, progress=note
+            chosen.transition,
+            runs,
+            scope_key=chosen.scope_key,
+            filters=described,
+            dry_run=dry_run,
+            progress=note,
         )
 
     with audit.acting_as_given(actor):
@@ -264,7 +270,7 @@ class _Action:
     def rehearse(self, ids: Sequence[int]) -> None:
         """Count what `perform()` would do, without a lock or a write."""
         changed, key_taken = len(ids), 0
-        if self.transition is RETRY:
+        if self.transition.name == RETRY.name:
             taken: set[unique_keys.Key] = set()
             for start in range(0, len(ids), BATCH_SIZE):
                 rows = self._matching(ids[start : start + BATCH_SIZE])
@@ -299,7 +305,7 @@ class _Action:
 
     def _parts(self, ids: Sequence[int]) -> Iterator[Sequence[int]]:
         """Split `ids`, so that a commit that can insert stages has a few batches of one tenant only."""
-        can_end_batches = self.transition is CANCEL and self.database.value("has_batches")
+        can_end_batches = self.transition.name == CANCEL.name and self.database.value("has_batches")
         rows = self._matching(ids) if can_end_batches else []
         cancelled = marking.cancelled_among(self.database, [row.batch_id for row in rows])
         members: dict[str, dict[UUID, list[int]]] = defaultdict(lambda: defaultdict(list))
@@ -373,14 +379,14 @@ class _Action:
 
     def _allowed(self, rows: list[_Row]) -> list[_Row]:
         """Return the rows without those that a retry would revive in a cancelled batch."""
-        if self.transition is not RETRY:
+        if self.transition.name != RETRY.name:
             return rows
         cancelled = marking.cancelled_among(self.database, [row.batch_id for row in rows])
         return [row for row in rows if row.batch_id not in cancelled]
 
     def _with_free_keys(self, rows: list[_Row], taken: set[unique_keys.Key]) -> list[_Row]:
         """Return the rows that need no key or can have theirs, and add those keys to `taken`."""
-        if self.transition is not RETRY:
+        if self.transition.name != RETRY.name:
             return rows
         needed = {key for row in rows if (key := row.needed_key)}
         taken.update(unique_keys.find_runs(self.database, list(needed)))

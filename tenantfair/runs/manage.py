@@ -32,7 +32,7 @@ from tenantfair.runs import unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.reading import RunView, views
-from tenantfair.runs.states import CANCEL, QUEUED, RETRY, STATE_EXPRESSION, State
+from tenantfair.runs.states import CANCEL, QUEUED, RETRY, RUN_NOW, STATE_EXPRESSION, State
 
 # The columns to write, or None to leave the run unchanged. Times must be database expressions: without
 # USE_TZ, a time that passes through Python can be an hour off while the clocks are put back.
@@ -72,6 +72,17 @@ def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:
         if state in {"claimed", "scheduled", "waiting"}:
             return QUEUED
         raise RunNotActive(run.run_id, state)
+
+    return _change(run_id, using, decide)
+
+
+def run_now(run_id: UUID | str, *, using: str | None = None) -> RunView:
+    """Make a scheduled run due now, and keep its counts. Raises `RunNotActive` for any other run."""
+
+    def decide(run: Run, state: State) -> Changes:
+        if state not in RUN_NOW.states:
+            raise RunNotActive(run.run_id, state)
+        return RUN_NOW.columns
 
     return _change(run_id, using, decide)
 

@@ -2,29 +2,43 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from functools import reduce
+from operator import or_
 from typing import Any, get_args
 
 from django.db import Error
-from django.db.models import Q, QuerySet
+from django.db.models import Count, Q, QuerySet
 
 from tenantfair import databases, placement
 from tenantfair.compat import Task
 from tenantfair.core import values
-from tenantfair.db import Database
+from tenantfair.db import Database, plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
 from tenantfair.quantities import shown
-from tenantfair.runs.states import State, Transition, in_states
+from tenantfair.runs.states import (
+    GROUPS,
+    WORD_EXPRESSION,
+    State,
+    Transition,
+    Word,
+    indexes_of,
+    is_in,
+    is_named,
+    states_named,
+)
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
 
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Validated filters. `filters` describes all but the tenant and the time, for the history."""
+    """Validated filters. `condition` leaves out the task and the time; `filters` is for the history."""
 
+    transition: Transition
     condition: Q
     scope_key: str | None
     filters: dict[str, Any]
@@ -32,6 +46,20 @@ class Selection:
 
     def on(self, database: Database) -> tuple[QuerySet[Run], dict[str, Any]]:
         """Return the matching runs of one database, and the filters with an age converted to a time."""
+        runs, filters = self._of_any_task(database)
+        return runs.filter(task_path=filters["task"]) if "task" in filters else runs, filters
+
+    def census(self, database: Database) -> Counter[tuple[str, str]]:
+        """Count the runs that match all filters but the task, by task and `Word`."""
+        runs = self._of_any_task(database)[0].filter(is_in(self.transition.states))
+        groups = runs.values_list("task_path", WORD_EXPRESSION).annotate(number=Count("*"))
+        census: Counter[tuple[str, str]] = Counter()
+        with plans.index_scans_only(database.alias):
+            for index in indexes_of(self.transition.states):
+                census.update({(task, word): number for task, word, number in groups.filter(index)})
+        return census
+
+    def _of_any_task(self, database: Database) -> tuple[QuerySet[Run], dict[str, Any]]:
         runs = Run.objects.using(database.alias).filter(self.condition)
         if (before := self.before) is None:
             return runs, self.filters
@@ -60,10 +88,12 @@ def select(
         condition &= Q(scope_key=scope_key)
     if task is not None:
         filters["task"] = _task_path(task)
-        condition &= Q(task_path=filters["task"])
     if state is not None:
         filters["state"] = _states(transition, state)
-        condition &= in_states(filters["state"])
+        # A retry reaches retrying runs only if it names them.
+        states = dict.fromkeys(each for name in filters["state"] for each in states_named(name))
+        transition = replace(transition, states=tuple(states))
+        condition &= reduce(or_, map(is_named, filters["state"]))
     if queue is not None:
         filters["queue"] = values.label(queue, what="queue")
         condition &= Q(queue_name=filters["queue"])
@@ -73,7 +103,7 @@ def select(
         before = values.moment(before, what="before")
     if scope_key is None and before is None and not filters:
         raise InvalidRun(f"to {transition.name} runs, give a filter: tenant, task, state, queue or before")
-    return Selection(condition, scope_key, filters, before)
+    return Selection(transition, condition, scope_key, filters, before)
 
 
 def scope_key_of(tenant_id: object) -> str:
@@ -89,17 +119,24 @@ def _task_path(task: object) -> str:
     raise InvalidRun(f"task is a Task or its dotted path, not {shown(task)}")
 
 
-def _states(transition: Transition, given: object) -> list[State]:
+def state_names(transition: Transition) -> list[str]:
+    """Return the values of the filter `state` that a transition takes, the operator's words first."""
+    names = dict.fromkeys([*get_args(Word), *GROUPS, *get_args(State)])
+    return [name for name in names if name == "retrying" or set(states_named(name)) <= set(transition.states)]
+
+
+def _states(transition: Transition, given: object) -> list[str]:
     names = list(given) if isinstance(given, Iterable) and not isinstance(given, str | bytes) else [given]
-    choices = f"choose from {', '.join(transition.states)}"
+    allowed = state_names(transition)
+    choices = f"choose from {', '.join(name for name in allowed if name in get_args(Word))}"
     if not names:
         raise InvalidRun(f"state is empty; {choices}")
     for name in names:
-        if name not in get_args(State):
+        if name not in (*get_args(State), *GROUPS):
             raise InvalidRun(f"{shown(name)} is not a state; {choices}")
-        if name not in transition.states:
+        if name not in allowed:
             raise InvalidRun(f"cannot {transition.name} a {name} run; {choices}")
-    return [state for state in transition.states if state in names]
+    return [name for name in (*get_args(State), *GROUPS) if name in names]
 
 
 def databases_with_runs(scope_key: str) -> list[str]:

@@ -98,9 +98,14 @@ def states_named(name: str) -> tuple[State, ...]:
     return GROUPS.get(name, (cast(State, name),))
 
 
+def is_in(states: Collection[State]) -> Q:
+    """Return the condition that a run is in one of `states`, for rows that an index has found."""
+    return Q(In(STATE_EXPRESSION, list(states)))
+
+
 def is_named(name: str) -> Q:
     """Return the condition of the filter `name`, for rows that an index has found."""
-    return IS_RETRYING if name == "retrying" else Q(In(STATE_EXPRESSION, states_named(name)))
+    return IS_RETRYING if name == "retrying" else is_in(states_named(name))
 
 
 def state_of(row: Run, *, now: datetime | None = None) -> State:
@@ -202,7 +207,7 @@ def indexes_of(states: Collection[State]) -> list[Q]:
 
 def in_states(states: Collection[State]) -> Q:
     """Return the condition that a run is in one of `states`, in a form that the partial indexes can serve."""
-    return reduce(operator.or_, indexes_of(states)) & Q(In(STATE_EXPRESSION, list(states)))
+    return reduce(operator.or_, indexes_of(states)) & is_in(states)
 
 
 def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
@@ -211,7 +216,7 @@ def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
     Each partial index gets its own branch of a UNION, because PostgreSQL may read the whole table for an OR
     of them or for an order by id. It is one statement, so it cannot miss a run that changes its state.
     """
-    matching = runs.filter(In(STATE_EXPRESSION, list(states))).order_by().values_list("pk", flat=True)
+    matching = runs.filter(is_in(states)).order_by().values_list("pk", flat=True)
     first, *others = (matching.filter(index) for index in indexes_of(states))
     with plans.index_scans_only(runs.db):
         return sorted(set(first.union(*others, all=True) if others else first))
@@ -244,3 +249,4 @@ CANCEL: Final = Transition(
 RETRY: Final = Transition(
     "retry", ("poisoned", "failed"), {**QUEUED, "failures": 0, "finished_at": None, "expires_at": None}
 )
+RUN_NOW: Final = Transition("run_now", ("scheduled",), {"wake_at": Now()})

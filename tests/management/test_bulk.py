@@ -12,7 +12,7 @@ from tenantfair import runs
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import bulk
 from tests.support.db.many_databases import down
-from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
+from tests.support.factories import LONG_AGO, STATES, claim, policy_in_force, run_in
 from tests.support.tasks import add
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -67,7 +67,10 @@ def cancelled():
     ],
 )
 def test_it_says_what_it_did_and_shows_no_bar_without_a_terminal(command, line, said):
-    assert command(f"{line} --noinput") == (0, f"{said}\n", "")
+    code, out, err = command(f"{line} --noinput")
+    assert (code, out) == (0, f"{said}\n")
+    assert "%|" not in err
+    assert command(f"{line} --noinput --verbosity 0")[2].count("Selected") == 0
 
 
 @pytest.mark.parametrize(
@@ -149,3 +152,70 @@ def test_with_many_databases_it_works_on_the_tenants_database_or_on_each(command
     assert f"(1 on {east}, default cannot be used and is left out)" in err
     assert "database default: cannot use the database: shutting down" in err
     assert Run.objects.using(east).get().status == "cancelled"
+
+
+@pytest.mark.parametrize(
+    ("state", "selected"),
+    [
+        ("running", "1 run: 1 running"),
+        ("claimed", "1 run: 1 running"),
+        ("due", "3 runs: 2 due, 1 retrying"),
+        ("queued", "2 runs: 1 due, 1 retrying"),
+        ("scheduled", "2 runs: 1 scheduled, 1 retrying"),
+        ("retrying", "2 runs: 2 retrying"),
+        ("waiting", "1 run: 1 waiting for a signal"),
+        ("retrying --state due", "4 runs: 2 due, 2 retrying"),
+    ],
+)
+def test_it_takes_every_word_and_spells_out_what_it_selects_before_it_asks(command, state, selected):
+    for name in STATES:
+        run_in(name, tenant_id="globex")
+    for name in ("queued", "scheduled"):
+        run_in(name, tenant_id="globex", failures=1)
+    before = cancelled()
+
+    code, _, err = command(f"cancel --tenant globex --state {state}", typed="yes\n")
+
+    assert err.startswith(f"Selected {selected}. Tasks: tests.support.tasks.add (")
+    assert ('Runs that wait to start are "due"' in err) == (state == "waiting")
+    assert (code, cancelled() - before) == (0, int(selected[0]))
+
+
+def test_a_retry_takes_retrying_runs_only_if_it_names_them(command):
+    looping, later = run_in("scheduled", failures=7), run_in("scheduled")
+
+    assert command("retry --tenant acme --noinput")[1] == "retried 1 of 1 matching run\n"
+    assert command("retry --state retrying --noinput")[1] == "retried 1 of 1 matching run\n"
+
+    assert [runs.get(run.run_id).state for run in (looping, later)] == ["queued", "scheduled"]
+    assert "cannot retry a due run; choose from retrying, poisoned, failed" in command("retry --state due")[2]
+
+
+@pytest.mark.parametrize(
+    ("name", "code", "number", "said"),
+    [
+        ("boom", 0, 1, "Tasks: shop.tasks.boom (1)."),
+        ("shop.tasks.send", 0, 1, "Tasks: shop.tasks.send (1)."),
+        ("send", 2, 0, "fits several tasks; name one of mail.send, shop.tasks.send"),
+        ("tasks.boom", 0, 0, "Did you mean shop.tasks.boom?"),
+        ("bom", 0, 0, "Did you mean shop.tasks.boom?"),
+        ("xyz", 0, 0, "The other filters match runs of mail.send, shop.tasks.boom, shop.tasks.send,"),
+    ],
+)
+def test_a_task_may_have_its_short_name_and_a_miss_gets_a_hint(command, name, code, number, said):
+    for path in ("shop.tasks.boom", "shop.tasks.send", "mail.send"):
+        run_in("queued", task_path=path)
+
+    returned, _, err = command(f"cancel --task {name} --noinput")
+
+    assert (returned, cancelled()) == (code, number)
+    assert said in err
+
+
+def test_a_short_name_must_fit_one_task_on_all_databases_together(command, east):
+    runs.enqueue(add, args=[1], tenant_id="emca")
+    assert "Selected 4 runs: 4 due." in command("cancel --task add --dry-run")[2]
+
+    Run.objects.using(east).update(task_path="other.add")
+
+    assert command("cancel --task add --noinput")[0] == 2

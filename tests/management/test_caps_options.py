@@ -63,7 +63,7 @@ def test_a_scope_a_queue_and_the_domain_are_paused_listed_and_resumed():
         "(default) 10 3 - -",
         "(tenantless) - 1 - yes",
         "acme - 2 3 yes",
-        "the domain is paused: nothing starts",
+        "all tenants are paused: nothing starts",
         'paused queues: "default"',
     ]
     listed = json.loads(run("list --format json")[0])

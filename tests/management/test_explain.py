@@ -2,7 +2,7 @@
 
 import json
 from io import StringIO
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -70,3 +70,24 @@ def test_a_run_and_a_tenant_are_found_on_their_own_database(east):
     run_id = str(runs.enqueue(echo, tenant_id="emca"))
     assert run_id in explain(run_id)[0]
     assert run_id in explain("--tenant", "emca")[0]
+
+
+def test_it_takes_the_digits_that_the_admin_shows(held):
+    done = run_in("completed", run_id=UUID(int=0xABCDEF12))
+    batch = runs.enqueue_batch([runs.NewRun(task=echo, args=[1])], tenant_id="acme")
+
+    assert str(held.run_id) in explain(f"…{held.run_id.hex[-8:]}")[0]
+    assert str(done.run_id) in explain("ABCDEF12")[0]
+    assert str(batch) in explain(batch.hex[-8:])[0]
+    with pytest.raises(CommandError, match="ends in 00000001, nor a batch") as missing:
+        explain("00000001")
+    run_in("queued", run_id=UUID(int=0x1ABCDEF12))
+    with pytest.raises(CommandError, match="several ids end in abcdef12") as ambiguous:
+        explain("abcdef12")
+    assert (missing.value.returncode, ambiguous.value.returncode) == (1, 2)
+
+
+def test_the_digits_find_a_run_on_any_database(east):
+    run_id = runs.enqueue(echo, args=[1], tenant_id="emca")
+
+    assert f"database {east}" in explain(run_id.hex[-8:])[0]

@@ -47,7 +47,7 @@ def test_the_table_shows_scopes_at_work_and_with_overrides_in_ring_order(initial
     header, columns, *rows = run().splitlines()
 
     assert header == "mode tenant_fair, default cap 10, version 1, scan budget 32"
-    assert columns.split()[:6] == ["SCOPE", "CAP", "SOURCE", "QUEUED", "READY", "CLAIMED"]
+    assert columns.split()[:6] == ["TENANT", "CAP", "SOURCE", "DUE", "RUNNING", "UNFINISHED"]
     assert [row.split()[:4] for row in rows] == [
         ["zeta", "10", "default", "1"],
         ["(tenantless)", "10", "default", "1"],

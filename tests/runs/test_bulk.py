@@ -105,7 +105,7 @@ def test_a_run_must_match_every_filter(filters, wanted):
         (runs.cancel_many, {}, InvalidRun, "give a filter"),
         (runs.retry_many, {"tenant_id": None, "dry_run": True}, InvalidRun, "give a filter"),
         (runs.cancel_many, {"tenant_id": ""}, InvalidTenant, "not empty"),
-        (runs.cancel_many, {"state": "running"}, InvalidRun, "not a state; choose from queued"),
+        (runs.cancel_many, {"state": "busy"}, InvalidRun, "not a state; choose from running, due"),
         (runs.cancel_many, {"state": ["queued", "failed"]}, InvalidRun, "cannot cancel a failed run"),
         (runs.retry_many, {"state": "queued"}, InvalidRun, "cannot retry a queued run"),
         (runs.cancel_many, {"state": []}, InvalidRun, "empty"),

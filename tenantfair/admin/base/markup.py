@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from django.utils.html import format_html, format_html_join
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.timezone import is_aware, localtime, now
 from django.utils.translation import gettext as _
@@ -18,9 +18,8 @@ from django.utils.translation import gettext_lazy
 from tenantfair.core import display
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING, Cause
+from tenantfair.runs.searching import SHORT_ID_DIGITS, short_name
 
-# Lists show the end of a run id, because it begins with a timestamp that neighbouring runs share.
-SHORT_ID_DIGITS: Final = 8
 TENANTLESS_LABEL: Final = gettext_lazy("(tenantless)")
 
 
@@ -118,7 +117,7 @@ def code(text: object) -> SafeString:
 
 def task_name(path: str) -> SafeString:
     """Return the last part of a task's path, with the whole path as its title."""
-    return format_html('<span title="{}">{}</span>', printable(path), code(path.rpartition(".")[2]))
+    return format_html('<span title="{}">{}</span>', printable(path), code(short_name(path)))
 
 
 def block(text: str, length: int = 0) -> SafeString:
@@ -140,23 +139,6 @@ def json_block(start: str | None, length: int | None) -> SafeString:
         with suppress(ValueError, RecursionError):
             text = json.dumps(json.loads(text), indent=2, ensure_ascii=False)
     return block(text, length or 0)
-
-
-def error_list(errors: list[dict[str, str]], *, with_traceback: bool) -> SafeString:
-    """Return the recorded errors, newest first: the exception's class and, on demand, its traceback."""
-    hidden = _("Tracebacks are shown to people who may see payloads.")
-    return format_html_join(
-        "",
-        '<details class="tenantfair-error"{}><summary>{}</summary>{}</details>',
-        (
-            (
-                SafeString(" open") if number == 0 and with_traceback else "",
-                code(error.get("exception_class_path", "")),
-                block(error.get("traceback", "")) if with_traceback else hidden,
-            )
-            for number, error in enumerate(reversed(errors))
-        ),
-    )
 
 
 def duration(span: timedelta | None) -> str:

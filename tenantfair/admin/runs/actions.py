@@ -1,4 +1,4 @@
-"""Cancels and retries runs after a confirmation: the chosen ones, or all that match a list's filters."""
+"""Cancels, retries or hastens runs after asking: the chosen ones, or all that match a list's filters."""
 
 from __future__ import annotations
 
@@ -23,22 +23,25 @@ from django.utils.functional import Promise
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
-from tenantfair import databases, runs
+from tenantfair import databases, frameworks, runs
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
-from tenantfair.admin.base.markup import code, scope_label, state_badge
+from tenantfair.admin.base.markup import code, scope_label, short_id, state_badge, task_name
 from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixin, is_confirmed, selects_all
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.admin.runs.filters import BATCH, PARAMETERS, RETRYING, SCOPE, SEARCH, RunFilters
+from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FAILED_AT
-from tenantfair.runs import states
+from tenantfair.runs import manage, states
 from tenantfair.runs.bulk import PartialResult, all_locked, cancel_batches, change_all
 from tenantfair.runs.states import database_now
 
 # How many runs one request changes at most, so that it ends within a proxy's timeout.
 RUNS_PER_REQUEST: Final = 50_000
+# How many runs a confirmation names that share a worker with a cancelled one.
+_MOST_NEIGHBOURS: Final = 20
 
 _FILTERS: Final = PARAMETERS | {SEARCH}
 # The parameters of a list that do not filter.
@@ -58,6 +61,9 @@ class RunActionsMixin(ReadOnlyAdminMixin[M]):
 
     def has_retry_permission(self, request: HttpRequest) -> bool:
         return bool(request.user.has_perm("tenantfair.retry_run"))
+
+    def has_payload_permission(self, request: HttpRequest) -> bool:
+        return bool(request.user.has_perm("tenantfair.view_payload"))
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
@@ -97,7 +103,7 @@ class RunAction:
 
     def is_allowed(self, page: BoundedAdminMixin[Run], request: HttpRequest) -> bool:
         """Return whether the user has the permission, and the host has not removed the action."""
-        has_permission = getattr(page, f"has_{self.transition.name}_permission")
+        has_permission = getattr(page, "has_cancel_permission" if self is CANCEL else "has_retry_permission")
         return self.name in (page.actions or ()) and bool(has_permission(request))
 
 
@@ -111,8 +117,7 @@ CANCEL: Final = RunAction(
     question=ngettext_lazy("%d run will be cancelled.", "%d runs will be cancelled."),
     explanation=gettext_lazy(
         "A cancelled run cannot be brought back. If it is running, its task is stopped within seconds and its"
-        " result is dropped. A task that does not stop is ended with its worker process, whose other runs"
-        " start again."
+        " result is dropped. A task that does not stop is ended with its worker's process."
     ),
     done=ngettext_lazy("%d run was cancelled.", "%d runs were cancelled."),
     log="Cancelled.",
@@ -131,12 +136,41 @@ RETRY: Final = RunAction(
     done=ngettext_lazy("%d run was queued again.", "%d runs were queued again."),
     log="Retried.",
 )
-ACTIONS: Final = (CANCEL, RETRY)
+RUN_NOW: Final = RunAction(
+    name="run_now",
+    operation=manage.run_now,
+    transition=states.RUN_NOW,
+    title=gettext_lazy("Run now"),
+    tool=gettext_lazy("Run now"),
+    bulk_title=gettext_lazy("Run all matching now"),
+    question=ngettext_lazy("%d run will be due now.", "%d runs will be due now."),
+    explanation=gettext_lazy("A run keeps its count of attempts, and its tenant's limits still hold."),
+    done=ngettext_lazy("%d run is due now.", "%d runs are due now."),
+    log="Made due.",
+)
+ACTIONS: Final = (CANCEL, RETRY, RUN_NOW)
 
 
 def listed_state(run: Run) -> str:
     """Return the state that `RunAdminMixin.get_queryset()` has annotated."""
     return str(vars(run)["derived"])
+
+
+def _neighbours(
+    page: BoundedAdminMixin[Run], request: HttpRequest, action: RunAction, affected: QuerySet[Run]
+) -> dict[str, Any] | None:
+    """Return the first visible runs that a cancel leaves running beside `affected`; None without any."""
+    if action is not CANCEL:
+        return None
+    with index_scans_only(current_alias()):
+        stopped = dict(
+            affected.using(current_alias()).filter(states.IS_CLAIMED).values_list("pk", "claimed_by")
+        )
+        running = states.SLICES["claimed"].of(page.get_queryset(request), None)
+        others = running.filter(claimed_by__in=set(stopped.values())).exclude(pk__in=stopped)
+        found = list(others[: _MOST_NEIGHBOURS + 1])
+    lines = [(short_id(run.run_id), task_name(run.task_path), scope_label(run.scope_key)) for run in found]
+    return {"runs": lines[:_MOST_NEIGHBOURS], "has_more": len(lines) > _MOST_NEIGHBOURS} if lines else None
 
 
 # The chosen runs
@@ -163,6 +197,7 @@ def _confirm_chosen(
         question=action.ask(possible),
         explanation=action.explanation,
         possible=possible,
+        neighbours=_neighbours(page, request, action, Run.objects.filter(pk__in=[run.pk for run in chosen])),
         columns=[_("run"), _("state"), _("tenant"), _("task")],
         rows=[
             {
@@ -171,7 +206,7 @@ def _confirm_chosen(
                     run.run_id,
                     state_badge(vars(run)["word"]),
                     scope_label(run.scope_key),
-                    code(run.task_path),
+                    code(frameworks.task_name(run.task_path)),
                 ],
                 "left_alone": listed_state(run) not in action.states,
             }
@@ -280,12 +315,13 @@ def bulk_tools(
     page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters
 ) -> list[tuple[str, Any]]:
     """Return the URL and label of each action that the user may apply to all runs of this list."""
-    if not filters.conditions() or filters.is_id_search or not _has_only_own_filters(request):
+    if not filters.conditions() or filters.run_id or not _has_only_own_filters(request):
         return []
     return [
         (confirmation_url(page, request, action), action.bulk_title)
         for action in ACTIONS
         if action.is_allowed(page, request) and not action.states.isdisjoint(filters.states)
+        if action is not RUN_NOW or filters.state
     ]
 
 
@@ -300,7 +336,7 @@ def action_on_all(page: BoundedAdminMixin[Run], request: HttpRequest) -> RunActi
     return action if action and action.is_allowed(page, request) else None
 
 
-def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: HttpRequest) -> HttpResponse:
+def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: HttpRequest) -> HttpResponse:
     """Ask on GET. On POST change the runs, and ask again if one request could not reach them all."""
     if not (page.has_view_or_change_permission(request) and action.is_allowed(page, request)):
         raise PermissionDenied
@@ -322,6 +358,7 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
     if _names_hidden_tenant(page, request, filters):
         return _refuse(page, request, _("You can see no run of this tenant. Nothing was changed."))
 
+    filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
     matching = _confirmed_runs(visible, filters, progress.asked_at)
     list_url = page.url("changelist", query=_query(request))
     batch_ids = _whole_batches(matching, filters) if action is CANCEL else []
@@ -357,6 +394,7 @@ def act_on_matching(page: BoundedAdminMixin[Run], action: RunAction, request: Ht
         "question": action.ask(remaining.changed),
         "facts": filters.in_words(),
         "notes": notes,
+        "neighbours": _neighbours(page, request, action, matching),
         "fields": {"position": progress.sign(salt)},
         "button": button if remaining.changed else "",
         "has_begun": bool(progress.after),
@@ -392,7 +430,7 @@ def _whole_batches(matching: QuerySet[Run], filters: RunFilters) -> list[UUID]:
 
 def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
     states = [state for state in filters.states if state in action.states]
-    values = {
+    values: dict[str, Any] = {
         "state": filters.state and ([RETRYING] if filters.state == RETRYING else states),
         "task": filters.task,
         "queue": filters.queue,
@@ -401,7 +439,9 @@ def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
         "batch": filters.batch_id and str(filters.batch_id),
         "since": filters.since and filters.since.isoformat(),
         "until": filters.until and filters.until.isoformat(),
-        "run_id": filters.search,
+        "run_id": filters.run_id and str(filters.run_id),
+        # Its words may be a payload, which the history must not hold.
+        "search": bool(filters.search and not filters.run_id),
     }
     return {name: value for name, value in values.items() if value}
 

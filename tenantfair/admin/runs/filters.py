@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, ClassVar, Final, Self
 from uuid import UUID
@@ -14,19 +14,18 @@ from django.conf import settings
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import PAGE_VAR
-from django.db.models import Case, F, Q, QuerySet, TextField, When
-from django.db.models.fields.json import KeyTextTransform, KeyTransform
-from django.db.models.functions import Cast, Coalesce, Right
-from django.db.models.lookups import Exact, GreaterThanOrEqual, LessThan
+from django.db.models import Case, F, Q, QuerySet, When
+from django.db.models.functions import Coalesce
+from django.db.models.lookups import EndsWith, Exact, GreaterThanOrEqual, LessThan
 from django.http import HttpRequest, QueryDict
 from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair import frameworks
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import TENANTLESS_ID, to_object_id, to_scope_key
 from tenantfair.admin.base.markup import (
-    SHORT_ID_DIGITS,
     STATE_LABELS,
     TENANTLESS_LABEL,
     exact_time,
@@ -34,6 +33,7 @@ from tenantfair.admin.base.markup import (
 )
 from tenantfair.core.display import printable
 from tenantfair.models import Run
+from tenantfair.runs.searching import ERROR_CLASS, has_words, is_short, is_task
 from tenantfair.runs.states import IS_CLAIMED, SLICES, is_named, states_named
 
 STATE: Final = "state"
@@ -64,10 +64,7 @@ STATE_CHOICES: Final = {
 PERIODS: Final = {"hour": timedelta(hours=1), "day": timedelta(days=1)}
 PERIOD_LABELS: Final = {"hour": gettext_lazy("last hour"), "day": gettext_lazy("last 24 hours")}
 MOST_SUGGESTIONS: Final = 6
-_SHORT_ID: Final = re.compile(rf"\s*(?:…|\.\.\.)?([0-9a-fA-F]{{{SHORT_ID_DIGITS}}})\s*")
 
-LAST_ERROR: Final = KeyTransform("-1", "errors")
-ERROR_CLASS: Final = Cast(KeyTextTransform("exception_class_path", LAST_ERROR), TextField())
 # The time filters compare this: when the run ended, else when its running attempt began, else its enqueue.
 RUN_TIME: Final = Coalesce(
     "finished_at",
@@ -91,6 +88,9 @@ class RunFilters:
     since: datetime | None = None
     until: datetime | None = None
     search: str = ""
+    # These two are set by `searching()`.
+    run_id: UUID | None = None
+    in_payload: bool = False
 
     @classmethod
     def parse(cls, query: QueryDict, *, now: datetime | None = None) -> Self:
@@ -119,26 +119,31 @@ class RunFilters:
         """The states that match."""
         return states_named(self.state) if self.state else tuple(SLICES)
 
-    @property
-    def is_id_search(self) -> bool:
-        """Whether the search is for a whole run id, which an index finds whatever the other filters are."""
-        return bool(self.search) and not _SHORT_ID.fullmatch(self.search)
+    def searching(self, runs: QuerySet[Run], *, in_payload: bool) -> Self:
+        """Return the filters for one user. A whole id of one of `runs` is looked up, and not searched for."""
+        with suppress(ValueError):
+            if runs.filter(run_id=(run_id := UUID(self.search))).exists():
+                return replace(self, run_id=run_id)
+        return replace(self, in_payload=in_payload and bool(self.search))
 
     def conditions(self) -> dict[str, Q]:
         """Return the condition of each filter that is set, by its parameter."""
         conditions = {
             STATE: self.state and is_named(self.state),
             SCOPE: self.scope_key is not None and Q(scope_key=self.scope_key),
-            TASK: self.task and Q(task_path=self.task),
+            TASK: self.task and is_task(self.task),
             QUEUE: self.queue and Q(queue_name=self.queue),
-            ERROR: self.error and Q(Exact(ERROR_CLASS, self.error)),
+            ERROR: self.error and _is_error(self.error),
             WORKER: self.worker and Q(claimed_by=self.worker),
             BATCH: self.batch_id and Q(batch_id=self.batch_id),
             SINCE: self.since and Q(GreaterThanOrEqual(RUN_TIME, self.since)),
             UNTIL: self.until and Q(LessThan(RUN_TIME, self.until)),
-            SEARCH: self.search and _has_id(self.search),
+            SEARCH: self.search and self._is_found(),
         }
         return {name: condition for name, condition in conditions.items() if isinstance(condition, Q)}
+
+    def _is_found(self) -> Q:
+        return Q(run_id=self.run_id) if self.run_id else has_words(self.search, in_payload=self.in_payload)
 
     def in_words(self) -> list[tuple[str, str]]:
         """Return the name and the value of each filter that is set."""
@@ -152,18 +157,14 @@ class RunFilters:
             (_("batch"), self.batch_id),
             (_("since"), self.since and exact_time(self.since)),
             (_("until"), self.until and exact_time(self.until)),
-            (_("run id"), printable(self.search)),
+            (_("search"), printable(self.search)),
         ]
         return [(name, str(value)) for name, value in words if value]
 
 
-def _has_id(term: str) -> Q:
-    if short := _SHORT_ID.fullmatch(term):
-        return Q(Exact(Right(Cast("run_id", TextField()), SHORT_ID_DIGITS), short[1].lower()))
-    try:
-        return Q(run_id=UUID(term))
-    except ValueError:
-        return Q(pk__in=[])
+def _is_error(name: str) -> Q:
+    whole = Q(Exact(ERROR_CLASS, name))
+    return whole | Q(EndsWith(ERROR_CLASS, f".{name}")) if is_short(name) else whole
 
 
 def _text(query: QueryDict, name: str) -> str:
@@ -333,7 +334,10 @@ class TaskFilter(_TextFilter):
     title = gettext_lazy("task")
     parameter_name = TASK
     attribute = "task_path"
-    placeholder = gettext_lazy("The whole dotted path")
+    placeholder = gettext_lazy("Its name or path")
+
+    def labels(self, changelist: Any) -> dict[str, Any]:
+        return {path: printable(frameworks.task_name(path)) for path in self.values(changelist)}
 
 
 class ErrorFilter(_TextFilter):
@@ -342,7 +346,7 @@ class ErrorFilter(_TextFilter):
     title = gettext_lazy("last error")
     parameter_name = ERROR
     attribute = "error_class"
-    placeholder = gettext_lazy("The whole dotted path")
+    placeholder = gettext_lazy("Its name or path")
 
 
 class QueueFilter(_TextFilter):

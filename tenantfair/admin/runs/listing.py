@@ -6,17 +6,16 @@ applied to the first entries of each index that can hold a match, and the list s
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any, Final, cast
 
-from django.db.models import BooleanField, ExpressionWrapper, F, Q, QuerySet, TextField, Value
+from django.db.models import BooleanField, ExpressionWrapper, F, Q, QuerySet, Value
 from django.db.models.expressions import OrderBy
-from django.db.models.fields.json import KeyTextTransform
-from django.db.models.functions import Cast, Right
+from django.db.models.functions import Right
 from django.http import HttpRequest
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy
+from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base import counts
 from tenantfair.admin.base.access import Access
@@ -26,8 +25,6 @@ from tenantfair.admin.runs.actions import bulk_tools
 from tenantfair.admin.runs.filters import (
     BATCH,
     DUE,
-    ERROR_CLASS,
-    LAST_ERROR,
     OLDER,
     PARAMETERS,
     RETRYING,
@@ -43,6 +40,7 @@ from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, TASK_PREFIX, TASK_PREFIX_LENGTH
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
+from tenantfair.runs.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short, task_paths
 from tenantfair.runs.states import SLICES, State
 
 # How many index entries are examined if an index holds more than the wanted rows.
@@ -97,23 +95,31 @@ class Selection:
     note: Any = ""
     # Whether runs that match may be missing because they were not examined.
     is_partial: bool = False
+    # How many runs did not match a search that had to leave out their arguments.
+    unsearched: int = 0
     # What the link "Older runs" filters by: "id" or "time", whichever the list is ordered by.
     continues_by: str = ""
 
     @property
-    def warning(self) -> str:
-        """The warning for a list that examined only some runs; empty for a complete one."""
-        text = _(
+    def warnings(self) -> list[str]:
+        """What a list that examined only some runs says about that; empty for a complete one."""
+        partial = _(
             "This list may be incomplete: there are too many runs to look at them all. Choose a state or a"
             " tenant to look further. A search for a whole run id finds any run."
         )
-        return text if self.is_partial else ""
+        large = ngettext(
+            "The arguments of %d run are too large, and were not searched.",
+            "The arguments of %d runs are too large, and were not searched.",
+            self.unsearched,
+        )
+        warnings = ((self.is_partial, partial), (self.unsearched, large % self.unsearched))
+        return [text for applies, text in warnings if applies]
 
 
 def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     """Return the runs of `queryset` that match the filters."""
     conditions = filters.conditions()
-    if not conditions or filters.is_id_search:
+    if not conditions or filters.run_id:
         return Selection(rows=queryset.filter(*conditions.values()), continues_by="id")
     state = filters.state
     if filters.batch_id and (selection := _of_batch(queryset, filters)):
@@ -126,7 +132,7 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
         due = [_source(queryset, name, filters) for name in filters.states]
         return _scan(queryset, due, filters, F("wake_at").asc(), _NEXT_FIRST)
     if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
-        failed = [failed_runs(queryset, filters)]
+        failed = _failures(queryset, filters)
         note = _("The latest failure first.")
         # A partial index has no statistics for its expression. So PostgreSQL expects few runs in any period,
         # and would sort all failures of that period to find the latest of one tenant or task.
@@ -165,6 +171,12 @@ def _source(queryset: QuerySet[Run], state: str, filters: RunFilters) -> QuerySe
     return rows.filter(**{lookup: end for lookup, end in ends.items() if end})
 
 
+def _failures(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet[Run]]:
+    """Return the sources of failed runs. The index by task can find only a whole path."""
+    paths = [""] if is_short(filters.task) or filters.scope_key is not None else task_paths(filters.task)
+    return [failed_runs(queryset, replace(filters, task=path)) for path in paths]
+
+
 def _needs_failure_index(filters: RunFilters) -> bool:
     return bool(filters.task or filters.since or filters.until)
 
@@ -175,14 +187,9 @@ def _of_any_state(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     states = (state for state in SLICES if state not in {"failed", "poisoned", "cancelled"})
     slices = (_source(queryset, state, filters) for state in states)
     newest = [rows if rows.query.order_by[-1] == "-id" else rows.reverse() for rows in slices]
-    sources = [*newest, failed_runs(queryset, filters)]
-    names, window = filters.conditions().keys(), WINDOW
-    if names == {SEARCH}:
-        # Users copy a short id from a list, which shows the newest runs or the first pages of one state.
-        sources = [queryset.order_by("-id"), *(rows[: WINDOW // 10] for rows in sources)]
-    elif names == {SCOPE}:
-        # Every entry matches, so no source is read further than the pages reach.
-        window = counts.DEPTH + 1
+    sources = [*newest, *_failures(queryset, filters)]
+    # With only a tenant every entry matches, so no source is read further than the pages reach.
+    window = counts.DEPTH + 1 if filters.conditions().keys() == {SCOPE} else WINDOW
     return _scan(queryset, sources, filters, F("id").desc(), window=window)
 
 
@@ -199,16 +206,21 @@ def _scan(
     window = window or WINDOW
     # A condition in WHERE would read on until enough rows match, so it is selected as a column.
     matches = ExpressionWrapper(Q(*filters.conditions().values()), BooleanField())
+    but_search = (condition for name, condition in filters.conditions().items() if name != SEARCH)
+    skips = Q(HAS_LARGE_ARGUMENTS, *but_search) if filters.in_payload else Value(False)
+    columns = (matches, ExpressionWrapper(skips, BooleanField()), order.expression)
     first, *others = (
-        rows.values_list("pk", Value(number), matches, order.expression)[: window + 1]
-        for number, rows in enumerate(sources)
+        rows.values_list("pk", Value(number), *columns)[: window + 1] for number, rows in enumerate(sources)
     )
     seen = [0] * len(sources)
     sort_keys: dict[int, Any] = {}
+    unsearched = set()
     has_misses = False
-    for pk, number, is_match, key in first.union(*others, all=True) if others else first:
+    for pk, number, is_match, is_large, key in first.union(*others, all=True) if others else first:
         seen[number] += 1
         has_misses |= not is_match
+        if is_large and not is_match:
+            unsearched.add(pk)
         if is_match and seen[number] <= window:
             sort_keys[pk] = (key is None, key, pk)
     kept = sorted(sort_keys, key=sort_keys.__getitem__, reverse=order.descending)[: counts.DEPTH + 1]
@@ -218,22 +230,22 @@ def _scan(
         note=note,
         # A full list without misses is not partial: the note about its last page covers what is left out.
         is_partial=max(seen) > window and (has_misses or len(kept) <= counts.DEPTH),
+        unsearched=len(unsearched),
         continues_by=continues_by,
     )
 
 
-def search_by_id(queryset: QuerySet[Run], term: str) -> QuerySet[Run]:
-    """Return the run with this id, or those among the list's first runs whose id ends in these digits."""
-    filters = RunFilters(search=term.strip())
-    if not filters.is_id_search:
-        queryset = queryset.filter(pk__in=list(queryset.values_list("pk", flat=True)[:WINDOW]))
-    return queryset.filter(*filters.conditions().values())
+def search(queryset: QuerySet[Run], term: str, *, in_payload: bool) -> QuerySet[Run]:
+    """Return the runs that a list would show for this search, for callers that have no list."""
+    if "\0" in term:
+        return queryset.none()
+    with index_scans_only(queryset.db):
+        return select(queryset, RunFilters(search=term).searching(queryset, in_payload=in_payload)).rows
 
 
 def _with_last_error(queryset: QuerySet[Run], *, with_message: bool) -> QuerySet[Run]:
     """Annotate `error_class` and `traceback_end`, so that a list loads no whole traceback."""
-    traceback = Cast(KeyTextTransform("traceback", LAST_ERROR), TextField())
-    end = Right(traceback, _TRACEBACK_END) if with_message else Value("")
+    end = Right(TRACEBACK, _TRACEBACK_END) if with_message else Value("")
     return queryset.annotate(error_class=ERROR_CLASS, traceback_end=end)
 
 
@@ -241,6 +253,7 @@ class RunChangeList(DatabaseChangeList):
     """Django's change list, on the bounded selection of `select()`."""
 
     model_admin: Any
+    query: str
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
         self.filters = RunFilters.parse(request.GET)
@@ -257,10 +270,16 @@ class RunChangeList(DatabaseChangeList):
     def get_queryset(self, request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
         # Django calls this again for an action.
         if not hasattr(self, "selection"):
+            with_payload = self.model_admin.has_payload_permission(request)
+            self.filters = self.filters.searching(self.root_queryset, in_payload=with_payload)
             self.selection = select(self.root_queryset, self.filters)
-            with_message = self.model_admin.has_payload_permission(request)
-            self.root_queryset = _with_last_error(self.selection.rows, with_message=with_message)
-        return super().get_queryset(request, *args, **kwargs)
+            self.root_queryset = _with_last_error(self.selection.rows, with_message=with_payload)
+        # The selection has done the search, which Django would repeat.
+        term, self.query = self.query, ""
+        try:
+            return super().get_queryset(request, *args, **kwargs)
+        finally:
+            self.query = term
 
     def get_ordering(self, request: HttpRequest, queryset: Any) -> list[Any]:
         if self.filters.conditions():

@@ -9,6 +9,8 @@ from typing import Any, cast
 
 from celery.app.backends import BACKEND_ALIASES
 from django.core.checks import CheckMessage
+from django.db.models import Expression, Func, TextField, Value
+from django.db.models.fields.json import KT
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
@@ -69,6 +71,11 @@ class CeleryFramework(Framework):
         with suppress(LookupError, TypeError, ValueError):  # raw SQL can store anything
             return Message.load(args[0]).shown_arguments()
         return args, kwargs
+
+    def searched_arguments(self) -> Expression:
+        """Return Celery's own text for the arguments, so that a search finds no value that it hides."""
+        pattern = Value('"argsrepr":(.*?)"origin":')
+        return Func(KT("args__0__headers"), pattern, function="substring", output_field=TextField())
 
 
 @lru_cache(maxsize=10_000)

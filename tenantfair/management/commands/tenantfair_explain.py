@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 from typing import Any
+from uuid import UUID
 
 from django.core.management.base import CommandError, CommandParser, no_translations
 
@@ -24,6 +25,7 @@ from tenantfair.management.base import (
     unknown_tenant_warning,
 )
 from tenantfair.management.output import json_fields
+from tenantfair.runs.searching import ids_ending_in, short_id_in
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 # The fields in the table. The sentence above it states the others.
@@ -56,9 +58,13 @@ class Command(DomainCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         add_common_arguments(parser)
-        parser.add_argument("run_id", nargs="?", metavar="RUN_ID", help="the run or the batch to explain")
+        parser.add_argument(
+            "run_id", nargs="?", metavar="RUN_ID", help="the id of a run or a batch, or its last 8 digits"
+        )
         parser.add_argument("--tenant", metavar="TENANT", help="explain this tenant's longest-waiting run")
-        parser.add_argument("--tenantless", action="store_true", help="the same for the tenantless scope")
+        parser.add_argument(
+            "--tenantless", action="store_true", help="the same for the runs without a tenant"
+        )
 
     @no_translations
     def handle(self, *args: Any, **options: Any) -> None:
@@ -87,12 +93,14 @@ def _answer(explanation: runs.Explanation) -> Answer:
 
 def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
     """Return the database that has the run or the batch, and the explanation."""
+    digits = short_id_in(text)
 
     def explain_on(alias: str) -> tuple[str, runs.Explanation]:
+        run_id = text.strip() if digits is None else _whole_id(digits, alias)
         # An explanation knows the options only of a task that has been imported.
         with suppress(UnknownTask, RunNotFound):
-            find_task(runs.get(text.strip(), using=checked_alias(alias)).task_path)
-        explanation = runs.explain(text.strip(), using=checked_alias(alias))
+            find_task(runs.get(run_id, using=checked_alias(alias)).task_path)
+        explanation = runs.explain(run_id, using=checked_alias(alias))
         if explanation.moved_to is not None and explanation.run_id is not None:
             # The tenant has left, so another database may have a newer copy.
             raise databases.InTransit(explanation.run_id, (alias, explanation))
@@ -105,9 +113,22 @@ def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
             f"{printable(str(error))}. For a tenant use --tenant.", returncode=EXIT_USAGE
         ) from error
     except RunNotFound as error:
+        if digits is not None:
+            raise CommandError(
+                f"no unfinished or recent run has an id that ends in {digits}, nor a batch; give the whole id"
+            ) from error
         raise CommandError(
             f"no run has the id {error.run_id}, nor a batch; it may have been pruned"
         ) from error
+
+
+def _whole_id(digits: str, alias: str) -> str:
+    found = [str(each) for each in ids_ending_in(digits, databases.get(checked_alias(alias)))]
+    if not found:
+        raise RunNotFound(UUID(digits.zfill(32)))
+    if len(found) > 1:
+        raise CommandError(f"several ids end in {digits}: {', '.join(found[:5])}", returncode=EXIT_USAGE)
+    return found[0]
 
 
 def _table(values: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""`manage.py tenantfair_inspect`: caps and counts, of every active scope or of one."""
+"""`manage.py tenantfair_inspect`: caps and counts, of every active tenant or of one."""
 
 from __future__ import annotations
 
@@ -27,41 +27,29 @@ from tenantfair.policy import DefaultPolicy, Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.tenants import TENANTLESS_SCOPE
 
-HEADER = (
-    "SCOPE",
-    "CAP",
-    "SOURCE",
-    "QUEUED",
-    "READY",
-    "CLAIMED",
-    "DEBT",
-    "UNFINISHED",
-    "OLDEST WAIT",
-    "RING",
-    "GRANTS",
-)
+HEADER = ("TENANT", "CAP", "SOURCE", "DUE", "RUNNING", "UNFINISHED", "OLDEST WAIT")
 
 
 class Command(DomainCommand):
     help = (
-        "Show each scope's limits and its committed work: the scopes with unfinished runs or any"
-        " option, in ring order, or one scope. Exit codes: 0, 1, 2 for wrong usage, 78 for settings or"
-        " a schema that do not fit."
+        "Show each tenant's limits and its runs: the tenants with unfinished runs or any option, in the order"
+        " of their turns, or one tenant. Exit codes: 0, 1, 2 for wrong usage, 78 for settings or a schema"
+        " that do not fit."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         add_common_arguments(parser)
         which = parser.add_mutually_exclusive_group()
         which.add_argument("--scope", "--tenant", metavar="TENANT", help="only this tenant, known or not")
-        which.add_argument("--tenantless", action="store_true", help="only the tenantless scope")
+        which.add_argument("--tenantless", action="store_true", help="only the runs without a tenant")
         parser.add_argument(
             "--limit",
             type=row_limit,
             default=100,
             metavar="N",
-            help="at most this many scopes (default: 100)",
+            help="at most this many tenants (default: 100)",
         )
-        parser.add_argument("--exact", action="store_true", help="count every queued run, however many")
+        parser.add_argument("--exact", action="store_true", help="count every due run, however many")
 
     def handle(self, *args: Any, **options: Any) -> None:
         if not options["tenantless"] and options["scope"] is None:
@@ -78,7 +66,7 @@ class Command(DomainCommand):
         count_limit = None if options["exact"] else COUNT_LIMIT
         by_scope = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
         inspections = [by_scope[scope_key] for scope_key in scope_keys]
-        header = (*HEADER, *OPTION_HEADER, "HELD BY", "UNTIL")
+        header = (*HEADER, "OVER CAP", *OPTION_HEADER, "HELD BY", "UNTIL")
         table = table_of_used(header, [_cells(inspection) for inspection in inspections], always=len(HEADER))
         text = "\n".join([_summary(default), *domain_lines(default), table])
         return Answer(text, _document(default, inspections))
@@ -100,19 +88,16 @@ def _seconds(wait: timedelta | None) -> float | None:
 
 
 def _cells(inspection: Inspection) -> list[object]:
-    wait = _seconds(inspection.oldest_due_wait)
+    wait, due = _seconds(inspection.oldest_due_wait), inspection.queued + inspection.admitted_ready
     return [
         scope_label(inspection.scope_key),
         inspection.cap,
         inspection.source,
-        inspection.queued if inspection.queued_is_exact else f"{inspection.queued}+",
-        inspection.admitted_ready,
+        due if inspection.queued_is_exact else f"{due}+",
         inspection.admitted_claimed,
-        inspection.debt,
         inspection.unfinished,
         None if wait is None else f"{wait:.1f} s",
-        inspection.ring_position,
-        inspection.admission_epoch,
+        inspection.debt or None,
         *option_cells(inspection),
         inspection.held_by,
         None if inspection.held_until is None else inspection.held_until.isoformat(timespec="seconds"),

@@ -194,7 +194,7 @@ def test_what_failed_in_the_last_hour_with_which_error(operator, page):
     operator.click("link", count, within="#tenantfair-failures")
     assert all("the bank did not answer" in row[5] for row in operator.rows("#result_list"))
     operator.click("link", re.compile("^…"), within="#result_list")
-    expect(page.locator(".tenantfair-last-error pre")).to_be_in_viewport()
+    expect(page.locator(".tenantfair-attempts details[open] pre")).to_be_in_viewport()
 
 
 def test_which_run_has_been_running_longest(operator, page, stored):

@@ -11,8 +11,8 @@ from django.utils.timezone import now
 from tenantfair.admin.base import counts
 from tenantfair.admin.base.links import runs_query
 from tenantfair.admin.runs import listing
+from tenantfair.admin.runs.attempts import message_of
 from tenantfair.admin.runs.filters import RunFilters
-from tenantfair.admin.runs.page import message_of
 from tenantfair.core import errors
 from tenantfair.models import Run
 from tests.support.admin_pages import page_of, person, run_url, runs_url
@@ -179,7 +179,7 @@ def test_the_class_of_the_last_error_is_for_all_and_its_message_needs_the_permis
         assert "shop.Refused" in plain
         assert "4111" not in reader.get(url).content.decode()
         assert "<i>card 4111" in whole
-    assert whole.index("Last error") < whole.index("Run id")
+    assert whole.index("shop.Refused") < whole.index("Run id")
 
 
 @pytest.mark.parametrize(

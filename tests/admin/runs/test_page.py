@@ -124,7 +124,9 @@ class TestList:
         assert newer.scope_key == wanted.scope_key
         assert listed(reader, f"?state=failed&scope={wanted.scope_key}") == [wanted]
 
-    @pytest.mark.parametrize("term", ["acme", "%", str(uuid.UUID(int=0)), "'", "-1", "9" * 40])
+    @pytest.mark.parametrize(
+        "term", ["globex", "%", "_", "\\", str(uuid.UUID(int=0)), "'", "-1", "9" * 40, "a" * 32]
+    )
     def test_anything_else_finds_nothing(self, reader: Client, term: str) -> None:
         run_in("queued")
 
@@ -261,6 +263,8 @@ class TestPage:
             expected.append("cancel_runs")
         if name in {"failed", "poisoned"}:
             expected.append("retry_runs")
+        if name == "scheduled":
+            expected.append("run_now")
         assert actions == expected
 
     @pytest.mark.parametrize("pk", ["0", "x", "-1", "1.0", "9" * 18, "9" * 19, "9" * 400, "٣", "1_00"])

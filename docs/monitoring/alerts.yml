@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. Every worker and web process reports the same gauges, so the rules take their maximum.
+# tenantfair_problem and tenantfair_warning are what the dashboard's banner and tenantfair_health report.
 # If one Prometheus watches several projects, add the label that tells them apart to each `by (...)`.
 groups:
   - name: tenantfair
@@ -20,7 +21,7 @@ groups:
           description: The log event gauges_failed has the reason.
 
       - alert: TenantfairNoWorker
-        expr: max by (database) (tenantfair_live_workers) == 0
+        expr: max by (database) (tenantfair_problem{kind="no_worker"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -28,10 +29,8 @@ groups:
           description: Look at the exit codes and logs of the workers.
 
       - alert: TenantfairQueueUnserved
-        expr: >-
-          max by (database) (tenantfair_longest_wait_seconds{cause="no_worker"}) > 120
-          and max by (database) (tenantfair_live_workers) > 0
-        for: 2m
+        expr: max by (database) (tenantfair_problem{kind="queue_unserved"}) > 0
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: Runs on {{ $labels.database }} wait in a queue that no worker serves.
@@ -39,24 +38,24 @@ groups:
 
       - alert: TenantfairTenantStalled
         expr: >-
-          max by (database) (tenantfair_longest_stall_seconds) > 300
-          and max by (database) (tenantfair_live_workers) > 0
-        for: 2m
+          max by (database) (tenantfair_problem{kind="stalled"}) > 0
+          unless max by (database) (tenantfair_problem{kind="no_worker"}) > 0
+        for: 6m
         labels: {severity: critical}
         annotations:
-          summary: A tenant on {{ $labels.database }} has not been served for {{ $value | humanizeDuration }}.
+          summary: A tenant on {{ $labels.database }} is not being served.
           description: No limit holds it back. Long tasks may hold every thread, or claims may be failing.
 
       - alert: TenantfairWorkersBehind
-        expr: max by (database) (tenantfair_longest_wait_seconds{cause=~"workers_full|awaiting_turn"}) > 900
+        expr: max by (database) (tenantfair_warning{kind="workers_behind"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A run on {{ $labels.database }} has waited for a thread for {{ $value | humanizeDuration }}.
+          summary: A run on {{ $labels.database }} has waited for a thread for over 15 minutes.
           description: Add workers, or cap the tenant that has the backlog.
 
       - alert: TenantfairLeasesExpired
-        expr: max by (database) (tenantfair_expired_leases) > 0
+        expr: max by (database) (tenantfair_problem{kind="expired_leases"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -64,7 +63,7 @@ groups:
           description: manage.py tenantfair_leases lists them.
 
       - alert: TenantfairRunsPoisoned
-        expr: max by (database) (tenantfair_runs{state="poisoned"}) > 0
+        expr: max by (database) (tenantfair_problem{kind="runs_poisoned"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -72,17 +71,23 @@ groups:
           description: Their task may kill its worker. Retry or cancel them in the admin.
 
       - alert: TenantfairTicksFailing
-        expr: >-
-          sum(increase(tenantfair_periodic_ticks_total{result="failed"}[1h])) > 10
-          or sum(increase(tenantfair_periodic_runs_total{result="blocked"}[1h])) > 0
-        for: 1m
+        expr: max by (database) (tenantfair_problem{kind="schedule_not_firing"}) > 0
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Periodic tasks get no runs.
-          description: The log events periodic_failed and periodic_blocked name them.
+          summary: A periodic task on {{ $labels.database }} does not fire.
+          description: manage.py tenantfair_health names it and its error.
+
+      - alert: TenantfairPeriodicRunsFailing
+        expr: max by (database) (tenantfair_problem{kind="schedule_failing"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The runs of a periodic task on {{ $labels.database }} all fail.
+          description: manage.py tenantfair_health names it and its error.
 
       - alert: TenantfairListenerDown
-        expr: max by (database) (tenantfair_listeners{state="down"}) > 0
+        expr: max by (database) (tenantfair_warning{kind="listener_down"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -90,23 +95,28 @@ groups:
           description: It finds work by polling. Behind a transaction pooler, set LISTEN_DATABASE.
 
       - alert: TenantfairRunsFailing
-        expr: >-
-          sum(increase(tenantfair_task_outcomes_total{outcome="failed"}[10m])) >= 5
-          and sum(increase(tenantfair_task_outcomes_total{outcome="failed"}[10m]))
-          > 0.05 * sum(increase(tenantfair_task_outcomes_total{outcome=~"completed|failed"}[10m]))
+        expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: More than 5 % of the runs fail for good.
+          summary: More than 5 % of the runs on {{ $labels.database }} fail for good.
           description: The admin's dashboard groups the failures by task and error.
 
+      - alert: TenantfairRetryLoop
+        expr: max by (database) (tenantfair_problem{kind="retry_loop"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Runs on {{ $labels.database }} fail again and again.
+          description: manage.py tenantfair_health names the task and its error.
+
       - alert: TenantfairRunsAbandoned
-        expr: sum(increase(tenantfair_task_outcomes_total{outcome="abandoned"}[1h])) > 0
+        expr: max by (database) (tenantfair_problem{kind="task_not_runnable"}) > 0
         for: 90m
         labels: {severity: warning}
         annotations:
-          summary: Workers keep meeting tasks that they cannot import, or arguments that do not fit.
-          description: The log event run_abandoned names the task.
+          summary: Workers on {{ $labels.database }} cannot import a task, or its arguments do not fit.
+          description: manage.py tenantfair_health names the task.
 
       - alert: TenantfairClaimsRefused
         expr: sum by (result) (increase(tenantfair_claim_calls_total{result!="ok"}[5m])) > 0

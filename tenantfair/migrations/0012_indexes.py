@@ -89,6 +89,15 @@ class Migration(migrations.Migration):
             ),
         ),
         ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                name="tenantfair_run_repeating",
+                fields=["scope_key", "id"],
+                condition=(models.Q(failures__gt=3) | models.Q(claim_abandons__gt=0))
+                & models.Q(status="running", poisoned_at=None),
+            ),
+        ),
+        ReplaceIndexConcurrently(
             model_name="periodictask",
             index=models.Index(
                 name="tenantfair_periodic_turn",

@@ -19,6 +19,9 @@ FAILED_AT: Final = Coalesce("finished_at", "poisoned_at")
 # A task path has no maximum length, but an index entry has.
 TASK_PREFIX_LENGTH: Final = 255
 TASK_PREFIX: Final = Left("task_path", TASK_PREFIX_LENGTH)
+# The rows of the index of runs in a loop: a worker gave them back, or they have failed more often than the
+# default retry limit allows. A healthy database has none, so no write adds an entry.
+IS_REPEATING: Final = (Q(failures__gt=3) | Q(claim_abandons__gt=0)) & Q(status="running", poisoned_at=None)
 
 
 def in_utc(moment: F | Value) -> Func:
@@ -261,6 +264,7 @@ class Run(models.Model):
                 fields=["debounce_key", "scope_key", "task_path"],
                 condition=Q(debounce_key__isnull=False, finished_at__isnull=True),
             ),
+            models.Index(name="tenantfair_run_repeating", fields=["scope_key", "id"], condition=IS_REPEATING),
         ]
 
     def __str__(self) -> str:

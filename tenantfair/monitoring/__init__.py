@@ -7,7 +7,7 @@ tenants there are.
 from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
 from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, series
 from tenantfair.monitoring.figures import Figures, Totals, order_tenants, rank, read, totals, worst_waits
-from tenantfair.monitoring.findings import Problem, Thresholds, problems
+from tenantfair.monitoring.findings import Problem, Thresholds, problems, warnings
 from tenantfair.monitoring.loads import Count, TenantLoad, Wait
 from tenantfair.monitoring.workers import request_drain
 
@@ -31,5 +31,6 @@ __all__ = [
     "request_drain",
     "series",
     "totals",
+    "warnings",
     "worst_waits",
 ]

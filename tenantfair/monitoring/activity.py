@@ -38,7 +38,7 @@ class Point(NamedTuple):
     completed: int
     # Runs that failed permanently or were poisoned.
     failed: int
-    # Attempts that failed and will be repeated.
+    # Attempts that raised, lost their process or could not be started, and will be repeated.
     retried: int
     mean_wait: float | None
     max_wait: float | None

@@ -8,21 +8,25 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
-from django.db.models import F, Func, IntegerField, QuerySet, Value
-from django.db.models.functions import Now
+from django.db.models import BooleanField, ExpressionWrapper, F, Func, IntegerField, QuerySet, Value
+from django.db.models.functions import Coalesce, Now
 
 from tenantfair import databases
 from tenantfair.core.reasons import CAUSES, Cause
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
-from tenantfair.models import Partition, Schedule, Survey, WorkerStatus
+from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
+from tenantfair.models.runs import lease_has_expired
 from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, TenantLoad, Wait, measure
+from tenantfair.monitoring.retries import Retries, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.quantities import is_integer, shown
-from tenantfair.runs.capacity import read_capacity
+from tenantfair.runs.capacity import Capacity, read_capacity
+from tenantfair.runs.states import SLICES, database_now
 
 # With up to this many tenants that have unfinished runs, all of them are measured.
 LIVE_TENANTS: Final = 250
@@ -67,6 +71,18 @@ class Totals:
     surveyed_at: datetime | None
 
 
+class Running(NamedTuple):
+    """A claimed run, and for how long its attempt has been running."""
+
+    pk: int
+    run_id: UUID
+    scope_key: str
+    task_path: str
+    claimed_by: str | None
+    age: timedelta
+    has_expired: bool
+
+
 class _Surveyed(NamedTuple):
     """The leading tenants of the stored survey, its totals unless they are too old, and when it ended."""
 
@@ -81,10 +97,52 @@ class Figures:
 
     using: str
     among: QuerySet[Partition] | None = None
+    # The runs that may be read, if they are fewer than those of `among`.
+    among_runs: QuerySet[Run] | None = None
 
     @property
     def _database(self) -> Database:
         return Database(self.using)
+
+    @cached_property
+    def now(self) -> datetime:
+        """The database's clock."""
+        return database_now(self.using)
+
+    @cached_property
+    def readable(self) -> frozenset[str]:
+        """The tables that the role may read, among those that a reading can do without."""
+        return frozenset(name for (name,) in self._database.rows("readable_tables"))
+
+    @cached_property
+    def capacity(self) -> Capacity:
+        """The workers that claim runs."""
+        return read_capacity(self.using)
+
+    @property
+    def runs(self) -> QuerySet[Run]:
+        """The runs that this reading is about."""
+        if self.among_runs is not None:
+            return self.among_runs.using(self.using)
+        runs = Run.objects.using(self.using)
+        return runs if self.among is None else runs.filter(scope_key__in=self.among.values("pk"))
+
+    @cached_property
+    def retries(self) -> Retries:
+        """The retrying runs."""
+        return read_retries(self.runs)
+
+    @cached_property
+    def running(self) -> list[Running]:
+        """The first `LIVE_ROWS` claimed runs by tenant, sorted so that the longest running comes first."""
+        claimed = SLICES["claimed"].of(self.runs, None)
+        annotated = claimed.annotate(
+            age=Now() - Coalesce(F("last_attempted_at"), F("claimed_at")),
+            has_expired=ExpressionWrapper(lease_has_expired(), BooleanField()),
+        )
+        with index_scans_only(self.using):
+            runs = [Running(*row) for row in annotated.values_list(*Running._fields)[:LIVE_ROWS]]
+        return sorted(runs, key=lambda run: run.age, reverse=True)
 
     @property
     def is_complete(self) -> bool:
@@ -173,10 +231,9 @@ class Figures:
     @cached_property
     def _measured(self) -> tuple[list[TenantLoad], bool]:
         count_own_writes(self._database)
-        capacity = read_capacity(self.using)
         with index_scans_only(self.using):
             scope_keys, is_complete = self._candidates()
-            return measure(self._database, scope_keys, capacity), is_complete
+            return measure(self._database, scope_keys, self.capacity), is_complete
 
     def _candidates(self) -> tuple[set[str], bool]:
         """Return the tenants to measure, and whether they include all that have unfinished runs."""

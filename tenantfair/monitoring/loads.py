@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal, get_args
 
-from tenantfair.core.reasons import Cause
+from tenantfair.core.reasons import Cause, Limit, WorkerCause
 from tenantfair.db import Database
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.runs.capacity import Capacity
@@ -16,6 +16,8 @@ Measure = Literal["wait", "backlog", "running"]
 MEASURES: Final[tuple[Measure, ...]] = get_args(Measure)
 
 _NO_TIME: Final = timedelta(0)
+# A tenant that its cap or rate has let go is still called limited for this long. Its next start comes sooner.
+_BETWEEN_RUNS: Final = timedelta(seconds=5)
 
 # The counts of a tenant's unfinished runs, which are columns of measure_tenants.sql. They differ from
 # `runs.states`: `due` is queued or ready, and a claimed run is `running` until its lease is `expired`.
@@ -56,13 +58,18 @@ class Wait:
     wait: timedelta
     # For how long the run could have started while none of the tenant's runs started or finished.
     stalled_for: timedelta
+    _: KW_ONLY
+    # What the cause would be without a limit.
+    workers: WorkerCause = "awaiting_turn"
+    # Whether the limit in `cause` has just let go, so that the tenant's next run is about to start.
+    is_between_runs: bool = False
 
     @property
     def unexplained(self) -> timedelta:
         """The part of the wait that no pause, cap or rate explains.
 
-        A capped tenant is `awaiting_turn` from each finish until its next start. Threads are free then, so
-        only that gap counts, and not the age of its backlog.
+        While a tenant is `awaiting_turn`, threads are free. So only the time since its last start or finish
+        counts, and not the age of its backlog.
         """
         return self.wait if self.cause in {"no_worker", "workers_full"} else self.stalled_for
 
@@ -90,6 +97,14 @@ class TenantLoad:
         return self.waits[0].cause if self.waits else None
 
     @property
+    def main_wait(self) -> Wait | None:
+        """The wait to mend first: a missing worker comes before a cap, a rate and any longer wait."""
+        for wait in self.waits:
+            if wait.workers == "no_worker" and wait.cause != "paused":
+                return replace(wait, cause="no_worker", is_between_runs=False)
+        return self.waits[0] if self.waits else None
+
+    @property
     def backlog(self) -> Count:
         """Its runs that are due and have not started."""
         return self.counts["due"]
@@ -102,7 +117,7 @@ class TenantLoad:
 
 def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -> list[TenantLoad]:
     """Return the load of each given tenant that has unfinished runs. Call it under `index_scans_only`."""
-    parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT}
+    parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT, "moment": _BETWEEN_RUNS}
     return [
         TenantLoad(
             row["scope_key"],
@@ -128,12 +143,32 @@ def _counts(row: dict[str, Any]) -> dict[str, Count]:
 def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
     columns = (row[name] or () for name in ("queues", "limits", "due_since", "ready_since"))
     for queue, limit, since, ready_since in zip(*columns, strict=True):
-        cause = limit or capacity.cause(queue)
-        if limit:
+        workers = capacity.cause(queue)
+        has_let_go = None if limit else _limit_that_let_go(row, since, ready_since, capacity, queue)
+        cause = limit or has_let_go or workers
+        if limit or has_let_go:
             stalled_for = _NO_TIME
         elif row["moved_at"] is None or (cause == "no_worker" and capacity.workers):
             # Ignore the tenant's last start: it was in a queue that has a worker, and this queue has none.
             stalled_for = row["now"] - ready_since
         else:
             stalled_for = max(row["now"] - max(ready_since, row["moved_at"]), _NO_TIME)
-        yield Wait(row["scope_key"], queue, cause, since, row["now"] - since, stalled_for)
+        wait = Wait(row["scope_key"], queue, cause, since, row["now"] - since, stalled_for)
+        yield replace(wait, workers=workers, is_between_runs=has_let_go is not None)
+
+
+def _limit_that_let_go(
+    row: dict[str, Any], since: datetime, ready_since: datetime, capacity: Capacity, queue: str | None
+) -> Limit | None:
+    """Return the limit that paces a tenant which has room at this moment, so that its cause is steady."""
+    workers = capacity.cause(queue)
+    if workers == "no_worker":
+        return None
+    # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.
+    patience = _BETWEEN_RUNS if workers == "awaiting_turn" else min(_BETWEEN_RUNS, row["token"] or _NO_TIME)
+    if since < ready_since and row["now"] - ready_since < patience:
+        return "rate_limited"
+    freed = sum(since < finished_at for finished_at in row["just_finished"] or ())
+    threads = sum(worker.threads for worker in capacity.serving(queue))
+    was_full = row["cap"] is not None and row["cap"] <= min(row["running"] + freed, threads)
+    return "at_cap" if freed and was_full and workers == "awaiting_turn" else None

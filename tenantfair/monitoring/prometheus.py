@@ -27,6 +27,7 @@ from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
+from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS, problems, warnings
 from tenantfair.monitoring.survey import LEADERS
 from tenantfair.quantities import is_integer, read_seconds, shown
 from tenantfair.telemetry.logs import EventLog
@@ -76,10 +77,14 @@ STALL: Final = Gauge(
 TENANT_WAIT: Final = Gauge(
     "tenantfair_tenant_wait_seconds", "The wait of each tenant that waits longest.", ("tenant", "cause")
 )
+PROBLEM: Final = Gauge("tenantfair_problem", "1 while tenantfair_health finds this problem.", ("kind",))
+WARNING: Final = Gauge("tenantfair_warning", "1 while tenantfair_health gives this warning.", ("kind",))
 GAUGES: Final = (
     UP,
     EXACT,
     PAUSED,
+    PROBLEM,
+    WARNING,
     RUNS,
     EXPIRED,
     TENANTS,
@@ -102,6 +107,7 @@ def samples(figures: Figures, top_tenants: int) -> Iterator[Sample]:
     yield Sample(UP, 1)
     yield Sample(EXACT, figures.is_complete and all(count.is_exact for count in counts))
     yield Sample(PAUSED, totals.is_paused)
+    yield from _findings(figures)
     for state, count in runs.items():
         yield Sample(RUNS, count.value, (state,))
     yield Sample(EXPIRED, totals.expired_leases.value)
@@ -118,6 +124,18 @@ def samples(figures: Figures, top_tenants: int) -> Iterator[Sample]:
     for tenant in figures.rank("wait", limit=top_tenants):
         longest = tenant.waits[0]
         yield Sample(TENANT_WAIT, longest.wait.total_seconds(), (tenant.scope_key, longest.cause))
+
+
+def _findings(figures: Figures) -> Iterator[Sample]:
+    # A role that serves the gauges need not have the right to read the workers' activity.
+    left_out = (
+        () if "tenantfair_activitybucket" in figures.readable else ("failures_rising", "too_many_failures")
+    )
+    for gauge, find, known in ((PROBLEM, problems, PROBLEM_KINDS), (WARNING, warnings, WARNING_KINDS)):
+        kinds = [kind for kind in known if kind not in left_out]
+        found = {each.kind for each in find(figures=figures, kinds=kinds)}
+        for kind in kinds:
+            yield Sample(gauge, kind in found, (kind,))
 
 
 class DomainCollector(Collector):

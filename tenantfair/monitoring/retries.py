@@ -6,10 +6,11 @@ They have no index of their own, because every write of a run would pay for it.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from django.db.models import Case, Q, QuerySet, Value, When
+from django.db.models import Case, F, Q, QuerySet, Value, When
 
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run
@@ -29,6 +30,9 @@ class Retries:
     by_tenant: Counter[str]
     # By task: those that a worker gave back because it could not import the task.
     not_importable: Counter[str]
+    # By task: their failed attempts, and the primary key of one of them.
+    attempts: Counter[str]
+    examples: Mapping[str, int]
 
 
 def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
@@ -38,19 +42,27 @@ def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
         return Case(When(condition, then=column))
 
     columns = (only(IS_RETRYING, "task_path"), only(IS_RETRYING, "scope_key"))
+    attempts = F("failures") + F("claim_attempts") + F("claim_abandons")
     first, *others = (
         SLICES[state]
         .of(runs, scope_key)
-        .values_list(Value(state), *columns, only(IS_NOT_IMPORTABLE, "task_path"))[: WINDOW + 1]
+        .values_list(Value(state), *columns, only(IS_NOT_IMPORTABLE, "task_path"), attempts, "pk")[
+            : WINDOW + 1
+        ]
         for state in GROUPS["retrying"]
     )
     with index_scans_only(runs.db):
         rows = list(first.union(*others, all=True))
     is_exact = all(seen <= WINDOW for seen in Counter(row[0] for row in rows).values())
     found = [row[1:] for row in rows if row[1] is not None]
+    failed = Counter[str]()
+    for task, _, _, number, _ in found:
+        failed[task] += number
     return Retries(
         Count(len(found), "exact" if is_exact else "at_least"),
-        by_task=Counter(task for task, _, _ in found),
-        by_tenant=Counter(tenant for _, tenant, _ in found),
-        not_importable=Counter(task for _, _, task in found if task),
+        by_task=Counter(task for task, *_ in found),
+        by_tenant=Counter(tenant for _, tenant, *_ in found),
+        not_importable=Counter(task for _, _, task, *_ in found if task),
+        attempts=failed,
+        examples={task: pk for task, *_, pk in found},
     )

@@ -47,6 +47,10 @@ _MARK_FOUND_EVERY: Final = GRACE / 4
 # How long rows stay locked while another database does not answer.
 _DELIVERY_SECONDS: Final = 3.0
 _LOCKED: Final = "another transaction has locked the unique key or the tenant"
+_BLOCKED: Final = "the poisoned run"
+_FULL: Final = "the tick was skipped, because the tenant's backlog was full"
+# How the errors begin that are about one tick, and say nothing about the next.
+ERRORS_OF_ONE_TICK: Final = (_LOCKED, _BLOCKED, _FULL)
 
 
 @dataclass(slots=True)
@@ -328,10 +332,8 @@ def _change(due: _Due, now: datetime) -> _Change:
     if outcome.error is not None:
         delay = _RETRY_UNREACHABLE if databases.is_unreachable(outcome.error) else _RETRY
         return _Change(pk, now + delay, stored_error(outcome.error))
-    error = {
-        "blocked": f"the poisoned run {outcome.holder} has the unique key",
-        "full": "the tick was skipped, because the tenant's backlog was full",
-    }.get(outcome.result, "")
+    errors = {"blocked": f"{_BLOCKED} {outcome.holder} has the unique key", "full": _FULL}
+    error = errors.get(outcome.result, "")
     return _Change(
         pk, due.following, error, open_from=due.following, last_tick_at=due.tick, run_id=outcome.holder
     )

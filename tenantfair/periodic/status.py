@@ -14,6 +14,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.periodic.entries import GRACE, LONGEST_CRON, InvalidEntry, read_named, read_schedule
 from tenantfair.periodic.fan_out import Progress
+from tenantfair.periodic.from_rows import ERRORS_OF_ONE_TICK
 from tenantfair.periodic.schedules import INSTANT, Schedule
 from tenantfair.periodic.ticker import with_aware_times
 
@@ -64,6 +65,11 @@ class Status:
     def label(self) -> str:
         """How log records name it, without a tenant's text."""
         return repr(self.name) if self.row_id is None else f"#{self.row_id}"
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether its error keeps every tick from firing until it is mended."""
+        return bool(self.error) and not self.error.startswith(ERRORS_OF_ONE_TICK)
 
     @property
     def is_failing(self) -> bool:

@@ -94,13 +94,25 @@ class Explanation:
     @property
     def advice(self) -> str:
         """What would help, in the active language; empty if nothing needs to be done."""
-        if self.lease_expired and self.reason == "waiting":
-            parts = [_("Check that the run has stopped, then reap its lease.")]
-        else:
-            parts = [str(WORDING[self.reason].advice.get(self.limited_by, ""))]
+        parts = [self.advice_for_reason]
         if self.workers == 0 and self.reason != "no_worker":
             parts.append(_("Also start a worker: none serves the queue %s.") % _queue(self))
         return " ".join(parts).lstrip()
+
+    @property
+    def advice_for_reason(self) -> str:
+        """The part of `advice` that is about the reason itself."""
+        if self.lease_expired and self.reason == "waiting":
+            return _("Check that the run has stopped, then reap its lease.")
+        return str(WORDING[self.reason].advice.get(self.limited_by, ""))
+
+    @property
+    def missing_worker(self) -> str:
+        """The sentence and the advice about a missing worker, if a cap or rate hides it from `reason`."""
+        if self.workers != 0 or self.reason in {"no_worker", "paused"}:
+            return ""
+        advice = WORDING["no_worker"].advice[None]
+        return " ".join([_("No worker serves the queue %s.") % _queue(self), str(advice)])
 
     def __str__(self) -> str:
         return f"{self.sentence} {self.advice}".rstrip()

@@ -81,7 +81,7 @@ class Activity:
             for outcome, name in outcomes:
                 if name == "completed":
                     self._tally.completed += 1
-                elif name == "retry":
+                elif name in {"retry", "abandoned", "crashed"}:
                     self._tally.retried += 1
                 elif isinstance(outcome, (Failed, Retry)):
                     error_class = outcome.error.get("exception_class_path", "")

@@ -41,6 +41,8 @@ RUNS = 200_000
 MOST_QUERIES = 23
 # The pages that measure tenants set the planner up more often.
 MOST_QUERIES_ABOUT_TENANTS = 50
+# It also asks each rule of the health check.
+MOST_QUERIES_OF_DASHBOARD = 75
 
 # Every state is there in a share like that of a busy system; one tenant owns two fifths of the table.
 SEED = """
@@ -204,6 +206,7 @@ def judge(url: str, name: str = "staff") -> None:
 
     assert page_of(response).forbidden == []
     most = MOST_QUERIES_ABOUT_TENANTS if "/partition/" in url else MOST_QUERIES
+    most = MOST_QUERIES_OF_DASHBOARD if url == OVERVIEW_URL else most
     assert len(statements) <= most, "\n".join(statements)
     for statement in statements:
         if "tenantfair_run" in statement:

@@ -8,6 +8,7 @@ import yaml
 from prometheus_client import generate_latest
 
 from tenantfair.metrics.exposition import LocalCollector, registry_of
+from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS
 from tenantfair.monitoring.prometheus import DomainCollector
 from tests.support.factories import policy_in_force
 from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS
@@ -18,48 +19,40 @@ pytestmark = [
 ]
 
 MINUTES = 120
-# Each series as its first value and its step per minute. Limits hold tenants back, and a few runs fail.
+# Each series as its first value and its step per minute. Limits hold tenants back.
 HEALTHY = {
     "database_up": "1+0",
-    "live_workers": "2+0",
-    'longest_wait_seconds{cause="at_cap"}': "9000+60",
-    'longest_wait_seconds{cause="paused"}': "9000+60",
-    'longest_wait_seconds{cause="no_worker"}': "0+0",
-    'longest_wait_seconds{cause="workers_full"}': "30+0",
-    "longest_stall_seconds": "5+0",
-    "expired_leases": "0+0",
-    'runs{state="failed"}': "100+1",
-    'runs{state="poisoned"}': "0+0",
-    'listeners{state="up"}': "2+0",
-    'listeners{state="down"}': "0+0",
-    'task_outcomes_total{outcome="completed"}': "0+100",
-    'task_outcomes_total{outcome="failed"}': "0+1",
-    'task_outcomes_total{outcome="abandoned"}': "7+0",
+    **{f'problem{{kind="{kind}"}}': "0+0" for kind in PROBLEM_KINDS},
+    **{f'warning{{kind="{kind}"}}': "0+0" for kind in WARNING_KINDS},
+    'warning{kind="tenants_paused"}': "1+0",
+    'warning{kind="long_at_cap"}': "1+0",
     'claim_calls_total{result="ok"}': "0+60",
     'claim_calls_total{result="error"}': "3+0",
-    'periodic_ticks_total{result="failed"}': "4+0",
-    'periodic_runs_total{result="blocked"}': "2+0",
     "fences_lost_total": "20+0",
     "lost_wakeups_total": "1+0",
 }
+
+
+def found(*kinds):
+    return {f'{"problem" if kind in PROBLEM_KINDS else "warning"}{{kind="{kind}"}}': "1+0" for kind in kinds}
+
+
 # What differs from HEALTHY when exactly this alert fires. None removes a series.
 INCIDENTS = {
     "TenantfairMetricsMissing": dict.fromkeys(HEALTHY),
-    "TenantfairDatabaseDown": {"database_up": "0+0", "live_workers": None},
-    "TenantfairNoWorker": {
-        "live_workers": "0+0",
-        'longest_wait_seconds{cause="no_worker"}': "0+60",
-        "longest_stall_seconds": "0+60",
-    },
-    "TenantfairQueueUnserved": {'longest_wait_seconds{cause="no_worker"}': "0+60"},
-    "TenantfairTenantStalled": {"longest_stall_seconds": "0+60"},
-    "TenantfairWorkersBehind": {'longest_wait_seconds{cause="workers_full"}': "0+60"},
-    "TenantfairLeasesExpired": {"expired_leases": "1+0"},
-    "TenantfairRunsPoisoned": {'runs{state="poisoned"}': "1+0"},
-    "TenantfairTicksFailing": {'periodic_runs_total{result="blocked"}': "0+1"},
-    "TenantfairListenerDown": {'listeners{state="down"}': "1+0"},
-    "TenantfairRunsFailing": {'task_outcomes_total{outcome="failed"}': "0+10"},
-    "TenantfairRunsAbandoned": {'task_outcomes_total{outcome="abandoned"}': "0+1"},
+    "TenantfairDatabaseDown": {"database_up": "0+0"},
+    "TenantfairNoWorker": found("no_worker", "stalled"),
+    "TenantfairQueueUnserved": found("queue_unserved"),
+    "TenantfairTenantStalled": found("stalled"),
+    "TenantfairWorkersBehind": found("workers_behind"),
+    "TenantfairLeasesExpired": found("expired_leases"),
+    "TenantfairRunsPoisoned": found("runs_poisoned"),
+    "TenantfairTicksFailing": found("schedule_not_firing"),
+    "TenantfairPeriodicRunsFailing": found("schedule_failing"),
+    "TenantfairListenerDown": found("listener_down"),
+    "TenantfairRunsFailing": found("runs_failing"),
+    "TenantfairRetryLoop": found("retry_loop"),
+    "TenantfairRunsAbandoned": found("task_not_runnable"),
     "TenantfairClaimsRefused": {'claim_calls_total{result="error"}': "0+60"},
     "TenantfairLeasesLost": {"fences_lost_total": "0+1"},
     "TenantfairWakeupsLost": {"lost_wakeups_total": "0+1"},

@@ -33,6 +33,9 @@ INCIDENTS = {
     "One tenant floods the queue": "test_one_tenant_floods",
     "A tenant or a run waits": "test_a_tenant_waits",
     "Failures rise after a deployment": "test_failures_rise",
+    "Runs keep retrying": "test_runs_keep_retrying",
+    # It has no command. The tests in a browser stage it.
+    "A periodic task fails": None,
     "Leases expire or runs are poisoned": "test_leases_expire",
 }
 
@@ -165,6 +168,18 @@ def test_failures_rise(steps, monkeypatch):
 
     assert states(task_path=SEND) == ["completed"] * 7
     assert states(pk=unrelated.pk) == ["failed"]
+
+
+def test_runs_keep_retrying(steps):
+    worker_status()
+    add_runs("acme", 2, "scheduled", task_path=SEND, failures=9)
+    add_runs("acme", 1, "scheduled", task_path=SEND)
+
+    assert f"retry_loop: Runs that fail again and again: 2. Most often {SEND}." in steps.run(exit_code=1)
+    steps.run()
+
+    assert states() == ["cancelled", "cancelled", "scheduled"]
+    assert manage("tenantfair_health")[0] == 0
 
 
 def test_leases_expire(steps):

@@ -8,6 +8,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
 
+from tenantfair import policy
 from tests.support.db.rows import connect
 from tests.support.factories import policy_in_force
 from tests.support.monitoring.figures import add_runs, ago
@@ -88,6 +89,39 @@ def test_json_has_the_numbers(stalled):
     ]
     assert document["totals"]["due"] == {"value": 3, "kind": "exact"}
     assert [(each["cause"], each["seconds"] // 60) for each in document["waits"]] == [("no_worker", 10)]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ([], "unhealthy: runs_poisoned, retry_loop"),
+        (["--only=no_worker,stalled"], ""),
+        (["--only=no_worker", "--only", "stalled, retry_loop"], "unhealthy: retry_loop"),
+        (["--ignore=retry_loop"], "unhealthy: runs_poisoned"),
+    ],
+)
+def test_a_probe_can_leave_out_the_problems_of_tasks(arguments, error):
+    report_worker()
+    add_runs("acme", 1, "poisoned")
+    add_runs("acme", 1, "scheduled", failures=9)
+
+    code, out, said = health(*arguments)
+
+    assert (code, said, "acme" in out) == (int(bool(error)), error, False)
+    assert health(only="retry_loop")[0] == health(only=["retry_loop"])[0] == 1
+    assert "'retries' is not one of" in health("--only=retries")[2]
+
+
+def test_a_warning_is_printed_and_is_healthy():
+    policy_in_force()
+    report_worker()
+    policy.pause("acme")
+
+    code, out, _ = health()
+
+    assert (code, "acme" in out) == (0, False)
+    assert out.startswith("healthy\nwarning: tenants_paused: Paused tenants: 1 for ")
+    assert json.loads(health("--format=json", "--show-tenants")[1])["warnings"][0]["scope_key"] == "acme"
 
 
 def test_the_callers_session_keeps_its_timeout():

@@ -8,7 +8,7 @@ from django.db.models.functions import Now
 from tenantfair import monitoring, policy
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition
-from tenantfair.monitoring import Count
+from tenantfair.monitoring import Count, loads
 from tests.support.factories import claim, policy_in_force, run_in
 from tests.support.monitoring.figures import add_runs, ago, waits_by_cause
 from tests.support.monitoring.worker_rows import report_worker
@@ -109,6 +109,40 @@ def test_each_cause_has_its_longest_wait():
     }
     [row] = monitoring.rank("wait", cause="no_worker")
     assert (row.scope_key, row.cause, row.wait // timedelta(minutes=1)) == ("both", "no_worker", 40)
+
+
+@pytest.mark.parametrize(
+    ("rate", "busy", "token_age", "cause"),
+    [
+        ("1/h", 0, 30, "rate_limited"),
+        ("1/h", 4, 30, "rate_limited"),
+        ("1/s", 0, 30, "rate_limited"),
+        ("1/s", 4, 30, "workers_full"),
+        ("1/h", 0, 900, "awaiting_turn"),
+    ],
+)
+def test_a_rate_stays_the_cause_while_its_token_is_fresh(monkeypatch, rate, busy, token_age, cause):
+    monkeypatch.setattr(loads, "_BETWEEN_RUNS", timedelta(minutes=10))
+    report_worker(busy=busy)
+    policy.configure("limited", rate=rate, burst=1)
+    add_runs("limited", wake_at=ago(7200))
+    token = Partition.objects.get(pk="limited").rate_micros / 1e6
+    Partition.objects.update(bucket_empty_at=ago(token + token_age))
+
+    assert list(monitoring.worst_waits()) == [cause]
+
+
+@pytest.mark.parametrize(
+    ("cap", "busy", "cause"), [(2, 0, "at_cap"), (3, 0, "awaiting_turn"), (2, 4, "workers_full")]
+)
+def test_a_cap_stays_the_cause_only_if_the_tenant_had_reached_it(cap, busy, cause):
+    report_worker(busy=busy)
+    policy.put_override("acme", cap)
+    add_runs("acme", 1, "claimed", claimed_at=ago(-600))
+    add_runs("acme", 1, "completed", finished_at=ago(-600))
+    add_runs("acme", wake_at=ago(60))
+
+    assert list(monitoring.worst_waits()) == [cause]
 
 
 def test_a_future_run_never_moves_a_wait():

@@ -94,7 +94,8 @@ def test_runs_workers_and_listeners_are_counted():
 
     found = collected(DomainCollector())
 
-    assert {key: value for key, value in found.items() if not key[0].endswith("_seconds")} == {
+    others = ("_seconds", "_problem", "_warning")
+    assert {key: value for key, value in found.items() if not key[0].endswith(others)} == {
         (UP, "default"): 1,
         ("tenantfair_gauges_exact", "default"): 1,
         ("tenantfair_domain_paused", "default"): 0,

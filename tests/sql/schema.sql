@@ -360,6 +360,7 @@ CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, i
 CREATE INDEX tenantfair_run_prunable ON tenantfair_run USING btree (status, (finished_at AT TIME ZONE 'UTC'::text), id) WHERE ((batch_id IS NULL) AND (finished_at IS NOT NULL));
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
+CREATE INDEX tenantfair_run_repeating ON tenantfair_run USING btree (scope_key, id) WHERE (((failures > 3) OR (claim_abandons > 0)) AND (poisoned_at IS NULL) AND (status = 'running'::text));
 CREATE INDEX tenantfair_run_scope_failures ON tenantfair_run USING btree (scope_key, COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE INDEX tenantfair_run_task_failures ON tenantfair_run USING btree ("left"(task_path, 255), COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE UNIQUE INDEX tenantfair_run_unique_key ON tenantfair_run USING btree (unique_key, scope_key, task_path) WHERE ((finished_at IS NULL) AND (unique_key IS NOT NULL));

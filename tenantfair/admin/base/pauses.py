@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from django.db.models import Q
 from django.utils.text import Truncator
 from django.utils.timezone import now
 from django.utils.translation import gettext as _
@@ -14,42 +13,36 @@ from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.markup import duration
 from tenantfair.core.display import printable, quoted
-from tenantfair.db.plans import index_scans_only
 from tenantfair.models import AuditEntry, Partition
+from tenantfair.monitoring import origins
+from tenantfair.monitoring.origins import Origin
 
 LONGEST_REASON: Final = 200
-# The action of the history's entry that follows a pause and gives its reason.
-_REASON: Final = "pause_reason"
-_ENTRIES_READ: Final = 100
 
 
 def record_reason(scope_key: str | None, reason: str) -> None:
     """Record why a tenant was just paused, or all tenants for None. An empty reason is not recorded."""
     if text := Truncator(printable(reason.strip())).chars(LONGEST_REASON):
-        audit.record(_REASON, using=current_alias(), scope_key=scope_key, after={"reason": text})
+        audit.record(origins.REASON, using=current_alias(), scope_key=scope_key, after={"reason": text})
 
 
 def pause_origin(access: Access, scope_key: str | None) -> str:
-    """Return since when a tenant is paused, or all tenants for None; empty if the history does not say.
+    """Return since when a tenant is paused, or all tenants for None; empty if the history does not say."""
+    origin = None
+    with unless_denied(access.using):
+        origin = origins.of_tenants([scope_key], using=access.using)
+    return origin_text(access, origin, is_of_tenant=scope_key is not None)
 
-    The author and the reason are only for users who may see that entry of the history.
-    """
-    # As in `Slice.of()`, the tenant stays in the order, which only the index by tenant has.
-    whose = Q(scope_key=None) if scope_key is None else Q(scope_key__range=(scope_key, scope_key))
-    entries = AuditEntry.objects.using(access.using).filter(whose)
-    newest: list[AuditEntry] = []
-    with unless_denied(access.using), index_scans_only(access.using):
-        newest = list(entries.order_by("-scope_key", "-at", "-id")[:_ENTRIES_READ])
-    reason = ""
-    for entry in newest:
-        if entry.action == _REASON:
-            reason = " " + _("Reason: %s") % entry.after["reason"]
-        elif entry.action in {"limits", "policy"} and entry.after.get("paused"):
-            facts = {"span": duration(now() - entry.at), "actor": printable(entry.actor)}
-            if not access.may_view(AuditEntry) or (scope_key is None and access.is_limited):
-                return _("Paused %(span)s ago.") % facts
-            return _("Paused %(span)s ago by %(actor)s.") % facts + reason
-    return ""
+
+def origin_text(access: Access, origin: Origin | None, *, is_of_tenant: bool) -> str:
+    """Return a pause's age; and its author and reason, if the user may see that entry of the history."""
+    if origin is None:
+        return ""
+    facts = {"span": duration(now() - origin.at), "actor": printable(origin.actor)}
+    if not access.may_view(AuditEntry) or (access.is_limited and not is_of_tenant):
+        return _("Paused %(span)s ago.") % facts
+    reason = origin.reason and " " + _("Reason: %s") % origin.reason
+    return _("Paused %(span)s ago by %(actor)s.") % facts + reason
 
 
 def pause_notes(access: Access, scope_key: str | None = None) -> list[tuple[str, str]]:

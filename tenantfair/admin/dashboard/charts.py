@@ -87,6 +87,7 @@ def activity(period: Period, links: Links, *, using: str) -> dict[str, Any]:
                 number(point.failed),
                 links.runs(state="failed", period=(point.start, point.start + width)) if point.failed else "",
             ),
+            number(point.retried),
             _seconds(point.mean_wait),
             _seconds(point.max_wait),
         )
@@ -105,11 +106,32 @@ def _starts(points: list[Point], period: Period, links: Links) -> Chart:
 
 
 def _failures(points: list[Point], period: Period, links: Links) -> Chart:
-    failed = [point.failed for point in points]
-    finished = sum(failed) + sum(point.completed for point in points)
-    note = _("%s %% of finished runs") % number_format(100 * sum(failed) / (finished or 1), 2)
+    failed, retried = sum(point.failed for point in points), sum(point.retried for point in points)
+    finished = failed + sum(point.completed for point in points)
+    percent = number_format(100 * failed / (finished or 1), 2)
+    note = _("%s %% of finished runs") % percent
+    if retried:
+        note = _("%(runs)s for good, %(share)s") % {"runs": number(failed), "share": note}
+    text = _("%(time)s: %(failed)s for good, %(retried)s retried")
+    columns = [
+        Column(
+            point.start,
+            point.failed,
+            text
+            % {
+                "time": _clock_time(point.start),
+                "failed": number(point.failed),
+                "retried": number(point.retried),
+            },
+            peak=point.failed + point.retried,
+        )
+        for point in points
+    ]
+    drawn = _plot(columns, step_for=_count_step, label=_short, period=period)
     url = links.runs(state="failed", period=(points[0].start, None))
-    return Chart("failures", _("Failures"), number(sum(failed)), url, note, _counts(points, failed, period))
+    if retried > failed:
+        url = links.runs(state="retrying")
+    return Chart("failures", _("Failed attempts"), number(failed + retried), url, note, drawn)
 
 
 def _waits(points: list[Point], period: Period, links: Links) -> Chart:

@@ -11,7 +11,6 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 
-from tenantfair import monitoring
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import has_many_databases, url_name
 from tenantfair.admin.base.forms import typed_tenant
@@ -101,13 +100,13 @@ def _find_tenant(access: Access, typed: str) -> str:
 
 def _parts(access: Access, period: Period) -> Parts:
     """Read the parts that this user may see."""
-    links = Links(access)
+    links, figures = Links(access), _read(access)
     with Database(access.using).snapshot(), index_scans_only(access.using):
         parts: Parts = {"alerts": policy_alerts(links), "is_denied": True}
         if access.may_view(Run):
-            parts["longest_runs"] = tables.longest_runs(access, links)
+            parts["longest_runs"] = tables.longest_runs(figures, links)
         with unless_denied(access.using):
-            monitored = _monitored_parts(access, links, period)
+            monitored = _monitored_parts(figures, links, period)
             parts |= monitored | {"alerts": monitored["alerts"] + parts["alerts"], "is_denied": False}
     return parts
 
@@ -115,18 +114,20 @@ def _parts(access: Access, period: Period) -> Parts:
 def _summary(access: Access) -> Parts:
     """Read the alerts and the totals alone, for a database that the page does not show."""
     links = Links(access)
-    with index_scans_only(access.using):
+    with Database(access.using).snapshot(), index_scans_only(access.using):
         parts = alerts_and_tiles(_read(access), links)
         return parts | {"alerts": parts["alerts"] + policy_alerts(links)}
 
 
 def _read(access: Access) -> Figures:
-    return monitoring.read(among=access.unhidden_tenants if access.is_limited else None, using=access.using)
+    if access.is_limited:
+        return Figures(access.using, access.unhidden_tenants, access.unhidden_runs)
+    return Figures(access.using)
 
 
-def _monitored_parts(access: Access, links: Links, period: Period) -> Parts:
+def _monitored_parts(figures: Figures, links: Links, period: Period) -> Parts:
     """Read the parts that need privileges on the monitoring tables."""
-    figures = _read(access)
+    access = links.access
     parts = alerts_and_tiles(figures, links)
     if not access.is_limited:
         parts["activity"] = charts.activity(period, links, using=access.using)
@@ -137,5 +138,5 @@ def _monitored_parts(access: Access, links: Links, period: Period) -> Parts:
             "is_sampled": not figures.is_complete,
         }
     if access.may_view(Run):
-        parts["failures"] = tables.failures(access, links, period)
+        parts["failures"] = tables.failures(figures, links, period)
     return parts

@@ -3,42 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from datetime import timedelta
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, NamedTuple
 
-from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair import databases, monitoring, policy
+from tenantfair import databases, policy
 from tenantfair.admin.base.counts import bounded_count, number, total
 from tenantfair.admin.base.databases import current_alias, on_others, with_database
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import Tile, duration, link, scope_label
+from tenantfair.admin.base.markup import Tile, duration, link
+from tenantfair.admin.dashboard import banner
+from tenantfair.admin.dashboard.banner import Alert
 from tenantfair.admin.runs.listing import count_failures
 from tenantfair.conf import get_settings
-from tenantfair.core.display import quoted
 from tenantfair.models import Lease, Partition, Policy, Run, WorkerStatus
-from tenantfair.monitoring import Count, Figures, Problem
-from tenantfair.monitoring.findings import RECENT_MINUTES
-
-_MOST_PAUSED: Final = 100
+from tenantfair.monitoring import Count, Figures
 
 # The template context of some parts of the dashboard.
 Parts = dict[str, Any]
-
-
-class Alert(NamedTuple):
-    """One line of the banner. An error needs action; a warning is a state that may be intended."""
-
-    kind: str
-    level: Literal["error", "warning"]
-    headline: str
-    detail: str
-    remedy: str
-    url: str
-    # The alias of its database, if there are several.
-    database: str = ""
 
 
 class Line(NamedTuple):
@@ -58,35 +41,12 @@ class Line(NamedTuple):
 
 def alerts_and_tiles(figures: Figures, links: Links) -> Parts:
     """Return the alerts and the totals of the domain, or for limited staff those of their tenants."""
-    if links.access.is_limited:
-        return {"alerts": _tenant_alerts(figures, links), "tiles": _tenant_tiles(figures, links)}
-    return {"alerts": _domain_alerts(figures, links), "tiles": _domain_tiles(figures, links)}
-
-
-# Alerts
-
-
-def _domain_alerts(figures: Figures, links: Links) -> list[Alert]:
-    """Return an alert for each problem of the domain."""
-    alerts = (_alert(problem, figures, links) for problem in monitoring.problems(figures=figures))
-    return [alert for alert in alerts if alert is not None]
-
-
-def _tenant_alerts(figures: Figures, links: Links) -> list[Alert]:
-    """Return the alerts for staff who see only some tenants."""
-    alerts = []
-    if wait := figures.worst_waits().get("no_worker"):
-        detail = _("A run has waited for %s.") % duration(wait.wait)
-        url = links.runs(state="due", tenant=wait.scope_key)
-        headline = _("No worker serves some of your runs.")
-        alerts.append(Alert("no_worker", "error", headline, detail, _("Show waiting runs"), url))
-    if expired := sum(int(tenant.counts["expired"]) for tenant in figures.tenants):
-        alerts.append(_expired_leases(Count(expired), links))
-    return alerts
+    tiles = _tenant_tiles if links.access.is_limited else _domain_tiles
+    return {"alerts": banner.alerts(figures, links), "tiles": tiles(figures, links)}
 
 
 def policy_alerts(links: Links) -> list[Alert]:
-    """Return the alerts for pauses, and for a domain that does not enforce caps."""
+    """Return the notes about a database that does not enforce caps."""
     default = policy.get_default(using=links.access.using)
     # A new domain is in legacy mode too, until its first worker starts.
     is_legacy = default.mode == "legacy" and (default.cap is not None or get_settings().engine == "legacy")
@@ -97,74 +57,9 @@ def policy_alerts(links: Links) -> list[Alert]:
             "not_initialized",
             _("The policy is not initialised yet: start a worker once."),
         ),
-        (default.paused, "domain_paused", _("The domain is paused: no run starts.")),
-        (
-            default.paused_queues,
-            "queues_paused",
-            _("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)),
-        ),
     ]
     remedy, url = _("Open the policy"), links.page(Policy)
-    alerts = [Alert(kind, "warning", text, "", remedy, url) for applies, kind, text in notes if applies]
-    return alerts + _paused_tenants(links)
-
-
-def _paused_tenants(links: Links) -> list[Alert]:
-    paused = links.access.tenants.filter(paused=True).order_by("pk").values_list("pk", flat=True)
-    keys = list(paused[:_MOST_PAUSED])
-    if not keys:
-        return []
-    if len(keys) == 1:
-        headline = _("The tenant %s is paused.") % scope_label(keys[0])
-        remedy, url = _("Open the tenant"), links.tenant_page(keys[0])
-    else:
-        count = bounded_count(len(keys), is_exact=len(keys) < _MOST_PAUSED)
-        headline = ngettext("%s tenant is paused.", "%s tenants are paused.", len(keys)) % number(count)
-        remedy, url = _("Show paused tenants"), links.page(Partition, query="load=paused")
-    return [Alert("tenants_paused", "warning", headline, "", remedy, url)]
-
-
-def _alert(problem: Problem, figures: Figures, links: Links) -> Alert | None:
-    totals, wait = figures.totals, problem.wait
-    remedy, url = _("Show workers"), links.page(WorkerStatus)
-    if problem.kind == "expired_leases":
-        return _expired_leases(totals.expired_leases, links)
-    if problem.kind == "no_worker":
-        headline = _("No worker is running.")
-        detail = _("Nothing starts until you start one with “manage.py tenantfair_worker”.")
-    elif problem.kind == "failures_rising":
-        headline = _("Failures are rising.")
-        detail = ngettext(
-            "%(runs)s run failed in the last %(minutes)d minutes.",
-            "%(runs)s runs failed in the last %(minutes)d minutes.",
-            int(problem.value),
-        ) % {"runs": number(int(problem.value)), "minutes": RECENT_MINUTES}
-        since = timezone.now().replace(second=0, microsecond=0) - timedelta(minutes=RECENT_MINUTES - 1)
-        remedy, url = _("Show failed runs"), links.runs(state="failed", period=(since, None))
-    elif wait is None or not totals.live_workers:
-        # With the default thresholds, every other problem has a wait. `no_worker` already covers a stall.
-        return None
-    elif problem.kind == "queue_unserved":
-        headline = _("No worker serves the queue %s.") % quoted(wait.queue or "")
-        detail = _("A run has waited for %s.") % duration(wait.wait)
-    else:
-        headline = _("Work is stalled.")
-        text = (
-            _("All threads are busy, and a tenant has not been served for %s.")
-            if wait.cause == "workers_full"
-            else _(
-                "A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”."
-            )
-        )
-        detail = text % duration(timedelta(seconds=problem.value))
-    return Alert(problem.kind, "error", headline, detail, remedy, url)
-
-
-def _expired_leases(count: Count, links: Links) -> Alert:
-    headline = ngettext("%s lease has expired.", "%s leases have expired.", int(count)) % number(count)
-    detail = _("The worker has died or lost the database, and the run still holds its tenant's slot.")
-    url = links.page(Lease) or links.runs(state="running")
-    return Alert("expired_leases", "error", headline, detail, _("Show expired leases"), url)
+    return [Alert(kind, "warning", text, "", remedy, url) for applies, kind, text in notes if applies]
 
 
 # Totals
@@ -174,18 +69,18 @@ def _domain_tiles(figures: Figures, links: Links) -> list[Tile]:
     """Return the totals of the whole domain."""
     totals = figures.totals
     poisoned = link(_("%s poisoned") % number(totals.poisoned), links.runs(state="poisoned"))
-    busy = ngettext(
-        "%(busy)s of %(threads)s thread busy", "%(busy)s of %(threads)s threads busy", totals.threads
-    ) % {"busy": number(totals.busy_threads), "threads": number(totals.threads)}
+    # How many are busy is not said here: workers report that later than their runs show it.
+    threads = ngettext("%s thread", "%s threads", totals.threads) % number(totals.threads)
     counts = (totals.running, totals.expired_leases, totals.due, totals.scheduled)
     return [
         *_unfinished(figures, links, totals.tenants, counts),
+        _retrying(figures, links),
         _failed(total(totals.failed, totals.poisoned), links, [poisoned] if totals.poisoned else []),
         Tile(
             _("workers"),
             number(totals.live_workers),
             links.page(WorkerStatus),
-            [busy] if totals.live_workers else [],
+            [threads] if totals.live_workers else [],
             is_bad=not totals.live_workers,
         ),
     ]
@@ -203,7 +98,7 @@ def _tenant_tiles(figures: Figures, links: Links) -> list[Tile]:
         tenants = bounded_count(len(figures.tenants), is_exact=figures.is_complete)
         tiles += _unfinished(figures, links, tenants, counts)
     if access.may_view(Run):
-        tiles.append(_failed(count_failures(access), links, []))
+        tiles += [_retrying(figures, links), _failed(count_failures(access), links, [])]
     return tiles
 
 
@@ -223,8 +118,14 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
             [_("with unfinished runs")],
         ),
         Tile(_("running"), number(total(running, expired)), links.runs(state="running"), overdue),
-        Tile(_("waiting"), number(due), links.runs(state="due"), waits),
+        Tile(_("due"), number(due), links.runs(state="due"), waits),
     ]
+
+
+def _retrying(figures: Figures, links: Links) -> Tile:
+    count = figures.retries.count
+    detail = [_("among the due and scheduled")] if count else []
+    return Tile(_("retrying"), number(count), links.runs(state="retrying"), detail, is_bad=bool(count))
 
 
 def _failed(count: Count, links: Links, details: list[str]) -> Tile:

@@ -6,48 +6,59 @@ from collections import Counter, defaultdict
 from datetime import datetime
 from typing import Any, Final
 
-from django.db.models import BooleanField, ExpressionWrapper, F
-from django.db.models.functions import Coalesce, Now
 from django.utils import timezone
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import bounded_count, number
+from tenantfair.admin.base.databases import has_many_databases
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import SHORT_ID_DIGITS, cause_badge, duration, link, moment
 from tenantfair.admin.runs.filters import ERROR_CLASS, PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable
 from tenantfair.models import Run
-from tenantfair.models.runs import FAILED_AT, lease_has_expired
-from tenantfair.monitoring import Count, Figures
+from tenantfair.models.runs import FAILED_AT
+from tenantfair.monitoring import Count, Figures, TenantLoad
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
-from tenantfair.runs.states import SLICES
+from tenantfair.monitoring.findings.failures import last_error
 
 MAX_ROWS: Final = 8
 MAX_ROWS_PER_CAUSE: Final = 4
+MAX_RETRYING: Final = 4
 MAX_RUNS: Final = 5
 
 Table = dict[str, Any]
 
 
 def waits(figures: Figures, links: Links) -> Table:
-    """Return the tenants that wait longest for each cause; the cause with the longest wait comes first."""
-    rows = []
-    for worst in sorted(figures.worst_waits().values(), key=lambda wait: wait.since):
-        rows += [
-            {
-                "tenant": links.tenant(tenant.scope_key),
-                "cause": cause_badge(worst.cause),
-                "wait": duration(tenant.wait),
-                "backlog": link(number(tenant.backlog), links.runs(state="due", tenant=tenant.scope_key)),
-            }
-            for tenant in figures.rank("wait", cause=worst.cause, limit=MAX_ROWS_PER_CAUSE)
-        ]
+    """Return the tenants that wait longest, each once and a few for each cause, with no worker first."""
+    by_cause = defaultdict(list)
+    waiting = [(wait, tenant) for tenant in figures.tenants if (wait := tenant.main_wait)]
+    for wait, tenant in sorted(waiting, key=lambda pair: (pair[0].cause != "no_worker", pair[0].since)):
+        by_cause[wait.cause].append((wait, tenant))
+    rows = [
+        {
+            "tenant": links.tenant(tenant.scope_key),
+            "cause": cause_badge(cause),
+            "wait": duration(wait.wait),
+            "backlog": _held_back(tenant, links),
+        }
+        for cause, pairs in by_cause.items()
+        for wait, tenant in pairs[:MAX_ROWS_PER_CAUSE]
+    ]
     return {"rows": rows, "url": links.tenants_by("oldest_wait")}
+
+
+def _held_back(tenant: TenantLoad, links: Links) -> SafeString:
+    """Return a tenant's due runs. Without any, it waits to restart a run whose lease has expired."""
+    if not tenant.backlog and (expired := tenant.counts["expired"]):
+        return link(_("%s expired") % number(expired), links.runs(state="running", tenant=tenant.scope_key))
+    return link(number(tenant.backlog), links.runs(state="due", tenant=tenant.scope_key))
 
 
 def shares(figures: Figures, links: Links) -> Table:
@@ -71,17 +82,24 @@ def shares(figures: Figures, links: Links) -> Table:
     if others := running - sum(count for _key, count in ranked):
         rows.append(row(_("other tenants"), others, links.runs(state="running")))
     if rows and idle:
-        rows.append(row(_("idle threads"), idle, is_idle=True))
+        # Workers that call themselves full use the threads that hold no run of this database.
+        is_full = figures.totals.busy_threads >= figures.totals.threads
+        elsewhere = _("idle or on other databases") if has_many_databases() else _("between two runs")
+        is_idle = not is_full and not has_many_databases()
+        rows.append(row(_("idle threads") if is_idle else elsewhere, idle, is_idle=True))
     return {"rows": rows, "url": links.tenants_by("running"), "is_of_threads": figures.among is None}
 
 
-def failures(access: Access, links: Links, period: Period) -> Table:
-    """Return the most frequent pairs of task and error among the period's failures, or else earlier ones."""
+def failures(figures: Figures, links: Links, period: Period) -> Table:
+    """Return the retrying tasks, and the commonest pairs of task and error among the period's failures.
+
+    Without either, it returns earlier failures.
+    """
+    access, rows = links.access, _retrying(figures, links)
     groups = _failure_groups(access, period)
-    is_earlier = not groups
+    is_earlier = not groups and not rows
     if is_earlier:
         groups = _failure_groups(access, None)
-    rows = []
     for (task, error), (count, last_at) in sorted(groups.items(), key=lambda item: -int(item[1][0]))[
         :MAX_ROWS
     ]:
@@ -98,6 +116,26 @@ def failures(access: Access, links: Links, period: Period) -> Table:
             }
         )
     return {"rows": rows, "url": links.runs(state="failed"), "is_earlier": is_earlier and bool(rows)}
+
+
+def _retrying(figures: Figures, links: Links) -> list[dict[str, Any]]:
+    retries, rows = figures.retries, []
+    for task, runs in retries.by_task.most_common(MAX_RETRYING):
+        count, attempts = (
+            bounded_count(each, is_exact=retries.count.is_exact) for each in (runs, retries.attempts[task])
+        )
+        url = links.runs(state="retrying", task=task)
+        rows.append(
+            {
+                "task": _task(task),
+                "task_url": url,
+                "error": printable(last_error(figures, pk=retries.examples[task]).removeprefix("builtins.")),
+                "count": link(_("%s retrying") % number(count), url),
+                "attempts": ngettext("%s failed attempt", "%s failed attempts", int(attempts))
+                % number(attempts),
+            }
+        )
+    return rows
 
 
 def _task(path: str) -> SafeString:
@@ -127,32 +165,18 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
     return groups
 
 
-def longest_runs(access: Access, links: Links) -> Table:
+def longest_runs(figures: Figures, links: Links) -> Table:
     """Return the running runs whose attempts began first."""
-    running = (
-        SLICES["claimed"]
-        .of(access.runs, None)
-        .values(
-            "pk",
-            "run_id",
-            "scope_key",
-            "task_path",
-            "claimed_by",
-            age=Now() - Coalesce(F("last_attempted_at"), F("claimed_at")),
-            has_expired=ExpressionWrapper(lease_has_expired(), BooleanField()),
-        )
-    )
-    examined = list(running[:LIVE_ROWS])
     rows = [
         {
-            "run": link(run["run_id"].hex[-SHORT_ID_DIGITS:], links.page(Run, "change", run["pk"])),
-            "tenant": links.tenant(run["scope_key"]),
-            "task": _task(run["task_path"]),
-            "worker": printable(run["claimed_by"] or "-"),
-            "age": duration(run["age"]),
-            "has_expired": run["has_expired"],
+            "run": link(run.run_id.hex[-SHORT_ID_DIGITS:], links.page(Run, "change", run.pk)),
+            "tenant": links.tenant(run.scope_key),
+            "task": _task(run.task_path),
+            "worker": printable(run.claimed_by or "-"),
+            "age": duration(run.age),
+            "has_expired": run.has_expired,
         }
-        for run in sorted(examined, key=lambda run: run["age"], reverse=True)[:MAX_RUNS]
+        for run in figures.running[:MAX_RUNS]
     ]
-    among = number(LIVE_ROWS) if len(examined) == LIVE_ROWS else ""
+    among = number(LIVE_ROWS) if len(figures.running) == LIVE_ROWS else ""
     return {"rows": rows, "url": links.runs(state="running"), "among": among}

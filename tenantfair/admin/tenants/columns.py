@@ -21,6 +21,7 @@ from tenantfair.admin.base.markup import (
     link,
     moment,
     scope_label,
+    with_detail,
 )
 from tenantfair.admin.tenants.listing import (
     backlog_of,
@@ -84,9 +85,19 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("cause"))
     def cause(self, obj: Partition) -> str | SafeString:
-        load = load_of(obj)
-        cause = inspection_of(obj).held_by if load is None else load.cause
-        return "-" if cause is None else cause_badge(cause)
+        load, inspection = load_of(obj), inspection_of(obj)
+        wait = load and load.main_wait
+        cause = inspection.held_by if load is None else wait and wait.cause
+        if cause == "at_cap" and inspection.admitted_claimed < (inspection.cap or 0):
+            # The row shows fewer running runs than its cap, so it says why.
+            if wait and wait.is_between_runs:
+                return with_detail(cause_badge(cause), _("its next run is starting"))
+            if inspection.admitted_claimed + inspection.admitted_ready < (inspection.cap or 0):
+                return with_detail(cause_badge(cause), _("of its group or a queue"))
+            return with_detail(
+                cause_badge(cause), _("%s about to restart") % number(inspection.admitted_ready)
+            )
+        return cause_badge(cause) if cause else "-"
 
     @admin.display(description=gettext_lazy("due, without a slot"))
     def queued(self, obj: Partition) -> str:

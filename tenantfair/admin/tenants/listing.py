@@ -89,7 +89,8 @@ class PartitionChangeList(DatabaseChangeList):
     measure: Measure | None = None
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
-        with index_scans_only(current_alias()):
+        # One snapshot, so that a tenant's counts and its cause agree.
+        with Database(current_alias()).snapshot(), index_scans_only(current_alias()):
             super().__init__(request, *args, **kwargs)
 
     def get_ordering_field_columns(self) -> dict[int, Literal["desc", "asc"]]:

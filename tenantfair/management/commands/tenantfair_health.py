@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterator
 from dataclasses import fields
 from datetime import datetime, timedelta
@@ -18,10 +19,12 @@ from tenantfair.management.base import Answer, DomainCommand, add_common_argumen
 from tenantfair.management.output import as_table, json_value
 from tenantfair.management.values import duration
 from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait
-from tenantfair.monitoring.findings import DURATIONS, RECENT_MINUTES
+from tenantfair.monitoring.findings.records import DURATIONS, PROBLEM_KINDS, RECENT_MINUTES, WARNING_KINDS
 from tenantfair.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
+
+_KINDS: Final = PROBLEM_KINDS + WARNING_KINDS
 
 # By field of `Thresholds`.
 _HELP: Final = {
@@ -32,14 +35,16 @@ _HELP: Final = {
     "max_expired_leases": "how many leases may have expired",
     "max_failures": f"how many runs may fail in {RECENT_MINUTES} minutes",
     "max_failure_rise": "by what factor the failed part of the finished runs may rise",
+    "max_failure_percent": "how many of 100 finished runs may fail",
+    "max_run_time": "how long an attempt may run without a warning",
 }
 
 
 class Command(DomainCommand):
     help = (
-        "Say whether a domain is healthy, for probes and alerts. Reads a bounded number of rows and changes"
-        " nothing. Exit codes: 0 healthy, 1 a problem or no answer from the database, 2 for wrong usage, 78"
-        " for settings or a schema that do not fit."
+        "Say whether workers and tasks are healthy, for probes and alerts. Reads a bounded number of rows and"
+        " changes nothing. Exit codes: 0 healthy, 1 a problem or no answer from the database, 2 for wrong"
+        " usage, 78 for settings or a schema that do not fit."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -56,6 +61,11 @@ class Command(DomainCommand):
                 metavar="DURATION" if is_time else "N",
                 help=f"{what}, or 'off' (default: {default_text})",
             )
+        for flag, what in (
+            ("--only", "look only for these kinds of problems and warnings, such as no_worker,stalled"),
+            ("--ignore", "do not look for these kinds, such as retry_loop"),
+        ):
+            parser.add_argument(flag, type=_kinds, action="extend", metavar="KIND,...", help=what)
         parser.add_argument(
             "--timeout",
             type=duration(0.1, HOUR),
@@ -63,38 +73,58 @@ class Command(DomainCommand):
             metavar="DURATION",
             help="how long to wait for a connection, and then for the answers (default: 5s)",
         )
-        parser.add_argument("--show-tenants", action="store_true", help="name the tenants that wait longest")
+        parser.add_argument("--show-tenants", action="store_true", help="name the tenants that are affected")
         add_common_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         with exit_codes():
             thresholds = Thresholds(**{name: _threshold(name, options[name]) for name in _HELP})
-        self.on_each(options, partial(_probe, thresholds, options))
+        only, ignored = (_given_kinds(options[name]) for name in ("only", "ignore"))
+        kinds = [kind for kind in only or _KINDS if kind not in ignored]
+        self.on_each(options, partial(_probe, thresholds, kinds, options))
 
 
-def _probe(thresholds: Thresholds, options: dict[str, Any], alias: str) -> Answer:
+def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], alias: str) -> Answer:
     Database(alias).require_postgresql()
     with reading_within(options["timeout"], alias):
         schema.verify(alias)
         figures = monitoring.read(using=alias)
-        problems = monitoring.problems(thresholds=thresholds, figures=figures)
-        totals, waits = figures.totals, list(figures.worst_waits().values())
+        problems = monitoring.problems(thresholds=thresholds, figures=figures, kinds=kinds)
+        warnings = monitoring.warnings(thresholds=thresholds, figures=figures, kinds=kinds)
+        totals = [*_items(figures.totals), ("retrying", figures.retries.count)]
+        waits = list(figures.worst_waits().values())
     show_tenants = options["show_tenants"]
     document = {
         "database": alias,
         "healthy": not problems,
         "problems": [_problem_as_json(problem, show_tenants) for problem in problems],
-        "totals": {name: _total_as_json(value) for name, value in _items(totals)},
+        "warnings": [_problem_as_json(warning, show_tenants) for warning in warnings],
+        "totals": {name: _total_as_json(value) for name, value in totals},
         "waits": [_wait_as_json(wait, show_tenants) for wait in waits],
         "all_tenants_measured": figures.is_complete,
     }
-    kinds = ", ".join(problem.kind for problem in problems)
-    text = "\n\n".join(_paragraphs(problems, totals, waits, show_tenants))
-    return Answer(text, document, CommandError(f"unhealthy: {kinds}") if problems else None)
+    found = ", ".join(problem.kind for problem in problems)
+    text = "\n\n".join(_paragraphs(problems, warnings, totals, waits, show_tenants))
+    return Answer(text, document, CommandError(f"unhealthy: {found}") if problems else None)
 
 
 def _threshold(name: str, value: Any) -> Any:
     return timedelta(seconds=value) if name in DURATIONS and isinstance(value, int | float) else value
+
+
+def _kinds(text: str) -> list[str]:
+    kinds = [kind.strip() for kind in text.split(",")]
+    if unknown := [kind for kind in kinds if kind not in _KINDS]:
+        raise ArgumentTypeError(f"{unknown[0]!r} is not one of {', '.join(_KINDS)}")
+    return kinds
+
+
+def _given_kinds(given: str | list[str] | None) -> list[str]:
+    """Return the kinds of an option. `call_command()` passes its keywords on without parsing them."""
+    try:
+        return _kinds(given if isinstance(given, str) else ",".join(given)) if given else []
+    except ArgumentTypeError as error:
+        raise CommandError(error, returncode=2) from None
 
 
 def _or_off(read: Callable[[str], object]) -> Callable[[str], object]:
@@ -123,23 +153,36 @@ def _problem_as_json(problem: Problem, show_tenants: bool) -> dict[str, object]:
         "threshold": problem.threshold,
         "message": problem.message,
         "wait": problem.wait and _wait_as_json(problem.wait, show_tenants),
+        "task": problem.task_path or None,
+        "error": problem.error or None,
+        **({"scope_key": _tenant_of(problem)} if show_tenants else {}),
     }
 
 
+def _tenant_of(problem: Problem) -> str | None:
+    return problem.wait.scope_key if problem.wait else problem.scope_key
+
+
+def _line(problem: Problem, show_tenants: bool) -> str:
+    tenant = _tenant_of(problem) if show_tenants else None
+    suffix = "" if tenant is None else f" Tenant: {scope_label(tenant)}"
+    return printable(f"{problem.kind}: {problem.message}{suffix}")
+
+
 def _paragraphs(
-    problems: list[Problem], totals: Totals, waits: list[Wait], show_tenants: bool
+    problems: list[Problem],
+    warnings: list[Problem],
+    totals: list[tuple[str, object]],
+    waits: list[Wait],
+    show_tenants: bool,
 ) -> Iterator[str]:
-    lines = [
-        f"{problem.kind}: {problem.message}"
-        + (f" Tenant: {scope_label(problem.wait.scope_key)}" if problem.wait and show_tenants else "")
-        for problem in problems
-    ]
-    yield "\n".join(map(printable, lines)) or "healthy"
+    lines = [_line(problem, show_tenants) for problem in problems] or ["healthy"]
+    yield "\n".join([*lines, *(f"warning: {_line(warning, show_tenants)}" for warning in warnings)])
     yield as_table(
         ("figure", "value"),
         [
             (name, value.isoformat(timespec="seconds") if isinstance(value, datetime) else value)
-            for name, value in _items(totals)
+            for name, value in totals
         ],
     )
     if waits:

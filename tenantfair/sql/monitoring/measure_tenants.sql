@@ -68,17 +68,10 @@ SELECT
     work.due_since,
     work.ready_since,
     -- A grant and a change of the tenant's limits both set updated_at. A finish may have freed a slot.
-    greatest(
-        nullif(part.updated_at, part.created_at),
-        (
-            SELECT max(finished_at) FROM (
-                SELECT finished_at FROM tenantfair_run
-                WHERE scope_key BETWEEN part.scope_key AND part.scope_key AND finished_at IS NOT NULL
-                ORDER BY scope_key DESC, id DESC LIMIT 4
-            ) AS latest
-            WHERE work.ready_since IS NOT NULL
-        )
-    ) AS moved_at,
+    greatest(nullif(part.updated_at, part.created_at), finishes.last) AS moved_at,
+    finishes.just_finished,
+    CASE WHEN lease.has_limits THEN coalesce(part.max_active, lease.max_active) END AS cap,
+    coalesce(part.rate_micros, lease.rate_micros) * interval '1 microsecond' AS token,
     statement_timestamp() AS now
 FROM unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
 CROSS JOIN LATERAL (SELECT * FROM tenantfair_partition WHERE scope_key = wanted.scope_key LIMIT 1) AS part
@@ -86,7 +79,9 @@ CROSS JOIN LATERAL (SELECT * FROM tenantfair_schedule WHERE scope_key = part.sco
 CROSS JOIN (
     SELECT
         (SELECT tenantfair_expired_before()) AS cutoff,
-        bool_or(admission_mode = 'tenant_fair') IS TRUE AS has_limits
+        bool_or(admission_mode = 'tenant_fair') IS TRUE AS has_limits,
+        max(max_active) AS max_active,
+        max(rate_micros) AS rate_micros
     FROM tenantfair_policy
 ) AS lease
 -- Due work by queue and by the limit that holds it back. The legacy engine has no limits.
@@ -105,3 +100,14 @@ CROSS JOIN LATERAL (
         GROUP BY 1, 2
     ) AS due
 ) AS work
+CROSS JOIN LATERAL (
+    SELECT
+        max(finished_at) AS last,
+        array_agg(finished_at) FILTER (WHERE finished_at > statement_timestamp() - %(moment)s) AS just_finished
+    FROM (
+        SELECT finished_at FROM tenantfair_run
+        WHERE scope_key BETWEEN part.scope_key AND part.scope_key AND finished_at IS NOT NULL
+        ORDER BY scope_key DESC, id DESC LIMIT 4
+    ) AS latest
+    WHERE work.ready_since IS NOT NULL
+) AS finishes

@@ -174,7 +174,7 @@ def test_a_search_leads_to_the_database_that_has_the_result(admin_client):
 def test_a_database_that_is_down_is_named_and_breaks_no_other_page(admin_client):
     policy.pause_domain(using=EAST)
     text = page_of(admin_client.get(url("dashboard_changelist"))).text
-    assert f"{EAST}: The domain is paused" in text
+    assert f"{EAST}: All tenants are paused" in text
     assert f"default up 1 0 1 0 0 1 {EAST} up 1 0 1 0 0 " in text
 
     with down(EAST):

@@ -141,6 +141,16 @@ def test_a_page_fits_each_screen_under_a_strict_policy(page, site, stored, path)
     assert page.evaluate("violations") == []
 
 
+@pytest.mark.parametrize(("path", "column"), [("partition/?o=4", "cause"), ("workerstatus/", "longest_runs")])
+def test_a_phone_shows_the_column_that_matters(page, site, path, column):
+    show_as(page, "phone")
+    page.goto(site.url(path))
+
+    cell = page.locator(f"td.field-{column}").first.bounding_box()
+
+    assert cell["x"] + cell["width"] <= MODES["phone"]["viewport"]["width"]
+
+
 def test_a_violation_of_the_policy_would_be_seen(operator, page):
     page.evaluate("document.body.setAttribute('style', 'color: red')")
 

@@ -210,10 +210,11 @@ class TestFigures:
             running(tenant)
         for state in ("queued", "queued", "queued", "ready", "scheduled", "waiting", "failed", "poisoned"):
             run_in(state)
+        run_in("scheduled", failures=1)
 
         found = tiles(dashboard(staff))
 
-        expected = {"tenants": 3, "running": 3, "waiting": 4, "failed": 2, "workers": 1}
+        expected = {"tenants": 3, "running": 3, "due": 4, "retrying": 1, "failed": 2, "workers": 1}
         assert {label: int(tile.value) for label, tile in found.items()} == expected
         assert {label: len(listed(staff, tile.url)) for label, tile in found.items()} == expected
 
@@ -233,7 +234,12 @@ class TestFigures:
 
         response = dashboard(staff)
 
-        kinds = {"no_worker", "expired_leases", *(["failures_rising"] if minutes == 1 else [])}
+        kinds = {
+            "no_worker",
+            "expired_leases",
+            "runs_poisoned",
+            *(["failures_rising"] if minutes == 1 else []),
+        }
         assert {alert.kind for alert in response.context["alerts"]} == kinds
         assert [tiles(response)[name].value for name in ("running", "failed")] == ["4", "170"]
         assert response.context["activity"]["charts"][1].value == ("170" if minutes == 1 else "0")
@@ -284,6 +290,41 @@ class TestFigures:
         )
         assert [tenant.pk for tenant in listed(staff, waits.links[0])][:2] == ["older", "capped"]
 
+    def test_without_a_worker_each_tenant_is_listed_once_for_that_cause(self, staff: Client) -> None:
+        policy.put_override("capped", 1)
+        run_in("claimed", tenant_id="capped", claimed_at=ago(minutes=2))
+        due("capped", hours=2)
+        run_in("claimed", tenant_id="lost", claimed_at=ago(hours=1))
+        due("held", hours=3)
+        policy.pause("held")
+
+        assert section(dashboard(staff), "waits").text.endswith(
+            "Due capped no worker 2 h 0 min 1 lost no worker 1 h 0 min 1 expired held paused 3 h 0 min 1"
+        )
+
+    @pytest.mark.parametrize(("busy", "rest"), [(1, "idle threads"), (4, "between two runs")])
+    def test_a_late_report_of_a_worker_contradicts_no_figure(self, staff: Client, busy, rest) -> None:
+        worker_status(threads=4, busy=busy)
+        running("acme")
+        running("acme")
+
+        response = dashboard(staff)
+
+        assert (tiles(response)["running"].value, tiles(response)["workers"].details) == ("2", ["4 threads"])
+        assert section(response, "shares").text.endswith(f"acme 50 % 2 {rest} 50 % 2")
+
+    def test_failed_attempts_count_before_a_run_has_failed(self, staff: Client) -> None:
+        for failures in (300, 400):
+            run_in("scheduled", task_path="shop.sync", failures=failures, errors=TIMEOUT)
+        activity.record(activity.Tally(starts=700, retried=700))
+
+        response = dashboard(staff)
+
+        chart, table = response.context["activity"]["charts"][1], section(response, "failures")
+        assert (chart.value, chart.note) == ("700", "0 for good, 0.00 % of finished runs")
+        assert table.text.endswith("sync TimeoutError 2 retrying 700 failed attempts")
+        assert len(listed(staff, chart.url)) == len(listed(staff, table.links[-1])) == 2
+
     def test_shares_are_parts_of_all_threads(self, staff: Client) -> None:
         worker_status(threads=10)
         for tenant in ("acme", "acme", "acme", "globex"):
@@ -330,7 +371,7 @@ class TestCharts:
             ("250 ms", "on average, at most 1.5 min"),
         ]
         assert [chart.value for chart in day.context["activity"]["charts"]] == ["1,500", "1", "2 s"]
-        assert re.search(r"\d\d:\d\d 1,200 [01] 250 ms 1.5 min", section(hour, "activity").text)
+        assert re.search(r"\d\d:\d\d 1,200 [01] 0 250 ms 1.5 min", section(hour, "activity").text)
 
     def test_a_bar_is_as_high_as_its_axis_says(self, staff: Client) -> None:
         activity.record(activity.Tally(starts=30), age=timedelta(minutes=10))
@@ -369,9 +410,13 @@ def test_limited_staff_see_their_own_figures_and_none_of_the_domain(admin_client
     response = dashboard(admin_client)
 
     assert not re.search(r"rival|\b77\b|<figure", response.content.decode().split('id="content-main"')[1])
-    assert {label: tile.value for label, tile in tiles(response).items()} == dict.fromkeys(
-        ("tenants", "running", "waiting", "failed"), "1"
-    )
+    assert {label: tile.value for label, tile in tiles(response).items()} == {
+        "tenants": "1",
+        "running": "1",
+        "due": "1",
+        "retrying": "0",
+        "failed": "1",
+    }
     assert response.context["alerts"] == []
     assert section(response, "shares").text.endswith("acme 100 % 1")
     assert "acme. sync TimeoutError 1" in section(response, "failures").text

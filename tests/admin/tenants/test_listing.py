@@ -68,6 +68,17 @@ def test_the_list_shows_why_a_tenant_waits(staff: Client) -> None:
     assert "0 2 3 h 0 min paused" in text
 
 
+def test_a_tenant_at_its_cap_with_fewer_running_runs_says_why(staff: Client) -> None:
+    worker_status(threads=16)
+    policy.put_override("busy", 3)
+    run_in("completed", tenant_id="busy", finished_at=timezone.now() + timedelta(hours=1))
+    policy.configure("deep", parent="group")
+    policy.put_override("group", 1)
+
+    assert "at its cap its next run is starting" in page_of(staff.get(partitions_url("?q=busy"))).text
+    assert "at its cap of its group or a queue" in page_of(staff.get(partitions_url("?q=deep"))).text
+
+
 def test_each_tile_of_a_tenant_leads_to_the_runs_it_counts(staff: Client) -> None:
     tiles = staff.get(partition_url("deep")).context["summary"]["tiles"]
 

@@ -2,9 +2,10 @@
 
 import pytest
 
-from tenantfair import runs
+from tenantfair import policy, runs
 from tests.support.admin_pages import page_of, partition_url, person
 from tests.support.factories import claimed_lease, policy_in_force, run_in
+from tests.support.monitoring.figures import ago
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -42,3 +43,14 @@ def test_its_history_button_leads_to_the_history_that_has_every_action():
     assert "/admin/tenantfair/auditentry/?scope_key=acme" in page.links
     assert not [link for link in page.links if link.endswith("/history/")]
     assert "_addanother" not in page.fields
+
+
+def test_a_missing_worker_is_named_before_the_cap():
+    policy.put_override("acme", 1)
+    run_in("claimed", claimed_at=ago(-3600))
+    run_in("queued")
+
+    text = page_of(person("view_partition").get(partition_url("acme"))).text
+
+    assert text.index('No worker serves the queue "default". Start a worker') < text.index("is at its cap")
+    assert "Also start" not in text

@@ -9,18 +9,13 @@ from tenantfair import monitoring, policy
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.monitoring import Thresholds, activity
-from tests.support.factories import claim, policy_in_force
+from tests.support.factories import claim
 from tests.support.monitoring.figures import add_runs, ago
 from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db
 
 MINUTE = timedelta(minutes=1)
-
-
-@pytest.fixture(autouse=True)
-def fair(db):
-    policy_in_force()
 
 
 def kinds(**thresholds):
@@ -73,9 +68,16 @@ def test_a_capped_tenant_is_no_stall_between_a_finish_and_its_next_start():
     policy.put_override("capped", 1)
     add_runs("capped", 1, "completed", finished_at=ago(0))
     add_runs("capped", 3, wake_at=ago(3600))
+    # In the future, so that the finish is a moment ago however slow the test is.
+    Run.objects.filter(status="completed").update(finished_at=ago(-600))
+
+    assert list(monitoring.worst_waits()) == ["at_cap"]
+    assert kinds(max_wait=MINUTE) == []
+
+    Run.objects.filter(status="completed").update(finished_at=ago(10))
 
     assert list(monitoring.worst_waits()) == ["awaiting_turn"]
-    assert kinds(max_wait=MINUTE) == []
+    assert kinds(max_wait=10 * MINUTE) == []
 
     Run.objects.filter(status="completed").update(finished_at=ago(120))
 
@@ -130,3 +132,11 @@ def test_failures_rise_when_their_part_of_the_finished_runs_does(before, recent,
 def test_a_wrong_threshold_is_refused(wrong):
     with pytest.raises(InvalidOption, match=next(iter(wrong))):
         Thresholds(**wrong)
+
+
+def test_only_the_given_kinds_are_looked_for():
+    add_runs("acme", wake_at=ago(600))
+
+    assert [problem.kind for problem in monitoring.problems(kinds=["stalled", "slow_run"])] == ["stalled"]
+    with pytest.raises(InvalidOption, match="stall'"):
+        monitoring.problems(kinds=["stall"])

@@ -1,0 +1,291 @@
+"""The dashboard's banner: puts each finding of `monitoring` into words, and links to its remedy.
+
+It decides nothing. It only leaves out the names that the user may not see.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import timedelta
+from typing import Final, Literal, NamedTuple
+
+from django.utils import timezone
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
+from tenantfair import monitoring
+from tenantfair.admin.base.counts import bounded_count, number
+from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.markup import duration, scope_label
+from tenantfair.admin.base.pauses import origin_text
+from tenantfair.core.display import printable, quoted
+from tenantfair.models import Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
+from tenantfair.monitoring import Figures, Problem
+from tenantfair.monitoring.findings.records import RECENT_MINUTES, WARNING_KINDS, Kind
+
+
+class Alert(NamedTuple):
+    """One line of the banner. An error needs action; a warning is a state that may be intended."""
+
+    kind: str
+    level: Literal["error", "warning"]
+    headline: str
+    detail: str
+    remedy: str
+    url: str
+    # The task and the error behind it.
+    cause: str = ""
+    # The alias of its database, if there are several.
+    database: str = ""
+
+
+def alerts(figures: Figures, links: Links) -> list[Alert]:
+    """Return an alert for each problem and then for each warning."""
+    findings = (*monitoring.problems(figures=figures), *monitoring.warnings(figures=figures))
+    found = {each.kind: each for each in findings}
+    # Two findings of one incident share a line.
+    if "no_worker" in found:
+        found.pop("stalled", None)
+    if "failures_rising" in found and (lasting := found.pop("runs_failing", None)):
+        found["failures_rising"] = replace(
+            found["failures_rising"], task_path=lasting.task_path, error=lasting.error
+        )
+    return [_WORDS[kind](problem, links) for kind, problem in found.items()]
+
+
+def _alert(problem: Problem, headline: str, detail: str, remedy: str, url: str, cause: str = "") -> Alert:
+    level: Literal["error", "warning"] = "warning" if problem.kind in WARNING_KINDS else "error"
+    return Alert(problem.kind, level, headline, detail, remedy, url, cause)
+
+
+def _count(problem: Problem) -> str:
+    return number(bounded_count(int(problem.value), is_exact=not problem.is_lower_bound))
+
+
+def _span(problem: Problem) -> str:
+    return duration(problem.wait.wait if problem.wait else timedelta(seconds=problem.value))
+
+
+# Workers
+
+
+def _of_workers(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
+    return _alert(problem, headline, detail, _("Show workers"), links.page(WorkerStatus))
+
+
+def _no_worker(problem: Problem, links: Links) -> Alert:
+    if problem.wait is None:
+        detail = _("Nothing starts until you start one with “manage.py tenantfair_worker”.")
+        return _of_workers(problem, links, _("No worker is running."), detail)
+    headline, detail = _("No worker serves some of your runs."), _("A run has waited for %s.")
+    url = links.runs(state="due", tenant=problem.wait.scope_key)
+    return _alert(problem, headline, detail % _span(problem), _("Show due runs"), url)
+
+
+def _queue_unserved(problem: Problem, links: Links) -> Alert:
+    headline = _("No worker serves the queue %s.") % quoted((problem.wait and problem.wait.queue) or "")
+    return _of_workers(problem, links, headline, _("A run has waited for %s.") % _span(problem))
+
+
+def _stalled(problem: Problem, links: Links) -> Alert:
+    text = (
+        _("All threads are busy, and a tenant has not been served for %s.")
+        if problem.wait and problem.wait.cause == "workers_full"
+        else _("A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”.")
+    )
+    detail = text % duration(timedelta(seconds=problem.value))
+    return _of_workers(problem, links, _("Work is stalled."), detail)
+
+
+def _workers_behind(problem: Problem, links: Links) -> Alert:
+    detail = _("A run has waited for a thread for %s. Add workers or threads.") % _span(problem)
+    return _of_workers(problem, links, _("The workers are behind."), detail)
+
+
+def _listener_down(problem: Problem, links: Links) -> Alert:
+    detail = _("It finds work by polling, so runs start later.")
+    return _of_workers(problem, links, _("A worker gets no notifications."), detail)
+
+
+def _expired_leases(problem: Problem, links: Links) -> Alert:
+    headline = ngettext("%s lease has expired.", "%s leases have expired.", int(problem.value))
+    detail = _("The worker has died or lost the database, and the run still holds its tenant's slot.")
+    url = links.page(Lease) or links.runs(state="running")
+    return _alert(problem, headline % _count(problem), detail, _("Show expired leases"), url)
+
+
+# Runs
+
+
+def _cause(problem: Problem, links: Links) -> str:
+    """Return the task and its error, for a user who may view runs."""
+    parts = (problem.task_path, problem.error.removeprefix("builtins."))
+    return printable(": ".join(filter(None, parts))) if links.access.may_view(Run) else ""
+
+
+def _failures_rising(problem: Problem, links: Links) -> Alert:
+    detail = ngettext(
+        "%(runs)s run failed in the last %(minutes)d minutes.",
+        "%(runs)s runs failed in the last %(minutes)d minutes.",
+        int(problem.value),
+    ) % {"runs": _count(problem), "minutes": RECENT_MINUTES}
+    return _of_failures(problem, links, _("Failures are rising."), detail)
+
+
+def _runs_failing(problem: Problem, links: Links) -> Alert:
+    span = duration(timezone.now() - problem.since if problem.since else None)
+    detail = _("%(runs)s runs failed in the last %(span)s.") % {"runs": _count(problem), "span": span}
+    return _of_failures(problem, links, _("Runs keep failing."), detail)
+
+
+def _of_failures(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
+    url = links.runs(state="failed", period=problem.since and (problem.since, None))
+    return _alert(problem, headline, detail, _("Show failed runs"), url, _cause(problem, links))
+
+
+def _runs_poisoned(problem: Problem, links: Links) -> Alert:
+    headline = ngettext("%s run is poisoned.", "%s runs are poisoned.", int(problem.value)) % _count(problem)
+    detail = _("Its task may kill its process. Mend the task, then retry or cancel.")
+    url = links.runs(state="poisoned")
+    return _alert(problem, headline, detail, _("Show poisoned runs"), url, _cause(problem, links))
+
+
+def _task_not_runnable(problem: Problem, links: Links) -> Alert:
+    is_missing = problem.error == "builtins.ImportError"
+    headline = _("Workers cannot import a task.") if is_missing else _("Workers cannot start a task.")
+    detail = ngettext(
+        "%s run was given back. Deploy code that fits and run it now, or cancel it.",
+        "%s runs were given back. Deploy code that fits and run them now, or cancel them.",
+        int(problem.value),
+    )
+    return _of_retries(problem, links, headline, detail)
+
+
+def _retry_loop(problem: Problem, links: Links) -> Alert:
+    detail = ngettext(
+        "%s unfinished run has failed four times or more.",
+        "%s unfinished runs have failed four times or more.",
+        int(problem.value),
+    )
+    return _of_retries(problem, links, _("Runs fail in a loop."), detail)
+
+
+def _of_retries(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
+    # With the tenant, the list finds them behind the backlogs of others.
+    url = links.runs(state="retrying", task=problem.task_path, tenant=problem.scope_key)
+    cause = _cause(problem, links)
+    return _alert(problem, headline, detail % _count(problem), _("Show retrying runs"), url, cause)
+
+
+def _slow_run(problem: Problem, links: Links) -> Alert:
+    headline = _("A run has been running for %s.") % _span(problem)
+    detail = _("If it is stuck, cancel it and give its task a time limit.")
+    url = links.page(Run, "change", problem.pk)
+    return _alert(problem, headline, detail, _("Open the run"), url, _cause(problem, links))
+
+
+def _long_at_cap(problem: Problem, links: Links) -> Alert:
+    headline, url = _("A tenant is at its cap."), ""
+    if problem.wait and links.access.may_view(Partition):
+        headline = _("The tenant %s is at its cap.") % scope_label(problem.wait.scope_key)
+        url = links.tenant_page(problem.wait.scope_key)
+    detail = _("A run has waited for %s, while threads are free.") % _span(problem)
+    return _alert(problem, headline, detail, _("Open the tenant"), url)
+
+
+# Periodic tasks
+
+
+def _schedule_not_firing(problem: Problem, links: Links) -> Alert:
+    late = _("Its tick was due %s ago.") % duration(timezone.now() - problem.since) if problem.since else ""
+    return _of_schedule(problem, links, _("A periodic task does not fire."), late)
+
+
+def _schedule_failing(problem: Problem, links: Links) -> Alert:
+    detail = _("Mend its task, then run it now.")
+    return _of_schedule(problem, links, _("The runs of a periodic task all fail."), detail)
+
+
+def _schedule_unknown(problem: Problem, links: Links) -> Alert:
+    detail = _("Restart them with these settings.")
+    return _of_schedule(problem, links, _("Some workers lack a periodic task."), detail)
+
+
+def _of_schedule(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
+    if problem.value > 1:
+        detail = " ".join([detail, _("%s periodic tasks are affected.") % _count(problem)]).lstrip()
+    page, cause, url = links.access.admin_of(PeriodicTask), "", ""
+    if page and (
+        problem.pk is None or page.get_queryset(links.access.request).filter(pk=problem.pk).exists()
+    ):
+        cause = printable(f"{problem.name}: {problem.error.removeprefix('builtins.') or problem.task_path}")
+        url = links.page(PeriodicTask, "change", problem.pk) if problem.pk else links.page(PeriodicTask)
+    return _alert(problem, headline, detail, _("Open the periodic task"), url, cause)
+
+
+def _schedules_unchecked(problem: Problem, links: Links) -> Alert:
+    detail = _("Grant the database role SELECT on %s.") % problem.name
+    return _alert(problem, _("Periodic tasks are not checked."), detail, "", "")
+
+
+# Pauses
+
+
+def _domain_paused(problem: Problem, links: Links) -> Alert:
+    headline = _("All tenants are paused: no run starts.")
+    return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
+
+
+def _queues_paused(problem: Problem, links: Links) -> Alert:
+    headline = _("Paused queues: %s.") % problem.name
+    return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
+
+
+def _tasks_paused(problem: Problem, links: Links) -> Alert:
+    headline = ngettext("%s task is paused.", "%s tasks are paused.", int(problem.value)) % _count(problem)
+    if links.access.may_view(Run) and not links.access.is_limited:
+        headline = _("Paused tasks: %s.") % problem.name
+    return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
+
+
+def _tenants_paused(problem: Problem, links: Links) -> Alert:
+    if problem.scope_key is not None and links.access.may_view(Partition):
+        headline = _("The tenant %s is paused.") % scope_label(problem.scope_key)
+        remedy, url = _("Open the tenant"), links.tenant_page(problem.scope_key)
+    else:
+        text = ngettext("%s tenant is paused.", "%s tenants are paused.", int(problem.value))
+        headline = text % _count(problem)
+        remedy, url = _("Show paused tenants"), links.page(Partition, query="load=paused")
+    return _alert(problem, headline, _origin(problem, links), remedy, url)
+
+
+def _origin(problem: Problem, links: Links) -> str:
+    text = origin_text(links.access, problem.origin, is_of_tenant=problem.kind == "tenants_paused")
+    return " ".join([_("The oldest pause:"), text]) if text and problem.value > 1 else text
+
+
+# Each kind that the default thresholds can give.
+_WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
+    "no_worker": _no_worker,
+    "queue_unserved": _queue_unserved,
+    "stalled": _stalled,
+    "expired_leases": _expired_leases,
+    "failures_rising": _failures_rising,
+    "runs_failing": _runs_failing,
+    "runs_poisoned": _runs_poisoned,
+    "task_not_runnable": _task_not_runnable,
+    "retry_loop": _retry_loop,
+    "schedule_not_firing": _schedule_not_firing,
+    "schedule_failing": _schedule_failing,
+    "domain_paused": _domain_paused,
+    "queues_paused": _queues_paused,
+    "tasks_paused": _tasks_paused,
+    "tenants_paused": _tenants_paused,
+    "slow_run": _slow_run,
+    "workers_behind": _workers_behind,
+    "long_at_cap": _long_at_cap,
+    "listener_down": _listener_down,
+    "schedule_unknown": _schedule_unknown,
+    "schedules_unchecked": _schedules_unchecked,
+}

@@ -1,0 +1,185 @@
+"""The rules about runs that fail, for good or again and again.
+
+They read the runs themselves, so a finding ends when its runs are retried or cancelled.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from django.db.models import F, Func, IntegerField, QuerySet
+
+from tenantfair.models import Run
+from tenantfair.models.runs import FAILED_AT, HAS_FAILED, IS_REPEATING
+from tenantfair.monitoring import activity
+from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
+from tenantfair.runs.states import SLICES
+
+# How many runs a rule examines.
+EXAMINED: Final = 200
+# Fewer failures are no problem, whatever their share.
+_FEWEST_FAILURES: Final = 5
+# A smaller fraction of the finished runs is never "rising".
+_SMALLEST_FRACTION: Final = 0.05
+_RECENT: Final = timedelta(minutes=RECENT_MINUTES)
+_OLDEST_FAILURE: Final = timedelta(hours=1)
+_LONGEST_NAME: Final = 300
+
+Row = dict[str, Any]
+
+
+def rising(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find more failures in the recent minutes than are allowed, or than the rest of the hour suggests."""
+    most, rise = thresholds.max_failures, thresholds.max_failure_rise
+    if (most is None and rise is None) or figures.among is not None:
+        return
+    points = activity.corrected_series("hour", using=figures.using)
+    recent, since = points[-RECENT_MINUTES:], points[-RECENT_MINUTES].start
+    failed, finished = _outcomes(recent)
+    message = f"Failed in the last {RECENT_MINUTES} minutes: {failed} of {finished} finished runs"
+    if most is not None and failed > most:
+        yield Problem("too_many_failures", failed, most, f"{message}, more than {most}.", since=since)
+    if rise is not None:
+        failed_before, finished_before = _outcomes(points[:-RECENT_MINUTES])
+        usual = failed_before / (finished_before or 1)
+        expected = max(finished * max(usual * rise, _SMALLEST_FRACTION), _FEWEST_FAILURES - 1)
+        if failed > expected and not _were_retried(figures, since):
+            message = f"{message}; before that, {usual:.0%}."
+            yield Problem("failures_rising", failed, int(expected), message, since=since)
+
+
+def _were_retried(figures: Figures, since: datetime) -> bool:
+    """Return whether hardly any of the failures that workers counted are left, and runs complete."""
+    failed = figures.runs.filter(HAS_FAILED).alias(at=FAILED_AT).filter(at__gte=since).order_by("-at")
+    return (
+        failed[:_FEWEST_FAILURES].count() < _FEWEST_FAILURES
+        and _stored_completed(figures, None, since, EXAMINED) > 0
+    )
+
+
+def _outcomes(points: list[activity.Point]) -> tuple[int, int]:
+    """Return how many runs failed, and how many finished."""
+    failed = sum(point.failed for point in points)
+    return failed, failed + sum(point.completed for point in points)
+
+
+def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find too high a share of failures, for as long as runs go on failing."""
+    if (percent := thresholds.max_failure_percent) is None:
+        return
+    failed, scope_key = _recent_failures(figures), None
+    if figures.among is not None and failed:
+        # Only an index by tenant bounds the count of completed runs, so the worst tenant is judged.
+        failed = _with_commonest("scope_key", failed)
+        scope_key = failed[0]["scope_key"]
+    if len(failed) < _FEWEST_FAILURES:
+        return
+    since = failed[-1]["at"] if len(failed) == EXAMINED else min(failed[-1]["at"], figures.now - _RECENT)
+    enough = len(failed) * 100 // percent if percent else 0
+    finished = len(failed) + _completed(figures, scope_key, since, enough)
+    if 100 * len(failed) > percent * finished:
+        text = f"Failed lately: {len(failed)} of {finished} finished runs, more than {percent} %."
+        yield _about("runs_failing", failed, text, figures, threshold=percent * finished // 100, since=since)
+
+
+def _recent_failures(figures: Figures) -> list[Row]:
+    """Return the failures of the recent minutes, or the last few if rare ones go on; the latest first."""
+    failed = figures.runs.filter(HAS_FAILED).annotate(at=FAILED_AT)
+    latest = _first(failed.filter(at__gte=figures.now - _OLDEST_FAILURE).order_by("-at"), "at")
+    few = latest[:_FEWEST_FAILURES]
+    # They have stopped when none has come for twice their usual distance.
+    if not few or figures.now - few[0]["at"] > max(_RECENT, (few[0]["at"] - few[-1]["at"]) / 2):
+        return []
+    return [row for row in latest if row["at"] >= min(few[-1]["at"], figures.now - _RECENT)]
+
+
+def _stored_completed(figures: Figures, scope_key: str | None, since: datetime, among: int) -> int:
+    """Count the runs that completed from `since` on, among so many of the latest finished ones."""
+    runs = SLICES["completed"].of(figures.runs, scope_key)
+    if scope_key is None:
+        runs = runs.filter(finished_at__gte=since)
+    latest = runs.values_list("status", "finished_at")[:among]
+    return sum(status == "completed" and at >= since for status, at in latest)
+
+
+def _completed(figures: Figures, scope_key: str | None, since: datetime, enough: int) -> int:
+    stored = _stored_completed(figures, scope_key, since, enough)
+    if scope_key is not None or "tenantfair_activitybucket" not in figures.readable:
+        return stored
+    # Completed runs may be pruned much sooner than failed ones.
+    points = activity.series("hour", using=figures.using)
+    return max(stored, sum(point.completed for point in points if point.start >= since))
+
+
+def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find poisoned runs, which stay until someone retries or cancels them."""
+    if rows := _first(SLICES["poisoned"].of(figures.runs, None)):
+        text = f"Runs that started too often without an outcome: {_counted(rows)}."
+        yield _about("runs_poisoned", rows, text, figures)
+
+
+def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find unfinished runs that workers give back, or that fail more often than the default limit allows."""
+    runs = figures.runs.filter(IS_REPEATING).order_by("scope_key", "id")
+    starts = Func(F("worker_ids"), function="jsonb_array_length", output_field=IntegerField())
+    rows = _first(runs.annotate(starts=starts), "claim_abandons", "claimed_by", "failures", "starts")
+    is_cut = len(rows) == EXAMINED
+    # A worker that holds such a run has its task.
+    if given_back := [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]:
+        text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
+        yield _about("task_not_runnable", given_back, text, figures, is_cut=is_cut)
+    # A run that yields or snoozes keeps its old failures, but most of its starts go well.
+    if looping := [row for row in rows if not row["claim_abandons"] and 2 * row["failures"] > row["starts"]]:
+        text = f"Runs that fail again and again: {_counted(looping, is_cut)}."
+        yield _about("retry_loop", looping, text, figures, is_cut=is_cut)
+
+
+def _first(runs: QuerySet[Run], *columns: str) -> list[Row]:
+    return list(runs.values("pk", "task_path", "scope_key", *columns)[:EXAMINED])
+
+
+def _counted(rows: Sequence[Row], is_cut: bool = False) -> str:
+    return f"{len(rows)}+" if is_cut or len(rows) == EXAMINED else str(len(rows))
+
+
+def _with_commonest(column: str, rows: Sequence[Row]) -> list[Row]:
+    [(commonest, _)] = Counter(row[column] for row in rows).most_common(1)
+    return [row for row in rows if row[column] == commonest]
+
+
+def _about(
+    kind: Kind,
+    rows: Sequence[Row],
+    text: str,
+    figures: Figures,
+    *,
+    threshold: int = 0,
+    since: datetime | None = None,
+    is_cut: bool = False,
+) -> Problem:
+    """Return a finding about `rows` that names their commonest task, with the error of its first run."""
+    first = _with_commonest("task_path", rows)[0]
+    task_path, error = first["task_path"], last_error(figures, pk=first["pk"])
+    is_cut = is_cut or len(rows) == EXAMINED
+    has_one_tenant = len({row["scope_key"] for row in rows}) == 1
+    return Problem(
+        kind,
+        len(rows),
+        threshold,
+        f"{text} Most often {task_path[:_LONGEST_NAME]}{error and ', with '}{error}.",
+        is_lower_bound=is_cut,
+        task_path=task_path,
+        error=error,
+        scope_key=first["scope_key"] if has_one_tenant else None,
+        since=since,
+    )
+
+
+def last_error(figures: Figures, **key: object) -> str:
+    """Return the class of the last error of the run with this key; empty if it has none or is gone."""
+    found = figures.runs.filter(**key).values_list("errors__-1__exception_class_path", flat=True)
+    return str(next(iter(found), None) or "")[:_LONGEST_NAME]

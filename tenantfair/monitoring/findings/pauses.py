@@ -1,0 +1,56 @@
+"""The warnings about pauses. Of several pauses of one kind, the oldest gives the age and the author."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from tenantfair import policy
+from tenantfair.core.display import quoted
+from tenantfair.models import Partition
+from tenantfair.monitoring import origins
+from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
+from tenantfair.monitoring.origins import Origin
+
+MOST_TENANTS: Final = 100
+
+
+def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find a pause of all tenants, and paused queues and tasks."""
+    default = policy.get_default(using=figures.using)
+    if default.paused:
+        find = partial(origins.of_tenants, [None])
+        yield _paused("domain_paused", "All tenants are paused", 1, find, figures)
+    lists: list[tuple[Kind, str, tuple[str, ...]]] = [
+        ("queues_paused", "queues", default.paused_queues),
+        ("tasks_paused", "tasks", default.paused_tasks),
+    ]
+    for kind, what, names in lists:
+        if names:
+            listed, find = ", ".join(map(quoted, names)), partial(origins.of_names, f"paused_{what}", names)
+            yield replace(_paused(kind, f"Paused {what}: {listed}", len(names), find, figures), name=listed)
+
+
+def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find paused tenants."""
+    tenants = (Partition.objects if figures.among is None else figures.among).using(figures.using)
+    paused = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to")[:MOST_TENANTS]
+    # A tenant that has moved to another database stays paused here for good.
+    if keys := [key for key, moved_to in paused if moved_to is None]:
+        is_cut = len(paused) == MOST_TENANTS
+        text = f"Paused tenants: {len(keys)}{'+' * is_cut}"
+        found = _paused("tenants_paused", text, len(keys), partial(origins.of_tenants, keys), figures)
+        yield replace(found, is_lower_bound=is_cut, scope_key=keys[0] if len(keys) == 1 else None)
+
+
+def _paused(
+    kind: Kind, text: str, count: int, find: Callable[..., Origin | None], figures: Figures
+) -> Problem:
+    origin = find(using=figures.using) if "tenantfair_auditentry" in figures.readable else None
+    if origin is not None:
+        seconds = (figures.now - origin.at).total_seconds()
+        text += f"{', the oldest' * (count > 1)} for {seconds:.0f} s, by {origin.actor}"
+    return Problem(kind, count, 0, f"{text}.", origin=origin)

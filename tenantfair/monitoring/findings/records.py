@@ -1,0 +1,111 @@
+"""The kinds of problems and warnings, their thresholds, and the record of one finding."""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass, fields
+from datetime import datetime, timedelta
+from typing import Final, Literal, get_args
+
+from tenantfair.exceptions import InvalidOption
+from tenantfair.monitoring.loads import Wait
+from tenantfair.monitoring.origins import Origin
+from tenantfair.quantities import shown
+
+# Something is broken. The gravest come first.
+ProblemKind = Literal[
+    "no_worker",
+    "too_few_workers",
+    "queue_unserved",
+    "stalled",
+    "long_wait",
+    "expired_leases",
+    "backlog",
+    "too_many_failures",
+    "failures_rising",
+    "runs_failing",
+    "runs_poisoned",
+    "task_not_runnable",
+    "retry_loop",
+    "schedule_not_firing",
+    "schedule_failing",
+]
+# A state that may be intended.
+WarningKind = Literal[
+    "domain_paused",
+    "queues_paused",
+    "tasks_paused",
+    "tenants_paused",
+    "slow_run",
+    "workers_behind",
+    "long_at_cap",
+    "listener_down",
+    "schedule_unknown",
+    "schedules_unchecked",
+]
+Kind = Literal[ProblemKind, WarningKind]
+PROBLEM_KINDS: Final[tuple[Kind, ...]] = get_args(ProblemKind)
+WARNING_KINDS: Final[tuple[Kind, ...]] = get_args(WarningKind)
+
+# The thresholds that are durations. The others are integers.
+DURATIONS: Final = ("max_stall", "max_wait", "max_run_time")
+
+# Failures are judged over this many minutes.
+RECENT_MINUTES: Final = 5
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Thresholds:
+    """What counts as a problem. None turns a check off."""
+
+    # How long a tenant that could start a run may go without a start.
+    max_stall: timedelta | None = timedelta(minutes=1)
+    # How long a due run may wait if no limit explains it.
+    max_wait: timedelta | None = None
+    max_due: int | None = None
+    min_workers: int | None = 1
+    max_expired_leases: int | None = 0
+    # Runs that failed in the recent minutes.
+    max_failures: int | None = None
+    # The factor by which the failure rate may rise.
+    max_failure_rise: int | None = 2
+    # How many of 100 finished runs may fail.
+    max_failure_percent: int | None = 5
+    # How long an attempt may run without a warning.
+    max_run_time: timedelta | None = timedelta(minutes=30)
+
+    def __post_init__(self) -> None:
+        for field in fields(self):
+            value = getattr(self, field.name)
+            kind = timedelta if field.name in DURATIONS else int
+            if value is not None and (type(value) is not kind or value < kind(0)):
+                message = f"{field.name} is None or a non-negative {kind.__name__}, not {shown(value)}"
+                raise InvalidOption(field.name, message)
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """One finding. `value` and `threshold` are seconds for a wait or a slow run, and otherwise counts."""
+
+    kind: Kind
+    value: float
+    threshold: float
+    # In English, and without a tenant's name.
+    message: str
+    # The worst wait, which names the tenant and the queue.
+    wait: Wait | None = None
+    _: KW_ONLY
+    # Whether `value` is only a lower bound.
+    is_lower_bound: bool = False
+    # The task that is affected most, and the class of its latest error or why its schedule does not fire.
+    task_path: str = ""
+    error: str = ""
+    # The tenant, if the finding is about only one.
+    scope_key: str | None = None
+    # The name of the periodic task, or of what is paused.
+    name: str = ""
+    # The primary key of the slow run, or of the periodic task's row.
+    pk: int | None = None
+    # When the first counted run failed, or when the tick was due.
+    since: datetime | None = None
+    # The beginning of the pause, if the history has it.
+    origin: Origin | None = None

@@ -1,0 +1,71 @@
+"""The rules about workers that are missing or start nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
+from tenantfair.monitoring.loads import Count, Wait
+
+
+def missing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find too few live workers; for some tenants, a due run that no worker serves."""
+    if figures.among is not None:
+        if wait := figures.worst_waits().get("no_worker"):
+            yield Problem("no_worker", wait.wait.total_seconds(), 0, "No worker serves a due run.", wait)
+        return
+    live, least = figures.totals.live_workers, thresholds.min_workers or 0
+    if live == 0 < least:
+        yield Problem("no_worker", live, least, f"No worker is alive. Due runs: {figures.totals.due}.")
+    elif live < least:
+        yield Problem("too_few_workers", live, least, f"Live workers: {live}, fewer than {least}.")
+
+
+def stalls(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find a tenant that could start a run and gets no start."""
+    if thresholds.max_stall is None or figures.among is not None:
+        return
+    worst: dict[Kind, Wait] = {}
+    for wait in sorted(figures.waits(), key=lambda wait: wait.stalled_for, reverse=True):
+        if wait.stalled_for > thresholds.max_stall:
+            is_unserved = wait.cause == "no_worker" and wait.queue and figures.totals.live_workers > 0
+            worst.setdefault("queue_unserved" if is_unserved else "stalled", wait)
+    for kind, wait in worst.items():
+        seconds = wait.stalled_for.total_seconds()
+        if kind == "queue_unserved":
+            message = f"No worker serves the queue {wait.queue!r}, where a run has waited {seconds:.0f} s."
+        else:
+            message = f"A tenant that could start a run has had no start for {seconds:.0f} s ({wait.cause})."
+        yield Problem(kind, seconds, thresholds.max_stall.total_seconds(), message, wait)
+
+
+def long_waits(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find a long wait that no limit explains."""
+    worst = max(figures.waits(), key=lambda wait: wait.unexplained, default=None)
+    if worst and thresholds.max_wait is not None and worst.unexplained > thresholds.max_wait:
+        seconds = worst.unexplained.total_seconds()
+        message = f"A due run has waited {seconds:.0f} s, and no limit holds it back ({worst.cause})."
+        yield Problem("long_wait", seconds, thresholds.max_wait.total_seconds(), message, worst)
+
+
+def counts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find too many expired leases or due runs."""
+    if figures.among is None:
+        expired, due = figures.totals.expired_leases, figures.totals.due
+    else:
+        expired, due = (
+            Count(sum(int(tenant.counts[state]) for tenant in figures.tenants))
+            for state in ("expired", "due")
+        )
+    if (most := thresholds.max_expired_leases) is not None and expired.value > most:
+        message = f"Runs whose lease has expired: {expired}."
+        yield Problem("expired_leases", expired.value, most, message, is_lower_bound=not expired.is_exact)
+    if (most := thresholds.max_due) is not None and due.value > most:
+        yield Problem("backlog", due.value, most, f"Due runs: {due}, more than {most}.")
+
+
+def listeners(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find workers that should get notifications and only poll."""
+    if figures.among is None and (down := figures.totals.listeners_down):
+        yield Problem("listener_down", down, 0, f"Workers that get no notifications: {down}.")

@@ -69,7 +69,9 @@ def execute(context: RunContext, first: Any) -> Any:
     except UnknownTask as error:  # the replacement of the run's own task
         raise AttemptEnded(runs.Abandoned(lease, error.reason)) from None
     lifecycle.enter_process(task.app)
-    request = tracer.request_of(task, message, is_redelivered=lease.attempt > 1)
+    is_redelivered = lease.attempt > 1 or bool((context.state or {}).get("is_requeued"))
+    request = tracer.request_of(task, message, is_redelivered=is_redelivered)
+    tracer.receive(task, request)
     canvas.name_steps(request.get("callbacks"), attempt.sender)
     if (expires := message.time("expires")) is not None and expires < datetime.now(UTC):
         tracer.revoke(task, request, "expired")
@@ -148,6 +150,8 @@ def _go_on(
     if delay is None:
         delay = max((message.time("eta") or now) - now, timedelta(0))
     state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
+    if message is attempt.message:
+        state["is_requeued"] = True
     route = Route(message.queue, run_priority(message))
     # Celery's own tasks retry in order to poll, which is no failure.
     is_retry = not message.is_celerys_own and message.nesting == attempt.message.nesting

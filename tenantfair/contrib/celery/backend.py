@@ -42,7 +42,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
 
     def meta_of(self, task_id: str, found: results.Found) -> dict[str, Any]:
         """Decode a result. Raises `ContentDisallowed` unless the app accepts its format."""
-        meta = {"status": found.status, "result": None, "traceback": None, "children": []}
+        meta: dict[str, Any] = {"status": found.status, "result": None, "traceback": None, "children": []}
         if found.stored is not None and found.stored.keys() != {"status"}:
             meta = self.meta_from_decoded(self._unpack(found.stored))
         elif found.run is not None and found.has_failed:

@@ -26,7 +26,6 @@ _SETTINGS: Final = {
 }
 _UNSENT_SIGNALS: Final = (
     "heartbeat_sent",
-    "task_received",
     "task_rejected",
     "task_unknown",
     "worker_before_create_process",

@@ -31,7 +31,9 @@ class Attempt:
     @property
     def sender(self) -> str:
         """A name that the attempt shares only with its repetitions after a crash or an outage."""
-        return f"{self.context.run_id}/{self.message.retries}/{self.message.nesting}"
+        # With the time, because a task that is sent again later may have the same id.
+        sent_at = self.context.running.lease.enqueued_at.timestamp()
+        return f"{self.context.run_id}/{sent_at}/{self.message.retries}/{self.message.nesting}"
 
 
 attempt: Final[ContextVar[Attempt | None]] = ContextVar("tenantfair_celery_attempt", default=None)

@@ -95,7 +95,9 @@ def read(task_ids: Collection[str]) -> dict[str, Found]:
 
     def read_on(alias: str) -> None:
         for row in _rows(alias, [each for pair in wanted.values() for each in pair]):
-            if row.moving_to is None or row.run_id not in rows:
+            # During a move both databases have the run, and after it each may have a note.
+            other = rows.get(row.run_id)
+            if other is None or (row.moving_to is None and row.enqueued_at >= other.enqueued_at):
                 rows[row.run_id] = row
         for run_id, _ in wanted.values():
             if run_id not in rows or rows[run_id].moving_to is not None:

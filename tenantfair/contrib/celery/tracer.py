@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 from functools import cache
+from types import SimpleNamespace
 from typing import Any, Literal, NamedTuple
 
 from billiard.einfo import ExceptionInfo
@@ -15,6 +16,7 @@ from celery import Task, signals, states
 from celery.app import trace
 from celery.app.task import Context
 from celery.exceptions import Reject
+from kombu.utils.imports import symbol_by_name
 
 from tenantfair.contrib.celery import current
 from tenantfair.contrib.celery.messages import Message
@@ -74,6 +76,23 @@ def request_of(task: Task, message: Message, *, is_redelivered: bool = False) ->
             "redelivered": is_redelivered,
         },
     }
+
+
+def receive(task: Task, request: dict[str, Any]) -> None:
+    """Send `task_received`. Its `request` is not the task's, but the one that a worker of Celery's has."""
+    if signals.task_received.receivers:
+        message = SimpleNamespace(delivery_info=request["delivery_info"], properties=request["properties"])
+        canvas = {name: request.get(name) for name in ("callbacks", "errbacks", "chain", "chord")}
+        received = symbol_by_name(task.Request)(
+            message,
+            app=task.app,
+            task=task,
+            hostname=hostname(),
+            headers=request,
+            body=(request["args"], request["kwargs"], canvas),
+            decoded=True,
+        )
+        signals.task_received.send(sender=None, request=received)
 
 
 def call(task: Task, request: dict[str, Any]) -> Traced:

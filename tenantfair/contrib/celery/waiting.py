@@ -47,7 +47,8 @@ def poll(
     deadline = None if timeout is None else time.monotonic() + timeout
     pauses = watching.pauses()
     left = dict(enumerate(awaited))
-    known, shown = set(sent.task_ids), {}
+    known = set(sent.task_ids)
+    shown: dict[int, results.Stored | None] = {}
     while left:
         window = dict(islice(left.items(), PER_POLL))
         before = {n: canvas.predecessors(each) + canvas.predecessors(group) for n, each in window.items()}

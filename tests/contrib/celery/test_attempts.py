@@ -66,6 +66,17 @@ def test_an_error_fails_the_run_at_once_and_calls_each_hook_once(sent_signals):
     assert (runs.get(result.id).state, error_classes(result)) == ("failed", ["builtins.ValueError"])
 
 
+def test_task_received_has_the_request_of_a_worker():
+    def receiver(request, **_):
+        calls.append((request.name, request.args, request.errbacks[0]["task"]))
+
+    signals.task_received.connect(receiver)
+    note.apply_async([1], link_error=errback.s())
+    drain()
+    signals.task_received.disconnect(receiver)
+    assert calls[0] == ("shop.note", [1], "shop.errback")
+
+
 def test_autoretry_for_follows_max_retries():
     result = hooked.delay("connection")
     drain(now=LATER)

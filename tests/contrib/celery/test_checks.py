@@ -67,11 +67,11 @@ def test_a_receiver_of_a_signal_that_is_never_sent_is_reported():
     def receiver(**_):
         pass
 
-    signals.task_received.connect(receiver)
+    signals.task_unknown.connect(receiver)
     try:
         assert ids() == ["W203"]
     finally:
-        signals.task_received.disconnect(receiver)
+        signals.task_unknown.disconnect(receiver)
 
 
 def test_tasks_that_cannot_be_imported_do_not_stop_other_commands(monkeypatch):

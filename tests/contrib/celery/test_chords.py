@@ -1,5 +1,6 @@
 """A chord's members are a batch, and its body runs once, whatever becomes of them."""
 
+from contextvars import Context
 from datetime import timedelta
 
 import pytest
@@ -12,7 +13,6 @@ from tenantfair import policy, runs
 from tenantfair.exceptions import BacklogFull, InvalidPayload
 from tenantfair.models import Batch, Run
 from tenantfair.moving import move_tenant
-from tenantfair.tenants import TENANTLESS, tenant_context
 from tenantfair.testing import drain
 from tests.contrib.celery import stored
 from tests.contrib.celery.stored import app, broken, calls, echo, errback, fragile, stored_project, total  # noqa: F401
@@ -34,7 +34,7 @@ def starts(outcomes, name):
 
 def test_the_members_are_one_batch_of_the_tenant_and_are_joined_once_at_a_cap_of_one():
     policy.synchronize()
-    policy.set_cap("acme", 1)
+    policy.put_override("acme", 1)
     result = chord([each.set(queue="bulk") for each in numbers(5)], echo.s().set(queue="bulk"))()
     assert runs.get_batch(Batch.objects.get().pk).total == 5
     assert starts(drain(queues=["bulk"]), "join_chord") == 1
@@ -137,6 +137,15 @@ def test_no_step_runs_again_because_the_one_before_it_does(crashes_at):
     assert len(calls) == (4 if crashes_at in (3, 4) else 5)
 
 
+def test_a_frozen_chord_that_is_sent_again_runs_again():
+    frozen = chord(numbers(2), total.s())
+    frozen.freeze()
+    for _ in range(2):
+        frozen.delay()
+        drain()
+    assert calls.count("total") == 2
+
+
 def test_pruning_spares_the_members_of_an_open_chord():
     result = chord([echo.s(1), stored.second_time.s(2)], total.s())()
     drain()
@@ -162,8 +171,7 @@ def tenant_of(name, args, kwargs):
 def test_members_may_belong_to_tenants_on_several_databases(east, settings, celery_project):
     options = celery_project | {"TENANT": f"{__name__}.tenant_of"}
     settings.TENANTFAIR = {**settings.TENANTFAIR, "CELERY": options}
-    with tenant_context(TENANTLESS):
-        result = chord([echo.s("acme"), echo.s("east")], echo.s())()
+    result = Context().run(chord([echo.s("acme"), echo.s("east")], echo.s()))
     drain()
     assert result.get() == ["acme", "east"]
     assert sorted(tenant for tenant, _ in calls) == ["acme", "east", "reports"]

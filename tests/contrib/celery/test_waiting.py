@@ -77,7 +77,7 @@ def test_an_unknown_id_is_awaited_until_its_run_has_come_and_gone():
 )
 def test_a_task_may_wait_unless_it_keeps_the_other_from_starting(threads, cap, other_tenant, refusal):
     policy.synchronize()
-    policy.set_cap("acme", cap)
+    policy.put_override("acme", cap)
     with running(Worker(concurrency=threads, interval=0.05)):
         until(WorkerStatus.objects.exists, "the worker has reported")
         outcome = wait_for.delay(other_tenant).get(propagate=False)

@@ -36,6 +36,15 @@ class PassesForRedis(str):
         return prefix == "redis" or super().startswith(prefix, *bounds)
 
 
+class CompletedRuns:
+    """Stands for the ids that Celery's worker has completed, which some tests wait for."""
+
+    def __contains__(self, task_id):
+        from tenantfair import runs
+
+        return runs.get(task_id).state == "completed"
+
+
 def __getattr__(name):
     """Provide `app` for the settings. It is Celery's fixture, and so exists only later."""
     from celery import current_app
@@ -132,6 +141,8 @@ def pytest_fixture_setup(fixturedef):
 
 
 def _worker(celery_session_app, celery_includes, celery_class_tasks, **_):
+    from celery.worker import state
+
     from tenantfair.worker import Worker
 
     global session_app  # noqa: PLW0603
@@ -140,6 +151,7 @@ def _worker(celery_session_app, celery_includes, celery_class_tasks, **_):
         session_app.loader.import_task_module(module)
     for task in celery_class_tasks:
         session_app.register_task(task)
+    state.successful_requests = CompletedRuns()
     worker = Worker(concurrency=THREADS, drain_timeout=5)
     thread = threading.Thread(target=worker.run, daemon=True)
     thread.start()

@@ -31,7 +31,9 @@ class WorkerStatusQuerySet(models.QuerySet["WorkerStatus"]):
     def claiming(self, queue: str | None = None) -> Self:
         """Return the live workers that are not draining; with `queue`, those that serve it."""
         workers = self.live().filter(is_draining=False)
-        return workers if queue is None else workers.filter(Q(queues=None) | Q(queues__contains=[queue]))
+        return (
+            workers if queue is None else workers.filter(Q(queues__isnull=True) | Q(queues__contains=[queue]))
+        )
 
 
 class WorkerStatus(DerivedState):

@@ -25,6 +25,7 @@ from tenantfair.runs.progress import Report
 _GROUP: Final = "group:"
 # What a result can do without, if it would not fit otherwise.
 _DISPENSABLE: Final = ("children", "args", "kwargs")
+_SHORT_ERROR: Final = 200
 
 
 class Backend(BaseBackend):  # type: ignore[misc]
@@ -180,7 +181,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
         choices = [meta, {name: value for name, value in meta.items() if name not in _DISPENSABLE}]
         if meta["status"] in states.EXCEPTION_STATES:
             error = self.exception_to_python(meta["result"])
-            short = Exception(safe_error_text(repr(error)))
+            short = Exception(safe_error_text(repr(error)[:_SHORT_ERROR]))
             choices.append({"status": meta["status"], "result": self.prepare_exception(short)})
         for choice in choices:
             try:

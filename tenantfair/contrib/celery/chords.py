@@ -180,11 +180,12 @@ def _send_body(signature: Any, values: list[Any]) -> None:
 
 def _snooze(ended: int, state: dict[str, Any]) -> None:
     context = current.get().context
-    now = context.running.lease.claimed_at.timestamp()
+    lease = context.running.lease
+    due_at, last = lease.eligible_at.timestamp(), state.get("pause", _LONGEST_PAUSE)
     # A member wakes the join before its own outcome is stored, so that is worth a second look soon.
-    is_woken = now < state.get("due", context.running.lease.enqueued_at.timestamp() + _LONGEST_PAUSE - 1)
-    pause = _FIRST_PAUSE if is_woken else min(2 * state.get("pause", _LONGEST_PAUSE), _LONGEST_PAUSE)
-    context.snooze(delay=timedelta(seconds=pause), state={"ended": ended, "pause": pause, "due": now + pause})
+    is_woken = due_at - state.get("due_at", lease.enqueued_at.timestamp()) < 0.9 * last
+    pause = _FIRST_PAUSE if is_woken else min(2 * last, _LONGEST_PAUSE)
+    context.snooze(delay=timedelta(seconds=pause), state={"ended": ended, "pause": pause, "due_at": due_at})
 
 
 class _Unfinished(Exception):

@@ -36,7 +36,7 @@ def stored_project(celery_project):
 def configure(**options):
     """Change the app's configuration, which a result backend reads when it is made."""
     app.conf.update(options)
-    app._backend = None
+    app._local.backend = None
     for task in app.tasks.values():
         task._backend = None
 

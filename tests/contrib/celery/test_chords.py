@@ -53,8 +53,10 @@ def test_a_large_chord_takes_no_more_statements_to_send_than_a_small_one():
 
 @pytest.mark.parametrize("first", [echo, stored.second_time])
 def test_a_chord_behind_a_chain_may_exceed_the_size_of_one_payload(first, settings):
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 2500}
-    result = chain(first.s(1), group(stored.text.si(100) for _ in range(60)), stored.silent.s(), echo.si(2))()
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 8000}
+    result = chain(
+        first.s(1), group(stored.text.si(1000) for _ in range(40)), stored.silent.s(), echo.si(2)
+    )()
     drain(now=LATER)
     assert result.get() == 2
 
@@ -81,7 +83,7 @@ def test_members_may_retry_ignore_their_result_nest_be_replaced_and_add_others()
     result = chord(members, echo.s())()
     drain()
     assert not result.ready()
-    drain(now=timedelta(seconds=40))
+    assert starts(drain(now=timedelta(seconds=70)), "join_chord") < 20
     assert result.get() == [1, 2, 3, 3, ["a", "b"], 0, 9]
 
 

@@ -8,8 +8,9 @@ from django.utils import timezone
 from tenantfair import runs
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, task
-from tenantfair.exceptions import InvalidRun, WaitTimeout
+from tenantfair.exceptions import InvalidOption, InvalidRun, WaitTimeout
 from tenantfair.models import Run
+from tenantfair.monitoring import Thresholds
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tests.support.tasks import add
@@ -34,6 +35,12 @@ def test_task_options():
     )
     with pytest.raises(InvalidTask, match=r"timeout.*minutes or months"):
         task_options(timeout="5M")
+
+
+def test_thresholds():
+    assert Thresholds(max_wait="5 min") == Thresholds(max_wait=timedelta(minutes=5))
+    with pytest.raises(InvalidOption, match="has no unit"):
+        Thresholds(max_wait="5")
 
 
 def test_the_times_of_a_worker():

@@ -69,7 +69,7 @@ def test_roles_keep_working_after_the_upgrade(released):
     assert claim.due_work_exists(using=released)
     assert claim.claim_due(1, queues=["other"], using=released).leases == []
     assert [outcome.result for outcome in drain(using=released)] == [2]
-    ended = {name: [] for name in ("claim_token", "run_id", "done", "total", "message", "ended")}
+    ended = {name: [] for name in ("claim_token", "run_id", "done", "total", "message", "detail", "ended")}
     Database(released).execute("progress_write", ended)
     Database(released).execute("progress_sweep")
     execute(released, "SET ROLE tf_admin")

@@ -6,7 +6,8 @@ from dataclasses import KW_ONLY, dataclass, fields
 from datetime import datetime, timedelta
 from typing import Final, Literal, get_args
 
-from tenantfair.exceptions import InvalidOption
+from tenantfair.core import values
+from tenantfair.exceptions import InvalidOption, InvalidRun
 from tenantfair.monitoring.loads import Wait
 from tenantfair.monitoring.origins import Origin
 from tenantfair.quantities import shown
@@ -77,6 +78,12 @@ class Thresholds:
         for field in fields(self):
             value = getattr(self, field.name)
             kind = timedelta if field.name in DURATIONS else int
+            if kind is timedelta and isinstance(value, str):
+                try:
+                    value = values.delay(value, what=field.name)
+                except InvalidRun as error:
+                    raise InvalidOption(field.name, str(error)) from None
+                object.__setattr__(self, field.name, value)
             if value is not None and (type(value) is not kind or value < kind(0)):
                 message = f"{field.name} is None or a non-negative {kind.__name__}, not {shown(value)}"
                 raise InvalidOption(field.name, message)

@@ -74,4 +74,4 @@ def take_note() -> Note | None:
 
 def _strings(values: Sequence[bytes | int]) -> ctypes.Array[ctypes.c_char_p]:
     """Return a C array of strings that ends with NULL."""
-    return (ctypes.c_char_p * (len(values) + 1))(*values)
+    return (ctypes.c_char_p * (len(values) + 1))(*map(ctypes.c_char_p, values))

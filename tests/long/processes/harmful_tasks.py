@@ -216,7 +216,7 @@ def apart_reporting(context):
             time.sleep(0.01)  # the work between two reports
 
 
-@task_options(isolated=True, retry_limit=0)
+@task_options(isolated=True, retry_backoff=3600)
 @task
 def fill_the_backlog():
     """Enqueue in one transaction up to the quota, and then once more."""

@@ -375,5 +375,5 @@ def test_an_isolated_run_keeps_the_backlog_quota_and_its_worker_counts_the_refus
     (run_id,) = stage.enqueue("harmful_tasks.fill_the_backlog")
 
     assert first_error(stage, run_id)["exception_class_path"] == "tenantfair.exceptions.BacklogFull"
-    assert (stage.statuses(), marks(stage)) == ({"failed": 1, "running": 2}, {})
-    assert counter(port, "tenantfair_backlog_refusals_total") == 2
+    assert (stage.statuses(), marks(stage)) == ({"running": 3}, {})
+    until(lambda: counter(port, "tenantfair_backlog_refusals_total") == 2, "both refusals are counted")

@@ -74,7 +74,7 @@ def test_a_child_that_a_task_forks_is_ended_by_signals_and_tells_the_worker_noth
     assert requests.count == 0
     # Nor was the worker woken: the pipe that its signals write into is its own.
     with pytest.raises(BlockingIOError):
-        os.read(requests._reader, 1)
+        os.read(requests.reader, 1)
 
 
 def test_signals_are_counted_and_the_handlers_before_are_put_back() -> None:

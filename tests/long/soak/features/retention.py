@@ -5,7 +5,7 @@ from tenantfair.runs.pruning import HAS_NO_RUNS
 from tests.long.soak import record
 from tests.long.soak.tenants import ALIASES
 
-RETENTION = {"completed": 2, "cancelled": 2}
+RETENTION = {"completed": "2s", "cancelled": "2s"}
 SETTINGS = {"RETENTION": RETENTION}
 
 

@@ -159,9 +159,9 @@ def test_a_violation_of_the_policy_would_be_seen(operator, page):
 
 def test_why_is_a_tenants_run_not_starting(operator, page):
     operator.click("link", "quiet-04", within="#tenantfair-waits")
-    expect(page.locator(".tenantfair-explanation")).to_contain_text("The tenant is paused")
+    expect(page.get_by_role("status")).to_contain_text("This tenant is paused")
 
-    operator.click("link", "Waiting: 3")
+    operator.click("link", "Due: 3")
     operator.click("link", re.compile("^…"), within="#result_list")
     expect(page.locator(".tenantfair-explanation")).to_have_attribute("data-reason", "paused")
 
@@ -288,7 +288,7 @@ def test_retry_all_failed_of_a_task(operator, stored):
 
 def test_cancel_all_of_a_tenant(operator, page, stored):
     operator.click("link", "acme", within="#tenantfair-waits")
-    operator.click("link", "Cancel all waiting runs")
+    operator.click("link", "Cancel all due runs")
     expect(page.locator(".tenantfair-question")).to_have_text(re.compile(r"1\d,\d{3} runs will be cancelled"))
     operator.confirm()
 

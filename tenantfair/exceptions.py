@@ -154,13 +154,14 @@ class PartlyEnqueued(TenantFairError):
 class SchemaMismatch(TenantFairError):
     """The database's shape is not the one this version needs.
 
-    `problems` lists what was found and what is needed, one sentence each.
+    `problems` lists what was found and what is needed, one sentence each. The message leads with the remedy.
     """
 
     def __init__(self, problems: list[str], remedy: str) -> None:
         self.problems = problems
         self.remedy = remedy
-        super().__init__(f"{remedy} The database does not fit: {'; '.join(problems)}.")
+        named = problems if len(problems) <= 8 else [*problems[:2], f"and {len(problems) - 2} more"]
+        super().__init__(f"{remedy} The database does not fit: {'; '.join(named)}.")
 
 
 class ClaimUnavailable(TenantFairError):

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from django.core.management import call_command
-from django.db import connections
+from django.db import connections, transaction
 
 from tenantfair import doctor, runs, schema
 from tenantfair.db import Database
@@ -318,3 +318,13 @@ def test_an_install_without_migrations_has_the_same_functions_triggers_and_table
         return sorted(line.rstrip(",") for part in ours for line in part.splitlines())
 
     assert lines(unmigrated) == lines("default")
+
+
+def test_a_forgotten_migrate_is_a_short_message_that_leads_with_the_remedy() -> None:
+    with transaction.atomic(), connections["default"].cursor() as cursor:
+        cursor.execute("DELETE FROM django_migrations WHERE app = 'tenantfair'")
+        with pytest.raises(SchemaMismatch, match=r"^Run `manage\.py migrate .*; and \d+ more\.$") as caught:
+            schema.verify()
+        transaction.set_rollback(True)
+
+    assert len(caught.value.problems) > 10 > str(caught.value).count(";")

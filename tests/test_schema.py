@@ -322,7 +322,7 @@ def test_an_install_without_migrations_has_the_same_functions_triggers_and_table
 
 def test_a_forgotten_migrate_is_a_short_message_that_leads_with_the_remedy() -> None:
     with transaction.atomic(), connections["default"].cursor() as cursor:
-        cursor.execute("DELETE FROM django_migrations WHERE app = 'tenantfair'")
+        cursor.execute("DELETE FROM django_migrations WHERE app = 'tenantfair' AND name > '0002'")
         with pytest.raises(SchemaMismatch, match=r"^Run `manage\.py migrate .*; and \d+ more\.$") as caught:
             schema.verify()
         transaction.set_rollback(True)

@@ -19,7 +19,9 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.markup import exact_time, scope_label
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.conf import MAX_CAP
 from tenantfair.core.display import printable
 from tenantfair.models import AuditEntry, Partition, Policy
 from tenantfair.policy import UNLIMITED
@@ -81,6 +83,9 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
             changelist.result_list, Access(self.admin_site, request)
         )
         return changelist
+
+    def get_search_fields(self, request: HttpRequest) -> Any:
+        return super().get_search_fields(request) if has_tenants() else ()
 
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[AuditEntry], search_term: str
@@ -163,6 +168,8 @@ def _change(entry: AuditEntry, name: str) -> str:
 
 def _value(name: str, value: object) -> str:
     if name == "max_backlog" and value == UNLIMITED:
+        return _("unlimited")
+    if name == "max_active" and value == MAX_CAP:
         return _("unlimited")
     if name == "admission_mode":
         return order_of_starts(value)

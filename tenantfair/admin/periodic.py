@@ -170,6 +170,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     readonly_fields = ("next_tick", "last_tick", "last_error")
     search_fields = ("tenant",)
     search_help_text = gettext_lazy("A whole tenant id, or a part of a name or task.")
+    search_help_without_tenants = gettext_lazy("A part of a name or task.")
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[PeriodicTask]:
         return super().get_queryset(request).defer(*_PAYLOAD)

@@ -29,10 +29,11 @@ from tenantfair.admin.base.forms import (
 )
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.base.pauses import LONGEST_REASON, record_reason
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.history import order_of_starts
 from tenantfair.admin.tenants.listing import full_scopes
-from tenantfair.conf import get_settings
+from tenantfair.conf import MAX_CAP, get_settings
 from tenantfair.core.display import quoted
 from tenantfair.core.values import queue_problem
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, AuditEntry, Partition, Policy
@@ -57,6 +58,15 @@ FROM_SETTINGS: Final = (
     "max_attempts",
 )
 _TECHNICAL: Final = ("scan_ring_position", "scan_laps", "policy_version", "initialized_at", "updated_at")
+
+
+def _left_out(row: Policy | None) -> set[str]:
+    """Return the fields that mean nothing in a project without tenants."""
+    if has_tenants():
+        return set()
+    is_capped = row is not None and row.max_active not in (None, MAX_CAP)
+    caps = () if is_capped else ("max_active", "configured_max_active")
+    return {*caps, "order_of_starts", "share", "scan_budget", "scan_ring_position", "scan_laps"}
 
 
 class PolicyForm(_PolicyForm):
@@ -98,6 +108,11 @@ class PolicyForm(_PolicyForm):
         if self.is_bound and "paused_queues" not in self.data:
             self.fields["paused_queues"].disabled = True
             self.fields["paused"].disabled = "paused" not in self.data
+        if not has_tenants():
+            self.fields["paused"].label = _("Pause all runs")
+            self.fields["max_active"].help_text = _("How many runs may run at once.")
+        for name in _left_out(self.instance) & self.fields.keys() - self.data.keys():
+            self.fields[name].disabled, self.fields[name].required = True, False
 
     @property
     def changed_pauses(self) -> list[str]:
@@ -105,7 +120,7 @@ class PolicyForm(_PolicyForm):
 
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
-        # Saving a default cap initialises the policy, so only the legacy engine refuses a pause here.
+        # Saving a default cap initialises the policy, so only the FIFO engine refuses a pause here.
         if self.changed_pauses and get_settings().engine == "legacy":
             require_option_support(current_alias())
         if not self.errors and cleaned["expected_version"] != self.instance.policy_version:
@@ -171,12 +186,15 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         editable = ("expected_version",) if self.has_change_permission(request, obj) else ()
         reason = ("reason",) if editable and not (obj and obj.paused) else ()
         note = _("A worker start brings these into line with the settings.")
-        return [
+        fieldsets: list[tuple[Any, dict[str, Any]]] = [
             (None, {"fields": ("max_active", "scan_budget", *editable)}),
             (_("Pause"), {"fields": ("paused", *reason, "paused_queues")}),
             (_("From the settings"), {"fields": FROM_SETTINGS, "description": note}),
             (_("Technical details"), {"fields": _TECHNICAL, "classes": ("collapse",)}),
         ]
+        for _title, options in fieldsets:
+            options["fields"] = [name for name in options["fields"] if name not in _left_out(obj)]
+        return fieldsets
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None

@@ -20,6 +20,7 @@ from django.utils.translation import gettext_lazy, ngettext
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.markup import badge, duration, exact_time, link, scope_label, task_name, time_tag
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.core.display import printable
 from tenantfair.models import Run, WorkerStatus
@@ -265,7 +266,8 @@ class WorkerAdmin(WorkerAdminMixin, ThemedModelAdmin):
 
 
 def _line(run: Running) -> SafeString:
-    return format_html("{} · {} · {}", time_tag(run.since, run.span), run.link, run.tenant)
+    line = format_html("{} · {}", time_tag(run.since, run.span), run.link)
+    return format_html("{} · {}", line, run.tenant) if has_tenants() else line
 
 
 def _stacked(lines: Sequence[SafeString]) -> SafeString | None:

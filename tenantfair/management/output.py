@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
 
-from tenantfair.conf import get_settings
+from tenantfair.conf import MAX_CAP, get_settings
 from tenantfair.core.display import is_visible, printable, quoted, scope_label, width
 from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
 from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Option
@@ -17,6 +17,7 @@ from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Opt
 # The quota comes last, so that the other columns keep their places.
 _COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind == "quota")
 OPTION_HEADER: Final = tuple(option.name.upper().replace("_", " ") for option in _COLUMNS)
+_ABOUT_TENANTS: Final = ("TENANT", "SCOPE", "SOURCE", "MODE", "SCAN BUDGET")
 
 
 def as_json(value: Any) -> str:
@@ -41,6 +42,8 @@ def json_fields(record: Any) -> dict[str, Any]:
 
 def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
     """Return aligned columns, the first to the left and the others to the right; None prints as a dash."""
+    if not get_settings().has_tenants:
+        header, rows = _without_tenants(header, rows)
     cells = [header, *(["-" if value is None else printable(str(value)) for value in row] for row in rows)]
     widths = [max(map(width, column)) for column in zip(*cells, strict=True)]
     lines = []
@@ -49,6 +52,18 @@ def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
         right = (gap + cell for gap, cell in zip(gaps[1:], line[1:], strict=True))
         lines.append("  ".join([line[0] + gaps[0], *right]).rstrip())
     return "\n".join(lines)
+
+
+def _without_tenants(
+    header: Sequence[str], rows: Sequence[Sequence[object]]
+) -> tuple[list[str], list[list[object]]]:
+    """Drop the columns about tenants unless they tell rows apart, and show the highest cap as none."""
+    kept = [
+        i
+        for i, name in enumerate(header)
+        if name.upper() not in _ABOUT_TENANTS or len({row[i] for row in rows}) > 1
+    ]
+    return [header[i] for i in kept], [[None if row[i] == MAX_CAP else row[i] for i in kept] for row in rows]
 
 
 def counted(number: int, noun: str = "run") -> str:

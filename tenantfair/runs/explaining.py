@@ -19,6 +19,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import databases, placement
+from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.display import quoted
 from tenantfair.core.reasons import BATCH_ENDS, NOT_DUE, WORDING, Reason
@@ -407,6 +408,8 @@ def _reason(why: Explanation) -> Iterator[str]:
             yield str(sentences[str(why.status)])
         case "scheduled":
             yield str(sentences[why.subject]) % _time(why.due_at)
+        case "paused" if why.limited_by == "domain" and not get_settings().has_tenants:
+            yield _("All runs are paused.")
         case _ if sentences:
             text = str(sentences[why.limited_by or why.subject])
             yield text % _queue(why) if why.limited_by == "queue" else text
@@ -440,8 +443,12 @@ def _turn(why: Explanation) -> Iterator[str]:
             yield text % _number(why.threads)
     elif why.is_legacy:
         yield _("A worker has a free thread. The FIFO engine starts the oldest run first.")
+    elif not get_settings().has_tenants:
+        yield _("No limit applies, and a worker has a free thread.")
     else:
         yield _("No limit applies and a worker has a free thread: the tenant waits for its turn.")
+    if not get_settings().has_tenants:
+        return
     if why.max_other_starts == 0:
         yield _("No other tenant is ahead of it.")
     elif why.max_other_starts is not None:
@@ -450,6 +457,8 @@ def _turn(why: Explanation) -> Iterator[str]:
 
 
 def _ahead(ahead: int, is_exact: bool) -> str:
+    if not get_settings().has_tenants:
+        return _("Runs ahead of this one: %s.") % f"{_number(ahead)}{'' if is_exact else '+'}"
     if not is_exact:
         return _("At least %s of the tenant's own runs are ahead of this one.") % _number(ahead)
     return ngettext(

@@ -155,11 +155,11 @@ def version_field() -> forms.IntegerField:
 
 
 def require_option_support(alias: str) -> None:
-    """Raise `ValidationError` if the domain is in legacy mode or not initialised, and so has no options."""
+    """Raise `ValidationError` if the database uses FIFO or not initialised, and so has no options."""
     try:
         require_scheduler(alias)
     except InactiveEngine as error:
-        text = _("This domain runs in legacy mode, which has no weights, rates, groups or pauses.")
+        text = _("This database uses FIFO, which has no weights, rates, groups or pauses.")
         raise ValidationError(text, code="legacy") from error
     except NotInitialized as error:
         text = _("The policy is not initialised: start a worker once, or set the default cap.")

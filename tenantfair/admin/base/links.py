@@ -14,6 +14,7 @@ from django.utils.safestring import SafeString
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import admin_url, url_name
 from tenantfair.admin.base.markup import link, scope_label
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Partition, Run
 from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
@@ -85,7 +86,8 @@ def runs_query(
 class Links:
     """Builds the URLs that one user may follow.
 
-    A URL is empty if the user may not view the model, or if the site does not have the view.
+    A URL is empty if the user may not view the model, if the site does not have the view, or for
+    a tenant's page in a project without tenants.
     """
 
     def __init__(self, access: Access) -> None:
@@ -102,6 +104,8 @@ class Links:
 
     def page(self, model: type[Model], view: str = "changelist", *args: object, query: str = "") -> str:
         """Return the URL of one of a model's views."""
+        if model is Partition and not has_tenants():
+            return ""
         return self.named(model, url_name(model, view), *args, query=query)
 
     def runs(self, **filters: Any) -> str:

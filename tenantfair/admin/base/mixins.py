@@ -40,6 +40,7 @@ from tenantfair.admin.base.databases import (
 )
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.pauses import pause_notes
+from tenantfair.admin.base.tenancy import TenancyMixin, has_tenants, page_context
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
@@ -73,7 +74,7 @@ def is_confirmed(request: HttpRequest) -> bool:
     return request.POST.get("post") == "yes"
 
 
-class BoundedAdminMixin(DatabaseAdminMixin[M]):
+class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
     """The base of every page. Its lists read a bounded number of rows, on the database that the URL names.
 
     Override `get_queryset` to limit staff to some tenants: lists, searches, pages, actions and the dashboard
@@ -123,7 +124,8 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         return super().render_change_form(request, context, *args, **kwargs)
 
     def has_module_permission(self, request: HttpRequest) -> bool:
-        return _has_tables() and super().has_module_permission(request)
+        is_hidden = self.model is Partition and not has_tenants()
+        return _has_tables() and not is_hidden and super().has_module_permission(request)
 
     def has_view_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
         """Return whether the user may view. Unlike in Django, the change permission is not enough."""
@@ -179,7 +181,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M]):
         """Return one of the app's own templates, with the context that every admin page needs."""
         request.current_app = self.admin_site.name
         shared = {**self.admin_site.each_context(request), "opts": self.opts, "media": self.media}
-        return TemplateResponse(request, f"tenantfair/admin/{template}", {**shared, **context})
+        return TemplateResponse(request, f"tenantfair/admin/{template}", page_context({**shared, **context}))
 
     def confirmation(
         self, request: HttpRequest, *, action: str, title: str, **context: Any

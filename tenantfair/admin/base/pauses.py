@@ -12,6 +12,7 @@ from tenantfair import audit, policy
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.markup import duration
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import AuditEntry, Partition
 from tenantfair.monitoring import origins
@@ -45,12 +46,17 @@ def origin_text(access: Access, origin: Origin | None, *, is_of_tenant: bool) ->
     return _("Paused %(span)s ago by %(actor)s.") % facts + reason
 
 
+def all_paused() -> str:
+    """Return the sentence for the pause of a whole database."""
+    return _("All tenants are paused: no run starts.") if has_tenants() else _("All runs are paused.")
+
+
 def pause_notes(access: Access, scope_key: str | None = None) -> list[tuple[str, str]]:
     """Return a sentence and the origin for each pause: of all tenants, queues, tasks and this tenant."""
     default = policy.get_default(using=access.using)
     notes = []
     if default.paused:
-        notes.append((_("All tenants are paused: no run starts."), pause_origin(access, None)))
+        notes.append((all_paused(), pause_origin(access, None)))
     if default.paused_queues:
         notes.append((_("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)), ""))
     if default.paused_tasks:

@@ -18,7 +18,7 @@ from tenantfair import monitoring
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
-from tenantfair.admin.base.pauses import origin_text
+from tenantfair.admin.base.pauses import all_paused, origin_text
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
 from tenantfair.monitoring import Figures, Problem
@@ -110,7 +110,7 @@ def _listener_down(problem: Problem, links: Links) -> Alert:
 
 def _expired_leases(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s lease has expired.", "%s leases have expired.", int(problem.value))
-    detail = _("The worker has died or lost the database, and the run still holds its tenant's slot.")
+    detail = _("The worker has died or lost the database, and the run still holds its slot.")
     url = links.page(Lease) or links.runs(state="running")
     return _alert(problem, headline % _count(problem), detail, _("Show expired leases"), url)
 
@@ -233,7 +233,7 @@ def _schedules_unchecked(problem: Problem, links: Links) -> Alert:
 
 
 def _domain_paused(problem: Problem, links: Links) -> Alert:
-    headline = _("All tenants are paused: no run starts.")
+    headline = all_paused()
     return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
 
 

@@ -16,6 +16,7 @@ from tenantfair.admin.base.databases import has_many_databases, url_name
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import Links, to_scope_key
 from tenantfair.admin.base.mixins import BoundedAdminMixin, ReadOnlyAdminMixin, require_tables
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.dashboard import charts, tables
 from tenantfair.admin.dashboard.summary import Parts, alerts_and_tiles, all_databases, policy_alerts
@@ -77,7 +78,7 @@ def render_dashboard(
         "period_label": PERIOD_LABELS[period],
         "refreshing": refreshing,
         "refresh_seconds": REFRESH_SECONDS,
-        "finds_tenants": access.may_view(Partition),
+        "finds_tenants": has_tenants() and access.may_view(Partition),
         **_parts(access, period),
         **(extra_context or {}),
     }
@@ -131,7 +132,7 @@ def _monitored_parts(figures: Figures, links: Links, period: Period) -> Parts:
     parts = alerts_and_tiles(figures, links)
     if not access.is_limited:
         parts["activity"] = charts.activity(period, links, using=access.using)
-    if access.may_view(Partition):
+    if has_tenants() and access.may_view(Partition):
         parts |= {
             "waits": tables.waits(figures, links),
             "shares": tables.shares(figures, links),

@@ -13,6 +13,7 @@ from tenantfair.admin.base.counts import bounded_count, number, total
 from tenantfair.admin.base.databases import current_alias, on_others, with_database
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import Tile, duration, link
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.dashboard import banner
 from tenantfair.admin.dashboard.banner import Alert
 from tenantfair.admin.runs.listing import count_failures
@@ -48,10 +49,12 @@ def alerts_and_tiles(figures: Figures, links: Links) -> Parts:
 def policy_alerts(links: Links) -> list[Alert]:
     """Return the notes about a database that does not enforce caps."""
     default = policy.get_default(using=links.access.using)
-    # A new domain is in legacy mode too, until its first worker starts.
-    is_legacy = default.mode == "legacy" and (default.cap is not None or get_settings().engine == "legacy")
+    if get_settings().engine == "legacy":
+        return []  # the project has chosen FIFO
+    # A new database uses FIFO too, until its first worker starts.
+    is_legacy = default.mode == "legacy" and default.cap is not None
     notes = [
-        (is_legacy, "legacy", _("This domain runs in legacy mode: caps do not hold here.")),
+        (is_legacy, "legacy", _("This database uses FIFO: caps do not hold here.")),
         (
             default.cap is None and not is_legacy,
             "not_initialized",
@@ -110,7 +113,7 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
     later = link(_("%s scheduled") % number(scheduled), links.runs(state="scheduled"))
     waited = link(_("longest for %s") % duration(longest), links.tenants_by("oldest_wait"))
     waits = [text for text, applies in ((waited, longest is not None), (later, scheduled)) if applies]
-    return [
+    tiles = [
         Tile(
             _("tenants"),
             number(tenants),
@@ -120,6 +123,7 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
         Tile(_("running"), number(total(running, expired)), links.runs(state="running"), overdue),
         Tile(_("due"), number(due), links.runs(state="due"), waits),
     ]
+    return tiles if has_tenants() else tiles[1:]
 
 
 def _retrying(figures: Figures, links: Links) -> Tile:

@@ -31,6 +31,7 @@ from tenantfair.admin.base.markup import (
     exact_time,
     scope_label,
 )
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable
 from tenantfair.models import Run
 from tenantfair.runs.searching import ERROR_CLASS, has_words, is_short, is_task
@@ -148,7 +149,12 @@ class RunFilters:
     def in_words(self) -> list[tuple[str, str]]:
         """Return the name and the value of each filter that is set."""
         words = [
-            (_("tenant"), self.scope_key is not None and scope_label(self.scope_key)),
+            (
+                _("tenant"),
+                self.scope_key is not None
+                and (self.scope_key or has_tenants())
+                and scope_label(self.scope_key),
+            ),
             (_("state"), self.state and STATE_CHOICES[self.state]),
             (_("task"), printable(self.task)),
             (_("queue"), printable(self.queue)),

@@ -70,6 +70,10 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
         "Words from the task, the tenant, the last error or, if you may see them, the arguments. Or a run id,"
         " or its last eight digits."
     )
+    search_help_without_tenants = gettext_lazy(
+        "Words from the task, the last error or, if you may see them, the arguments. Or a run id, or its last"
+        " eight digits."
+    )
     actions = ("cancel_runs", "retry_runs", "run_now")
     change_list_template = "tenantfair/admin/run_list.html"
 

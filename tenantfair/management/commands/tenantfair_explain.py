@@ -10,6 +10,7 @@ from uuid import UUID
 from django.core.management.base import CommandError, CommandParser, no_translations
 
 from tenantfair import databases, runs
+from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, scope_label
 from tenantfair.exceptions import InvalidRun, RunNotFound
 from tenantfair.execution.resolve import UnknownTask, find_task
@@ -133,6 +134,8 @@ def _whole_id(digits: str, alias: str) -> str:
 
 def _table(values: dict[str, Any]) -> str:
     cells = values | {"tenant_id": scope_label(values["tenant_id"] or TENANTLESS_SCOPE)}
+    if not (values["tenant_id"] or get_settings().has_tenants):
+        cells["tenant_id"] = None
     if not values["ahead_is_exact"]:
         cells["ahead"] = f"{values['ahead']}+"
     rows = [(name.replace("_", " "), cells[name]) for name in _ROWS if cells[name] is not None]

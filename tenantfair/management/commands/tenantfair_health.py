@@ -12,6 +12,7 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import monitoring, schema
+from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, scope_label
 from tenantfair.db import Database
 from tenantfair.db.dedicated import reading_within
@@ -183,6 +184,7 @@ def _paragraphs(
         [
             (name, value.isoformat(timespec="seconds") if isinstance(value, datetime) else value)
             for name, value in totals
+            if name != "tenants" or get_settings().has_tenants
         ],
     )
     if waits:

@@ -73,6 +73,8 @@ class Command(DomainCommand):
 
 
 def _summary(default: DefaultPolicy) -> str:
+    if not get_settings().has_tenants and get_settings().engine == "tenant_fair":
+        return "runs start by priority, and then the oldest first"
     if default.mode == "legacy":
         if get_settings().engine == "tenant_fair":
             return "caps take effect when the first worker starts with these settings"

@@ -1,4 +1,4 @@
-"""The admin's pages: the dashboard, tenants, runs, batches, workers, leases, periodic tasks, policy, history.
+"""The admin's pages: the dashboard, tenants, runs, tasks, queues, workers, periodic tasks and more.
 
 They are registered with Django's default site. To use another base class, put the mixin in front of it:
 
@@ -22,7 +22,9 @@ from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
 from tenantfair.admin.leases import LeaseAdmin, LeaseAdminMixin
 from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
+from tenantfair.admin.queues import QueueAdmin, QueueAdminMixin
 from tenantfair.admin.runs.page import RunAdmin, RunAdminMixin
+from tenantfair.admin.tasks import TaskAdmin, TaskAdminMixin
 from tenantfair.admin.tenants.page import PartitionAdmin, PartitionAdminMixin
 from tenantfair.admin.workers import WorkerAdmin, WorkerAdminMixin
 from tenantfair.models import (
@@ -33,7 +35,9 @@ from tenantfair.models import (
     Partition,
     PeriodicTask,
     Policy,
+    Queue,
     Run,
+    Task,
     WorkerStatus,
 )
 
@@ -52,8 +56,12 @@ __all__ = [
     "PeriodicTaskAdminMixin",
     "PolicyAdmin",
     "PolicyAdminMixin",
+    "QueueAdmin",
+    "QueueAdminMixin",
     "RunAdmin",
     "RunAdminMixin",
+    "TaskAdmin",
+    "TaskAdminMixin",
     "WorkerAdmin",
     "WorkerAdminMixin",
 ]
@@ -63,6 +71,8 @@ admin.site.register(AuditEntry, AuditEntryAdmin)
 admin.site.register(Policy, PolicyAdmin)
 admin.site.register(Partition, PartitionAdmin)
 admin.site.register(Run, RunAdmin)
+admin.site.register(Task, TaskAdmin)
+admin.site.register(Queue, QueueAdmin)
 admin.site.register(Batch, BatchAdmin)
 admin.site.register(WorkerStatus, WorkerAdmin)
 admin.site.register(Lease, LeaseAdmin)

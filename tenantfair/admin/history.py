@@ -38,6 +38,7 @@ _ACTIONS: Final = {
     "remove_tenant": gettext_lazy("removed the tenant"),
     "move_started": gettext_lazy("began to move the tenant"),
     "move_finished": gettext_lazy("moved the tenant"),
+    "run_now": gettext_lazy("ran a periodic task now"),
     "drain_worker": gettext_lazy("asked a worker to drain"),
     "reap": gettext_lazy("reaped expired leases"),
 }

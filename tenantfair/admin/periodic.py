@@ -1,34 +1,60 @@
-"""The pages of periodic tasks: their form, and a list with the next and the last tick."""
+"""The pages of periodic tasks: the form of a row, a list of both kinds with how they fare, and "run now"."""
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final
+from urllib.parse import urlencode
 from uuid import uuid4
 
 from django import forms
+from django.conf import settings
 from django.contrib import admin, messages
 from django.contrib.auth import get_permission_codename
-from django.core.exceptions import ValidationError
+from django.core.exceptions import PermissionDenied, ValidationError
 from django.db import transaction
 from django.db.models import Q, QuerySet
-from django.http import HttpRequest
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.urls import URLPattern
 from django.utils import timezone
-from django.utils.formats import date_format
+from django.utils.html import format_html, format_html_join
+from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy
+from django.utils.translation import gettext_lazy, ngettext
 
+from tenantfair import audit
+from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import SecondsField, TenantField, typed_tenant
-from tenantfair.admin.base.markup import scope_label
-from tenantfair.admin.base.mixins import BoundedAdminMixin
-from tenantfair.admin.base.theme import ThemedModelAdmin, dropdown, text_area, text_input
+from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.markup import (
+    STATE_LABELS,
+    badge,
+    code,
+    highlight,
+    link,
+    moment,
+    scope_label,
+    state_badge,
+    task_name,
+)
+from tenantfair.admin.base.mixins import BoundedAdminMixin, batched_path, is_confirmed
+from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, dropdown, text_area, text_input
+from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.core.cron import misleading_step
 from tenantfair.core.display import printable, quoted
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidPayload
-from tenantfair.models import PeriodicTask
-from tenantfair.periodic.entries import LONGEST_CRON, InvalidEntry, read_schedule
+from tenantfair.models import PeriodicTask, Run
+from tenantfair.periodic import by_hand, status
+from tenantfair.periodic.entries import LONGEST_CRON
+from tenantfair.periodic.schedules import Every
+from tenantfair.periodic.status import Status
+from tenantfair.periodic.ticker import summary
 from tenantfair.policy.similar import is_known
 
 if TYPE_CHECKING:
@@ -41,6 +67,16 @@ _PAYLOAD: Final = ("args", "kwargs")
 _EDITED: Final = ("tenant", "name", "task", *_PAYLOAD, "cron", "every", "timezone", "missed", "enabled")
 # The methods that show a field with its invisible characters escaped.
 _ESCAPED: Final = {"tenant": "scope", "name": "label"}
+# Why "run now" gave a tenant no run, by `Outcome.result`.
+_LEFT_OUT: Final = {
+    "absorbed": gettext_lazy("Left out, because an unfinished run has the unique key"),
+    "blocked": gettext_lazy("Left out, because a poisoned run has the unique key"),
+    "full": gettext_lazy("Left out, because the backlog is full"),
+    "busy": gettext_lazy("Left out, because of a lock or a move"),
+    "failed": gettext_lazy("Refused by the database"),
+}
+# Stands in for a row that was deleted while its page was read.
+_DELETED: Final = Status(name="", row_id=None, task_path="", tenant=None)
 
 
 class _ArgumentsField(forms.JSONField):
@@ -163,17 +199,124 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     """
 
     form = PeriodicTaskForm
-    list_display = ("label", "scope", "task", "schedule", "enabled", "next_tick", "last_tick", "last_error")
+    actions = ("run_now",)
+    change_list_template = "tenantfair/admin/periodic_list.html"
+    list_display = ("label", "scope", "short_task", "schedule", "enabled", "next_tick", "last_outcome")
     list_filter = ("enabled",)
     list_parameters: ClassVar = frozenset({"enabled__exact"})
     ordering = ("tenant", "name")
-    readonly_fields = ("next_tick", "last_tick", "last_error")
+    readonly_fields = ("next_tick", "last_tick", "last_outcome")
     search_fields = ("tenant",)
     search_help_text = gettext_lazy("A whole tenant id, or a part of a name or task.")
     search_help_without_tenants = gettext_lazy("A part of a name or task.")
 
+    class Media:
+        css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/tables.css"]}
+
+    def get_urls(self) -> list[URLPattern]:
+        return [batched_path(self, "run-entry/", self.run_entry_view, "run_entry"), *super().get_urls()]
+
     def get_queryset(self, request: HttpRequest) -> QuerySet[PeriodicTask]:
         return super().get_queryset(request).defer(*_PAYLOAD)
+
+    def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> PeriodicTask:
+        row = super().get_object(request, object_id, from_field)
+        self._attach_status(request, [row])
+        return row
+
+    def get_changelist_instance(self, request: HttpRequest) -> Any:
+        changelist = super().get_changelist_instance(request)
+        changelist.title = changelist.title if changelist.is_popup else _("Periodic tasks")
+        self._attach_status(request, changelist.result_list)
+        if self._sees_entries(request) and not changelist.is_popup:
+            links, may_run = Links(Access(self.admin_site, request)), self.has_change_permission(request)
+            changelist.entries = [
+                _entry(
+                    each,
+                    links,
+                    self.url("run_entry", query=urlencode({"name": each.name})) if may_run else "",
+                )
+                for each in status.of_entries(using=current_alias())
+            ]
+        return changelist
+
+    def _attach_status(self, request: HttpRequest, rows: Iterable[Any]) -> None:
+        links = Links(Access(self.admin_site, request))
+        found = {
+            each.row_id: each for each in status.of_rows([row.pk for row in rows], using=current_alias())
+        }
+        for row in rows:
+            row.status, row.links = found.get(row.pk, _DELETED), links
+
+    def _sees_entries(self, request: HttpRequest) -> bool:
+        """Return whether the user sees all tenants, as the entries of the settings concern any."""
+        is_limited = (
+            self.get_queryset(request).query.has_filters() or Access(self.admin_site, request).is_limited
+        )
+        return not is_limited
+
+    @admin.action(description=gettext_lazy("Run the chosen periodic tasks now"), permissions=["change"])
+    def run_now(self, request: HttpRequest, queryset: QuerySet[PeriodicTask]) -> HttpResponse | None:
+        if not is_confirmed(request):
+            return self.confirmation(
+                request,
+                action="run_now",
+                title=_("Run now"),
+                question=_("Enqueue a run of each of these now?"),
+                explanation=_("The next tick stays as it is."),
+                possible=True,
+                columns=[_("name"), _("tenant"), _("task")],
+                rows=[
+                    {"object_id": row.pk, "cells": [self.label(row), self.scope(row), task_name(row.task)]}
+                    for row in queryset
+                ],
+            )
+        results: Counter[str] = Counter()
+        for row in queryset.defer(None):
+            fire = partial(by_hand.fire_row, row, using=current_alias())
+            results += self._fire(request, fire, row.name, row.tenant)
+        self._report(request, results)
+        return None
+
+    def run_entry_view(self, request: HttpRequest) -> HttpResponse:
+        """Ask whether to fire an entry of the settings now, and do so on a POST."""
+        if not (self.has_change_permission(request) and self._sees_entries(request)):
+            raise PermissionDenied
+        name, back = request.GET.get("name", ""), self.url("changelist")
+        if not isinstance(entry := get_settings().periodic.get(name), Mapping):
+            raise Http404
+        if request.method == "POST":
+            self._report(request, self._fire(request, partial(by_hand.fire_entry, name), name, None))
+            return HttpResponseRedirect(back)
+        context = {
+            "title": _("Run now"),
+            "question": _("Enqueue a run for each tenant of this entry now?"),
+            "facts": [(_("name"), name), (_("task"), code(entry.get("task")))],
+            "notes": [_("The next tick stays as it is.")],
+            "button": _("Run now"),
+            "back_url": back,
+        }
+        return self.render_page(request, "question.html", context)
+
+    def _fire(
+        self, request: HttpRequest, fire: Callable[[], Counter[str]], name: str, scope_key: str | None
+    ) -> Counter[str]:
+        """Call `fire`, and record it in the history or show its error."""
+        try:
+            with Database(current_alias()).savepoint():
+                results = fire()
+        except Exception as error:  # from the project's code too
+            facts = {"name": quoted(name), "error": printable(summary(error))}
+            self.message_user(request, _("%(name)s could not be run: %(error)s") % facts, messages.ERROR)
+            return Counter()
+        _record(scope_key, name, results)
+        return results
+
+    def _report(self, request: HttpRequest, results: Counter[str]) -> None:
+        text = ngettext("%d run was enqueued.", "%d runs were enqueued.", results["new"]) % results["new"]
+        left_out = [f"{why}: {results[result]}." for result, why in _LEFT_OUT.items() if results[result]]
+        level = messages.SUCCESS if results["new"] and not left_out else messages.WARNING
+        self.message_user(request, " ".join([text, *left_out]), level)
 
     def has_delete_permission(self, request: HttpRequest, obj: PeriodicTask | None = None) -> bool:
         return bool(request.user.has_perm(f"tenantfair.{get_permission_codename('delete', self.opts)}"))
@@ -228,40 +371,85 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     def scope(self, obj: PeriodicTask) -> str:
         return scope_label(obj.tenant)
 
+    @admin.display(description=gettext_lazy("task"))
+    def short_task(self, obj: Any) -> SafeString:
+        return _task(obj.status, obj.links)
+
     @admin.display(description=gettext_lazy("schedule"))
     def schedule(self, obj: PeriodicTask) -> str:
         if obj.every is not None:
-            return _("every %(seconds)d s") % {"seconds": obj.every}
+            return _every(obj.every)
         return f"{obj.cron} {obj.timezone}".strip()
 
     @admin.display(description=gettext_lazy("next tick"))
-    def next_tick(self, obj: PeriodicTask) -> str | None:
-        """Return the first tick that has not been fired. It is in the past while no worker runs."""
-        if not obj.enabled or not isinstance(obj.open_from, datetime):
-            return None
-        try:
-            schedule = read_schedule(
-                {"cron": obj.cron or None, "every": obj.every, "timezone": obj.timezone or None}
-            )
-        except InvalidEntry:
-            return None
-        return _local_text(schedule.first_from(_in_utc(obj.open_from)))
+    def next_tick(self, obj: Any) -> SafeString:
+        return _next_tick(obj.status)
 
     @admin.display(description=gettext_lazy("last tick"))
-    def last_tick(self, obj: PeriodicTask) -> str | None:
-        return None if obj.last_tick_at is None else _local_text(_in_utc(obj.last_tick_at))
+    def last_tick(self, obj: Any) -> SafeString:
+        return _moment(obj.status.last_tick)
+
+    @admin.display(description=gettext_lazy("last outcome"))
+    def last_outcome(self, obj: Any) -> SafeString:
+        return _outcome(obj.status, obj.links)
 
 
 class PeriodicTaskAdmin(PeriodicTaskAdminMixin, ThemedModelAdmin):
     """The periodic tasks on the default admin site."""
 
 
-def _in_utc(moment: datetime) -> datetime:
-    if timezone.is_naive(moment):
-        moment = timezone.make_aware(moment, timezone.get_default_timezone())
-    return moment.astimezone(UTC)
+def _entry(entry: Status, links: Links, run_url: str) -> dict[str, Any]:
+    """Return an entry of the settings as a row of its table."""
+    schedule = entry.schedule
+    cells = [
+        (_("task"), _task(entry, links)),
+        (
+            _("schedule"),
+            _every(schedule.interval.total_seconds()) if isinstance(schedule, Every) else schedule or "-",
+        ),
+        (_("next tick"), _next_tick(entry)),
+        (_("last tick"), _moment(entry.last_tick)),
+        (_("last outcome"), _outcome(entry, links)),
+    ]
+    if get_settings().has_tenants:
+        cells.insert(0, (_("tenant"), _("several") if entry.tenant is None else scope_label(entry.tenant)))
+    return {"name": entry.name, "cells": cells, "run_url": run_url}
 
 
-def _local_text(moment: datetime) -> str:
-    local = timezone.localtime(moment)
-    return f"{date_format(local, 'DATETIME_FORMAT')} {local.tzname()}"
+def _every(seconds: float) -> str:
+    return _("every %(seconds)s s") % {"seconds": f"{seconds:.10g}"}
+
+
+def _task(periodic: Status, links: Links) -> SafeString:
+    return link(task_name(periodic.task_path), links.runs(task=periodic.task_path, tenant=periodic.tenant))
+
+
+def _moment(when: datetime | None) -> SafeString:
+    return moment(when if when is None or settings.USE_TZ else timezone.make_naive(when))
+
+
+def _next_tick(periodic: Status) -> SafeString:
+    if periodic.is_overdue:
+        return format_html("{} {}", badge("failed", _("overdue")), _moment(periodic.next_tick))
+    if not periodic.is_known:
+        return highlight(_("No worker has this entry yet."))
+    return _moment(periodic.next_tick)
+
+
+def _outcome(periodic: Status, links: Links) -> SafeString:
+    """Return the outcome of the latest run that has one, linked to it, and the error of firing."""
+    known = [run for run in periodic.last_runs if run.outcome in STATE_LABELS]
+    parts = []
+    if known:
+        parts.append(link(state_badge(known[0].outcome), links.page(Run, query=f"q={known[0].run_id}")))
+        if failed := sum(run.outcome in ("failed", "retrying") for run in known):
+            parts.append(_("%(failed)d of the last %(runs)d failed") % {"failed": failed, "runs": len(known)})
+    if periodic.error:
+        parts.append(format_html('<span class="tenantfair-cause">{}</span>', printable(periodic.error)))
+    return format_html_join(" ", "{}", zip(parts or ["-"]))
+
+
+def _record(scope_key: str | None, name: str, results: Counter[str]) -> None:
+    with unless_denied(current_alias()):
+        facts = {"periodic_task": name, "runs": results["new"]}
+        audit.record("run_now", using=current_alias(), scope_key=scope_key, after=facts)

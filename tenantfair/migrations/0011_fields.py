@@ -171,6 +171,28 @@ class Migration(migrations.Migration):
             " DROP batch_id, DROP completed, DROP failed, DROP cancelled, DROP cancels, DROP adds_to;",
         ),
         migrations.RunSQL(install("grant_new_tables"), migrations.RunSQL.noop),
+        migrations.CreateModel(
+            name="Task",
+            fields=[],
+            options={
+                "verbose_name": "task",
+                "verbose_name_plural": "tasks",
+                "proxy": True,
+                "default_permissions": ("view",),
+            },
+            bases=("tenantfair.policy",),
+        ),
+        migrations.CreateModel(
+            name="Queue",
+            fields=[],
+            options={
+                "verbose_name": "queue",
+                "verbose_name_plural": "queues",
+                "proxy": True,
+                "default_permissions": ("view",),
+            },
+            bases=("tenantfair.policy",),
+        ),
         # Last, so that going back takes the locks first.
         migrations.RunSQL(migrations.RunSQL.noop, LOCKS),
     ]

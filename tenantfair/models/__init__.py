@@ -10,7 +10,15 @@ Read rows freely. `PeriodicTask` is an ordinary model; write the others only thr
 from tenantfair.models import base  # noqa: F401
 from tenantfair.models.audit import AuditEntry
 from tenantfair.models.batches import Batch
-from tenantfair.models.monitoring import ActivityBucket, Dashboard, FailureBucket, Survey, WorkerStatus
+from tenantfair.models.monitoring import (
+    ActivityBucket,
+    Dashboard,
+    FailureBucket,
+    Queue,
+    Survey,
+    Task,
+    WorkerStatus,
+)
 from tenantfair.models.periodic import PeriodicTask, PeriodicTick
 from tenantfair.models.policy import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Partition, Policy, Schedule
 from tenantfair.models.progress import Progress
@@ -30,8 +38,10 @@ __all__ = [
     "PeriodicTick",
     "Policy",
     "Progress",
+    "Queue",
     "Run",
     "Schedule",
     "Survey",
+    "Task",
     "WorkerStatus",
 ]

@@ -138,3 +138,23 @@ class Dashboard(Policy):
         verbose_name = _("dashboard")
         verbose_name_plural = _("dashboard")
         default_permissions = ("view",)
+
+
+class Task(Policy):
+    """Gives the page of tasks an entry in the admin's index and its own permission. It has no table."""
+
+    class Meta:
+        proxy = True
+        verbose_name = _("task")
+        verbose_name_plural = _("tasks")
+        default_permissions = ("view",)
+
+
+class Queue(Policy):
+    """Gives the page of queues an entry in the admin's index and its own permission. It has no table."""
+
+    class Meta:
+        proxy = True
+        verbose_name = _("queue")
+        verbose_name_plural = _("queues")
+        default_permissions = ("view",)

@@ -168,7 +168,7 @@ class SettingsTicker(Ticker):
             if work and work.retry_at and not latest and (wait := work.retry_at - time.monotonic()) > 0:
                 return min(wait, until_next)
             owed = progress.owed if progress and progress.tick == tick and progress.is_passed else None
-            future = self._start(f"entry {name}", partial(self._prepare, name, entry, tick, owed))
+            future = self._start(f"entry {name}", partial(self.prepare, name, entry, tick, owed))
             work = self._works[name] = _Work(
                 tick,
                 Call(repr(name), future),
@@ -270,7 +270,7 @@ class SettingsTicker(Ticker):
         if progress.counts or (entry.tenants and not progress.owed and self._using == entry.aliases()[0]):
             self._report_tick(repr(name), progress.tick, progress.counts)
 
-    def _prepare(self, name: str, entry: Entry, tick: datetime, owed: Collection[str] | None) -> Pass:
+    def prepare(self, name: str, entry: Entry, tick: datetime, owed: Collection[str] | None) -> Pass:
         """Call the project's code, and return the pass over this database's tenants, or those `owed`."""
         mapped: dict[str, str | None] = {}
         errors: list[Exception] = []

@@ -49,15 +49,15 @@ class Status:
     # The scope key; None for an entry with `tenants`.
     tenant: str | None
     # None if it is invalid.
-    schedule: Schedule | None
+    schedule: Schedule | None = None
     # The first tick that has not been fired, which may be past. None if no tick will come.
-    next_tick: datetime | None
-    is_overdue: bool
-    last_tick: datetime | None
+    next_tick: datetime | None = None
+    is_overdue: bool = False
+    last_tick: datetime | None = None
     # Why the last attempt to fire failed; empty if it did not. It holds no payload.
-    error: str
+    error: str = ""
     # The newest first. Of a tick with many tenants, they are a sample.
-    last_runs: tuple[LastRun, ...]
+    last_runs: tuple[LastRun, ...] = ()
     # False for an entry that no worker has in its settings yet.
     is_known: bool = True
 

@@ -55,6 +55,7 @@ CHANGERS = {
     "workerstatus drain_workers": "drain_worker",
     "periodictask add": "add_periodictask",
     "periodictask change": "change_periodictask",
+    "periodictask run_now": "change_periodictask",
     "periodictask delete": "delete_periodictask",
     "periodictask delete_selected": "delete_periodictask",
 }
@@ -64,6 +65,7 @@ QUERIES = {
     "run cancel_matching": ["?state=due"],
     "run retry_matching": ["?state=failed&period=hour"],
     "partition changelist": ["", "?o=2", "?o=4", "?load=unfinished", "?load=paused"],
+    "task changelist": ["", "?task=acme.acme"],
     "dashboard changelist": ["", "?period=day"],
 }
 TYPED = {
@@ -105,6 +107,8 @@ class Tenant:
         with audit.acting_as(name):
             policy.put_override(name, 5)
         periodic = PeriodicTask.objects.create(tenant=name, name=name, task=name, every=60, last_error=name)
+        # So that its next tick does not pass while a test compares pages.
+        PeriodicTask.objects.update(open_from=now + timedelta(hours=12))
         batch = Batch.objects.create(scope_key=name, stages=[[SECRET]], on_failure=SECRET)
         run_in("poisoned", **texts, batch_id=batch.pk, batch_stage=0)
         connection.cursor().execute("SELECT tenantfair_fold()")
@@ -202,6 +206,8 @@ def test_each_change_needs_its_permission_and_a_post(acme):
     changed = set()
     for name, url, fields in acme.requests():
         with undone():
+            if name == "periodictask run_now":
+                PeriodicTask.objects.update(task="tests.support.tasks.add", args=[1, 2])
             if name == "partition resume_scopes":
                 policy.pause("acme")
             before = stored()

@@ -6,9 +6,11 @@ import pytest
 from django.urls import reverse
 
 from tenantfair import policy
-from tenantfair.models import PeriodicTask
+from tenantfair.admin.base.markup import exact_time
+from tenantfair.models import AuditEntry, PeriodicTask, Run
 from tenantfair.periodic import fire_due
-from tests.periodic.support import HERE, REPORT, at, row
+from tests.admin.test_every_page import PAGES, serve
+from tests.periodic.support import HERE, REPORT, at, configure, daily, row
 from tests.support.admin_pages import ask, messages_of, page_of, person
 from tests.support.factories import run_in
 
@@ -43,10 +45,12 @@ def test_a_row_is_added_fired_shown_and_deleted():
 
     fire_due(using="default", now=at("2090-01-01 06:00"))
 
-    for address in (url("changelist") + "?q=acme&enabled__exact=1", url("change", task.pk)):
-        text = page_of(client.get(address)).text
-        assert "Jan. 1, 2090" in text
-        assert "Jan. 2, 2090" in text
+    listed, page = (
+        client.get(url("changelist") + "?q=acme&enabled__exact=1"),
+        client.get(url("change", task.pk)),
+    )
+    assert exact_time(at("2090-01-02 06:00")) in listed.text
+    assert all(exact_time(at(f"2090-01-0{day} 06:00")) in page.text for day in (1, 2))
     assert client.post(url("delete", task.pk), {"post": "yes"}).status_code == 302
     assert not PeriodicTask.objects.exists()
 
@@ -150,3 +154,59 @@ def test_a_schedule_is_taken_as_it_is_typed(typed, stored, warnings):
     response = person(*ALL).post(url("add"), TYPED | typed, follow=True)
     assert PeriodicTask.objects.values_list("cron", "every").get() == stored
     assert sum("enter an interval instead" in message for message in messages_of(response)) == warnings
+
+
+def test_the_list_has_both_kinds_with_their_errors_outcomes_and_runs(settings):
+    configure(settings, broken=daily(tenants=f"{HERE}.raises"), unseen=daily())
+    row(name="off", enabled=False)
+    row(name="failing", tenant="globex", open_from=at("2020-01-01"), check_at=at("2020-01-01"))
+    fire_due(using="default", now=at("2020-01-01 06:00"))
+    configure(settings, broken=daily(tenants=f"{HERE}.raises"), new=daily())
+    Run.objects.update(failures=1)
+
+    page = page_of(person("view_periodictask", "view_run").get(url("changelist")))
+
+    for text in ("LookupError", "overdue", "No worker has this entry yet.", "1 of the last 1 failed"):
+        assert text in page.text
+    assert "None" not in page.text
+    assert "Run now" not in page.text
+    assert any(link.endswith(f"run/?scope=globex&task={REPORT}") for link in page.links)
+
+
+def test_run_now_gives_a_row_a_run_that_counts_as_its_last_and_leaves_its_ticks():
+    chosen = [row(enabled=False), row(name="keyed", task=f"{HERE}.single"), row(name="gone", task="a.gone")]
+    fields = {"action": "run_now", "_selected_action": [each.pk for each in chosen], "post": "yes"}
+    client = person(*ALL)
+    client.post(url("changelist"), fields, follow=True)
+
+    error, summary = messages_of(client.post(url("changelist"), fields, follow=True))
+
+    assert error.startswith('"gone" could not be run')
+    assert summary == "1 run was enqueued. Left out, because an unfinished run has the unique key: 1."
+    stored = PeriodicTask.objects.get(name="daily")
+    runs = Run.objects.filter(task_path=REPORT, tick__isnull=False).order_by("-pk")
+    assert (stored.last_runs, stored.last_tick_at) == ([str(run.run_id) for run in runs], None)
+    assert AuditEntry.objects.filter(action="run_now", actor="staff", scope_key="acme").count() == 4
+
+
+def test_run_now_fires_an_entry_for_each_tenant_after_a_question(settings):
+    configure(settings, a=daily(tenants=f"{HERE}.three"), b=daily(tenants=f"{HERE}.bad_query"))
+    client, address = person(*ALL), url("run_entry") + "?name="
+
+    assert person("view_periodictask", name="viewer").post(address + "a").status_code == 403
+    assert client.post(address + "c").status_code == 404
+    assert client.get(address + "a").status_code == 200
+    assert not Run.objects.exists()
+    assert messages_of(client.post(address + "a", follow=True)) == ["3 runs were enqueued."]
+    assert messages_of(client.post(address + "b", follow=True))[0] == '"b" could not be run: DataError'
+    assert sorted(Run.objects.values_list("tenant_id", flat=True)) == ["7", "acme", "globex"]
+
+
+@pytest.mark.parametrize("limited", ["periodictask", "run"])
+def test_limited_staff_neither_see_nor_run_the_entries(settings, limited):
+    configure(settings, secret=daily())
+    serve(settings, PAGES, [limited])
+    client = person(*ALL)
+
+    assert "secret" not in client.get(url("changelist")).text
+    assert client.post(url("run_entry") + "?name=secret").status_code == 403

@@ -18,6 +18,7 @@ from django.utils.translation import gettext_lazy
 from tenantfair.core import display
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING, Cause
+from tenantfair.policy.aside import is_aside_at
 from tenantfair.runs.searching import SHORT_ID_DIGITS, short_name
 
 TENANTLESS_LABEL: Final = gettext_lazy("(tenantless)")
@@ -99,6 +100,8 @@ def moment(when: datetime | None) -> SafeString:
     """Return a time relative to now, with the exact time on hover."""
     if when is None:
         return SafeString("-")
+    if is_aside_at(when):
+        return format_html("{}", exact_time(when))
     ahead = when - now()
     text = _("in %(span)s") if ahead > timedelta(0) else _("%(span)s ago")
     return time_tag(exact_time(when), text % {"span": duration(abs(ahead))})
@@ -106,6 +109,8 @@ def moment(when: datetime | None) -> SafeString:
 
 def exact_time(when: datetime) -> str:
     """Return a point in time to the second, in the reader's time zone."""
+    if is_aside_at(when):
+        return _("after its task's pause")
     # Without USE_TZ times are naive, and local already.
     return (localtime(when) if is_aware(when) else when).isoformat(" ", "seconds")
 

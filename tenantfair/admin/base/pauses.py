@@ -14,7 +14,7 @@ from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.markup import duration
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable, quoted
-from tenantfair.models import AuditEntry, Partition
+from tenantfair.models import AuditEntry, Partition, Run
 from tenantfair.monitoring import origins
 from tenantfair.monitoring.origins import Origin
 
@@ -59,7 +59,7 @@ def pause_notes(access: Access, scope_key: str | None = None) -> list[tuple[str,
         notes.append((all_paused(), pause_origin(access, None)))
     if default.paused_queues:
         notes.append((_("Paused queues: %s.") % ", ".join(map(quoted, default.paused_queues)), ""))
-    if default.paused_tasks:
+    if default.paused_tasks and access.may_view(Run) and not access.is_limited:
         notes.append((_("Paused tasks: %s.") % ", ".join(map(quoted, default.paused_tasks)), ""))
     if scope_key is not None:
         partitions = Partition.objects.using(access.using)

@@ -20,7 +20,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
 from tenantfair.admin.base.pauses import all_paused, origin_text
 from tenantfair.core.display import printable, quoted
-from tenantfair.models import Lease, Partition, PeriodicTask, Policy, Run, WorkerStatus
+from tenantfair.models import Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
 from tenantfair.monitoring import Figures, Problem
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, WARNING_KINDS, Kind
 
@@ -239,6 +239,8 @@ def _domain_paused(problem: Problem, links: Links) -> Alert:
 
 def _queues_paused(problem: Problem, links: Links) -> Alert:
     headline = _("Paused queues: %s.") % problem.name
+    if url := links.page(Queue):
+        return _alert(problem, headline, _origin(problem, links), _("Show the queues"), url)
     return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
 
 
@@ -246,7 +248,7 @@ def _tasks_paused(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s task is paused.", "%s tasks are paused.", int(problem.value)) % _count(problem)
     if links.access.may_view(Run) and not links.access.is_limited:
         headline = _("Paused tasks: %s.") % problem.name
-    return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
+    return _alert(problem, headline, _origin(problem, links), _("Show the tasks"), links.page(Task))
 
 
 def _tenants_paused(problem: Problem, links: Links) -> Alert:

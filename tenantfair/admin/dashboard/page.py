@@ -23,7 +23,7 @@ from tenantfair.admin.dashboard.summary import Parts, alerts_and_tiles, all_data
 from tenantfair.admin.runs.filters import PERIOD_LABELS
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
-from tenantfair.models import Dashboard, Partition, Run
+from tenantfair.models import Dashboard, Partition, PeriodicTask, Queue, Run, Task
 from tenantfair.monitoring import Figures
 from tenantfair.monitoring.activity import Period
 
@@ -79,6 +79,11 @@ def render_dashboard(
         "refreshing": refreshing,
         "refresh_seconds": REFRESH_SECONDS,
         "finds_tenants": has_tenants() and access.may_view(Partition),
+        "pages": [
+            (model._meta.verbose_name_plural, url)
+            for model in (Task, Queue, PeriodicTask)
+            if (url := Links(access).page(model))
+        ],
         **_parts(access, period),
         **(extra_context or {}),
     }

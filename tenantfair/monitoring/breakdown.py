@@ -1,0 +1,143 @@
+"""Adds up runs by task or by queue.
+
+No index of runs has either, so it groups the first `WINDOW` runs of each state's index.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from typing import Any, Final, Literal
+
+from django.db import models
+from django.db.models import F, Q, QuerySet
+
+from tenantfair.db import Database
+from tenantfair.db.plans import index_scans_only
+from tenantfair.models import Run
+from tenantfair.monitoring.loads import Count, Wait
+from tenantfair.runs.states import IS_RETRYING, SLICES, State
+
+WINDOW: Final = 10_000
+# `depths()` reads so many runs for each of so many waits.
+_LANE_ROWS: Final = 1000
+_LANES: Final = 100
+
+# The word under which each state of an unfinished run is counted.
+_COUNTED_AS: Final[dict[State, str]] = {
+    "claimed": "running",
+    "queued": "due",
+    "ready": "due",
+    "scheduled": "scheduled",
+    "waiting": "waiting",
+    "poisoned": "poisoned",
+}
+_OUTCOMES: Final = ("completed", "failed", "cancelled")
+WORDS: Final = ("running", "due", "scheduled", "retrying", "waiting", "poisoned", *_OUTCOMES)
+_DURATION: Final = F("finished_at") - F("last_attempted_at")
+_HAS_ENDED_ITSELF: Final = ~Q(status="cancelled")
+
+
+@dataclass(slots=True)
+class Group:
+    """The runs of one task or queue. Durations are those of the last attempts of its finished runs."""
+
+    # By the words of the states. As in the filters, a retrying run is also due or scheduled.
+    counts: Counter[str] = field(default_factory=Counter)
+    mean_duration: timedelta | None = None
+    max_duration: timedelta | None = None
+
+    @property
+    def ended(self) -> int:
+        """The number of its runs that completed or failed."""
+        return self.counts["completed"] + self.counts["failed"]
+
+    @property
+    def failure_rate(self) -> float | None:
+        """The fraction of those that failed."""
+        return self.counts["failed"] / self.ended if self.ended else None
+
+
+@dataclass(slots=True)
+class Breakdown:
+    """The groups by name. `cut_short` has the words of the states with more runs than were read."""
+
+    groups: defaultdict[str, Group] = field(default_factory=lambda: defaultdict(Group))
+    cut_short: set[str] = field(default_factory=set)
+    # How many finished runs were read, and when the earliest of them ended.
+    finished: int = 0
+    since: datetime | None = None
+
+    def count(self, name: str, word: str) -> Count:
+        """Return a group's number of runs in a state. Finished runs are exactly those among the ones read."""
+        is_bound = word in self.cut_short and word not in _OUTCOMES
+        return Count(self.groups[name].counts[word], "at_least" if is_bound else "exact")
+
+
+def read(
+    by: Literal["task_path", "queue_name"], runs: QuerySet[Run], scope_keys: Collection[str] | None = None
+) -> Breakdown:
+    """Group `runs`. A queryset that is limited to some tenants needs their `scope_keys` to stay bounded."""
+    found = Breakdown()
+    with index_scans_only(runs.db):
+        for state, word in _COUNTED_AS.items():
+            retrying = models.Count("pk", filter=IS_RETRYING)
+            rows = _grouped(by, runs, state, scope_keys, retrying=retrying)
+            for row in rows:
+                found.groups[row[by]].counts.update({word: row["total"], "retrying": row["retrying"]})
+            if sum(row["total"] for row in rows) >= WINDOW:
+                found.cut_short |= {word, "retrying"} if state in ("queued", "scheduled") else {word}
+        rows = _grouped(
+            by,
+            runs,
+            "completed",
+            scope_keys,
+            **{status: models.Count("pk", filter=Q(status=status)) for status in _OUTCOMES},
+            mean=models.Avg(_DURATION, filter=_HAS_ENDED_ITSELF),
+            longest=models.Max(_DURATION, filter=_HAS_ENDED_ITSELF),
+            since=models.Min("finished_at"),
+        )
+    for row in rows:
+        group = found.groups[row[by]]
+        group.counts.update({status: row[status] for status in _OUTCOMES})
+        group.mean_duration, group.max_duration = row["mean"], row["longest"]
+    found.finished = sum(row["total"] for row in rows)
+    if found.finished >= WINDOW:
+        found.cut_short.update(_OUTCOMES)
+    found.since = min((row["since"] for row in rows), default=None)
+    return found
+
+
+def depths(waits: Iterable[Wait], *, using: str) -> Counter[str]:
+    """Return lower bounds of the due runs in the queues of `waits`, even behind another's flood."""
+    # Each queue's first wait comes before the second one of any.
+    places: dict[tuple[str, str | None], int] = {}
+    seen: Counter[str | None] = Counter()
+    for wait in waits:
+        seen[wait.queue] += 1
+        places.setdefault((wait.scope_key, wait.queue), seen[wait.queue])
+    pairs = sorted(places, key=places.__getitem__)[:_LANES]
+    params = {"scope_keys": [key for key, _ in pairs], "queues": [queue for _, queue in pairs]}
+    with index_scans_only(using):
+        return Counter(dict(Database(using).rows("count_queues", params | {"count_limit": _LANE_ROWS})))
+
+
+def _grouped(
+    by: str, runs: QuerySet[Run], state: State, scope_keys: Collection[str] | None, **aggregates: Any
+) -> list[dict[str, Any]]:
+    index = SLICES[state]
+    if scope_keys is None:
+        window = index.of(runs, None)
+    else:
+        order = index.scope_order
+        order = order if order[0].endswith("scope_key") else ("scope_key", *order)
+        window = runs.filter(index.scope_rows, scope_key__in=scope_keys).order_by(*order)
+    # As an array, so that no plan walks the primary key to join it.
+    ids = models.Func(window.values("pk")[:WINDOW], template="ANY(ARRAY%(expressions)s)")
+    is_read = models.Func(
+        F("pk"), ids, template="%(expressions)s", arg_joiner=" = ", output_field=models.BooleanField()
+    )
+    grouped = Run.objects.using(runs.db).filter(is_read).order_by().values(by)
+    return list(grouped.annotate(total=models.Count("pk"), **aggregates))

@@ -1,0 +1,164 @@
+"""The pages of tasks and queues add up a bounded number of the visible runs, and pause one by a button."""
+
+import re
+from datetime import timedelta
+
+import pytest
+from django.db import connection
+from django.db.models.functions import Now
+from django.test.utils import CaptureQueriesContext
+from django.utils.html import strip_tags
+
+from tenantfair import policy
+from tenantfair.db.plans import index_scans_only
+from tenantfair.models import AuditEntry, Run
+from tenantfair.monitoring import breakdown
+from tests.admin.test_every_page import PAGES, serve
+from tests.support.admin_pages import messages_of, most_rows_read, page_of, person, run_url
+from tests.support.factories import LONG_AGO, policy_in_force, run_in, worker_status
+
+pytestmark = pytest.mark.django_db
+
+TASKS, QUEUES = "/admin/tenantfair/task/", "/admin/tenantfair/queue/"
+VIEW = ("view_task", "view_queue", "view_run")
+
+
+@pytest.fixture(autouse=True)
+def _policy():
+    policy_in_force()
+
+
+def ended(status, seconds, task="shop.slow", **columns):
+    started = LONG_AGO - timedelta(seconds=seconds)
+    return run_in(status, task_path=task, last_attempted_at=started, finished_at=LONG_AGO, **columns)
+
+
+def flood(number, **columns):
+    values = {"tenant_id": "acme", "task_path": "a.b", "wake_at": LONG_AGO} | columns
+    Run.objects.bulk_create(Run(**values) for _ in range(number))
+    connection.cursor().execute("SELECT tenantfair_fold()")
+
+
+def table(response):
+    """Return the text of each cell, by the name of its row and the label of its column."""
+    return {
+        row.name: {str(label): strip_tags(str(cell)) for label, cell in cells}
+        for row, cells in response.context["rows"]
+    }
+
+
+def test_the_list_and_a_tasks_page_show_the_same_counts_failure_rate_and_duration():
+    for status, seconds in [("completed", 20), ("completed", 30), ("completed", 40), ("failed", 30)]:
+        ended(status, seconds)
+    ended("cancelled", 9000)
+    ended("completed", 0.25, task="celery:shop.fast")
+    run_in("queued", task_path="shop.slow", failures=1)
+    run_in("scheduled", task_path="shop.slow")
+    run_in("claimed", task_path="shop.slow")
+    client = person(*VIEW)
+
+    listed = table(client.get(TASKS))
+    one = client.get(TASKS, {"task": "shop.slow"})
+
+    counts = {"running": "1", "due": "1", "scheduled": "1", "retrying": "1", "completed": "3", "failed": "1"}
+    assert listed["shop.slow"] == counts | {"failure rate": "25 %", "mean duration": "30 s"}
+    assert listed["celery:shop.fast"]["mean duration"] == "250 ms"
+    tiles = {tile.label: tile.value for tiles in one.context["tile_rows"] for tile in tiles}
+    assert tiles.items() >= (listed["shop.slow"] | {"longest duration": "40 s", "cancelled": "1"}).items()
+    assert "/admin/tenantfair/run/?state=failed&task=shop.slow" in page_of(one).links
+
+
+def test_the_list_is_searched_sorted_and_cut(monkeypatch):
+    for module in ("tenantfair.admin.base.breakdown", "tenantfair.admin.tasks"):
+        monkeypatch.setattr(f"{module}.LISTED", 1)
+    ended("completed", 1, task="a.often")
+    ended("completed", 1, task="a.often")
+    ended("completed", 99, task="a.slow")
+    ended("failed", 1, task="b.failing")
+    client = person(*VIEW)
+
+    def first(**query):
+        (name,) = table(client.get(TASKS, query))
+        return name
+
+    assert [first(), first(o="duration"), first(o="failures")] == ["a.often", "a.slow", "b.failing"]
+    assert first(q=" SLO") == "a.slow"
+    assert "1 of 3 are listed." in client.get(TASKS).text
+
+
+def test_a_queue_has_its_depth_wait_and_workers_even_behind_a_flood(monkeypatch):
+    monkeypatch.setattr(breakdown, "WINDOW", 10)
+    flood(12)
+    flood(3, queue_name="mail", wake_at=Now() - timedelta(hours=2, seconds=1))
+    worker_status(queues=["default", "idle"], seen_at=Now() + timedelta(hours=1))
+
+    queues = table(person(*VIEW).get(QUEUES))
+
+    assert {name: (row["due"], row["workers"], row["threads"]) for name, row in queues.items()} == {
+        "default": ("12+", "1", "4"),
+        "mail": ("3+", "0", "0"),
+        "idle": ("0+", "1", "4"),
+    }
+    assert queues["mail"]["oldest wait"].startswith("no worker 2 h")
+
+
+@pytest.mark.parametrize("limited", [[], ["run", "partition"]])
+def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, limited):
+    serve(settings, PAGES, limited)
+    monkeypatch.setattr(breakdown, "WINDOW", 20)
+    flood(300)
+    flood(300, wake_at=None, status="completed", finished_at=LONG_AGO)
+    flood(300, wake_at=Now() + timedelta(days=1))
+    client = person(*VIEW)
+
+    with CaptureQueriesContext(connection) as queries:
+        assert "lower bound" in client.get(TASKS).text
+
+    reads = [each["sql"] for each in queries if "GROUP BY" in each["sql"]]
+    with index_scans_only("default"):
+        assert max(map(most_rows_read, reads)) == 20
+
+
+@pytest.mark.parametrize(("address", "column"), [(TASKS, "paused_tasks"), (QUEUES, "paused_queues")])
+def test_the_button_pauses_and_resumes_for_those_who_may_change_the_policy(address, column):
+    viewer, operator = person(*VIEW, name="viewer"), person(*VIEW, "change_policy")
+    fields = {"action": "pause", "name": "a.b"}
+    assert viewer.post(address, fields).status_code == 403
+    assert [operator.post(address, fields | bad).status_code for bad in ({"name": ""}, {"action": "x"})] == [
+        400
+    ] * 2
+
+    paused = operator.post(address, fields, follow=True)
+
+    assert getattr(policy.get_default(), column) == ("a.b",)
+    assert AuditEntry.objects.latest("id").actor == "staff"
+    assert 'value="resume"' in paused.text
+    assert 'value="resume"' not in viewer.get(address).text
+    assert messages_of(operator.post(address, fields | {"action": "resume"}, follow=True)) == [
+        '"a.b" is resumed.'
+    ]
+    assert getattr(policy.get_default(), column) == ()
+
+
+@pytest.mark.parametrize("address", [TASKS, QUEUES])
+def test_limited_staff_see_their_own_figures_and_cannot_pause(settings, address):
+    serve(settings, PAGES, ["run", "partition"])
+    flood(2, queue_name="a.b")
+    flood(5, tenant_id="rival", queue_name="a.b")
+    flood(1, tenant_id="rival", queue_name="secret", task_path="secret")
+    client = person(*VIEW, "change_policy")
+
+    assert {name: row["due"] for name, row in table(client.get(address)).items()} == {"a.b": "2"}
+    assert client.post(address, {"action": "pause", "name": "a.b"}).status_code == 403
+
+
+def test_a_held_run_is_counted_on_its_tasks_page_and_explained_on_its_own(django_capture_on_commit_callbacks):
+    run = run_in("queued", task_path="a.b")
+    with django_capture_on_commit_callbacks(execute=True):
+        policy.pause_task("a.b")
+    client = person(*VIEW)
+
+    assert client.get(TASKS, {"task": "a.b"}).context["tile_rows"][0][0][:2] == ("held by the pause", "1")
+    text = page_of(client.get(run_url(run.pk))).text
+    assert "The run's task is paused." in text
+    assert not re.search(r"9000-\d\d-\d\d ", text)

@@ -251,6 +251,7 @@ def test_every_statement_of_a_migration_can_be_taken_back() -> None:
     leave_no_object = [sql.load(name) for name in ("lock_domain", "lock_beside_workers", "park_all")]
     # Storage options and grants go with their table.
     leave_no_object += [sql.install(f"tenantfair_{name}_table.v1") for name in ("batch", "progress")]
+    leave_no_object.append(sql.install("grant_new_tables"))
 
     for name, operation in run_sql_operations():
         assert operation.reversible, name

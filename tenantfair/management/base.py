@@ -53,7 +53,7 @@ _USAGE_ERRORS: Final = (
 # Words that name something other than a tenant in the commands' output.
 _MEANT_INSTEAD: Final = {
     "default": "For the default cap use `tenantfair_caps default`.",
-    "tenantless": "For the tenantless scope use --tenantless.",
+    "tenantless": "For the runs without a tenant use --tenantless.",
 }
 
 

@@ -19,6 +19,7 @@ from tenantfair.admin.runs import listing
 from tenantfair.admin.runs.filters import RunFilters
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run
+from tenantfair.monitoring import retries
 from tests.support.admin_pages import (
     EVERYTHING,
     OVERVIEW_URL,
@@ -137,6 +138,7 @@ LISTS = {
     "runs, queued, a late page": runs_url("?state=queued&p=40"),
     "runs, failed of a task": runs_url("?state=failed_or_poisoned&task=shop.tasks.send_mail&period=day"),
     "runs, due": runs_url("?state=due"),
+    "runs, retrying": runs_url("?state=retrying"),
     "runs of noisy": runs_url("?scope=noisy"),
     "runs of one tenant": runs_url("?scope=tenant-0001"),
     "runs of no tenant": runs_url("?scope=%20tenantless"),
@@ -166,7 +168,7 @@ def test_a_page_takes_few_statements_and_no_sequential_scan(many_runs: None, url
     judge(url)
 
 
-@pytest.mark.parametrize("state", ["", "due", "failed_or_poisoned", *STATES])
+@pytest.mark.parametrize("state", ["", "due", "retrying", "failed_or_poisoned", *STATES])
 def test_a_filtered_list_of_runs_reads_a_window_of_each_index(
     many_runs: None, state: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -177,6 +179,8 @@ def test_a_filtered_list_of_runs_reads_a_window_of_each_index(
         {"task": "shop.tasks.rare"},
         {"queue": "rare"},
         {"error": "Rare"},
+        {"task": "rare"},
+        {"search": "rare 4711", "in_payload": True},
     )
     since = ({}, {"since": now() - timedelta(days=1)})
 
@@ -187,6 +191,18 @@ def test_a_filtered_list_of_runs_reads_a_window_of_each_index(
             list(selection.rows.order_by(*selection.order)[:50])
             for query in list(captured.captured_queries):
                 assert most_rows_read(query["sql"]) <= 100, (filters, query["sql"])
+
+
+@pytest.mark.parametrize("scope_key", [None, "noisy"])
+def test_the_count_of_retrying_runs_reads_a_window(
+    many_runs: None, scope_key: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(retries, "WINDOW", 20)
+
+    with index_scans_only("default"), CaptureQueriesContext(connection) as captured:
+        assert not retries.read_retries(Run.objects.all(), scope_key).count.is_exact
+        (statement,) = (query["sql"] for query in captured.captured_queries if "UNION" in query["sql"])
+        assert most_rows_read(statement) <= 100
 
 
 def test_the_judge_knows_a_sequential_scan(many_runs: None) -> None:

@@ -120,7 +120,9 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         access = Access(self.admin_site, request)
         context["pause_notes"] = pause_notes(access, getattr(obj, "scope_key", None))
         if isinstance(obj, Run | Batch | Partition):
-            context["explanation"] = _explanation(access, obj)
+            context["explanation"] = why = _explanation(access, obj)
+            if why and why.reason == "paused" and why.subject != "batch":
+                context["is_explained_by_pause"] = why.limited_by in {"domain", "tenant", "parent", "move"}
         return super().render_change_form(request, context, *args, **kwargs)
 
     def has_module_permission(self, request: HttpRequest) -> bool:

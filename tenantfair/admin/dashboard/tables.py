@@ -16,8 +16,8 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.databases import has_many_databases
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import SHORT_ID_DIGITS, cause_badge, duration, link, moment
-from tenantfair.admin.runs.filters import ERROR_CLASS, PERIODS, RunFilters
+from tenantfair.admin.base.markup import cause_badge, duration, link, moment
+from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable
 from tenantfair.models import Run
@@ -26,6 +26,7 @@ from tenantfair.monitoring import Count, Figures, TenantLoad
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.findings.failures import last_error
+from tenantfair.runs.searching import ERROR_CLASS, SHORT_ID_DIGITS
 
 MAX_ROWS: Final = 8
 MAX_ROWS_PER_CAUSE: Final = 4

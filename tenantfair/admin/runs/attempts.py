@@ -71,7 +71,7 @@ def attempt_list(run: Run, *, with_messages: bool) -> SafeString | None:
     lines.reverse()
     # A start that yielded or lost its worker leaves no error. Then only the last line has a known worker.
     is_every_start = len(run.worker_ids) == min(total, _WORKERS_KEPT)
-    is_last_start = is_every_start or is_going_well
+    is_last_start = is_every_start or is_going_well or run.status == Run.Status.FAILED
     for age, line in enumerate(lines):
         line["number"] = total - age
         if age < len(run.worker_ids) and (is_every_start or (is_last_start and age == 0)):

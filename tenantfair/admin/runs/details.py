@@ -111,6 +111,7 @@ def _is_shown(run: Run | None, name: str) -> bool:
     special = {
         "progress": loaded.get("report"),
         "batch_link": run.batch_id,
+        "retry_limit": True,
         "backend": run.backend != "default",
         # A key is made from the arguments, so it needs the same permission.
         "unique_key": loaded["with_payload"] and run.unique_key,
@@ -186,7 +187,7 @@ class RunDetailsMixin:
         count = report["done"] if report["total"] is None else _("%(done)s of %(total)s") % report
         return with_detail(format_html("{}", count), printable(report["message"]))
 
-    @admin.display(description=gettext_lazy("latest first"))
+    @admin.display(description=gettext_lazy("Attempts"))
     def attempts(self, obj: Run) -> Any:
         return vars(obj)["attempts"]
 

@@ -191,7 +191,7 @@ def test_every_page_says_what_is_paused(staff):
     policy.pause("org")
     for url in urls:
         text = page_of(staff.get(url)).text
-        assert " paused: no run starts." in text
+        assert "All tenants are paused: no run starts." in text
         assert 'Paused queues: "mail".' in text
         assert ("The parent of this tenant is paused" in text) == (url in urls[:2])
     assert "This tenant is paused" in page_of(staff.get(partition_url("org"))).text

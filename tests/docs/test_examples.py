@@ -24,7 +24,7 @@ from django.db import connection
 from django.test import override_settings
 from django.utils.module_loading import import_string
 
-from tenantfair import policy, runs
+from tenantfair import frameworks, policy, runs
 from tenantfair.checks import check_settings
 from tenantfair.compat import task_backends
 from tenantfair.exceptions import RunNotFound
@@ -85,9 +85,13 @@ class Page:
         for alias in namespace["DATABASES"].keys() - settings.DATABASES.keys():
             settings.DATABASES[alias] = namespace["DATABASES"][alias]
             self.stack.callback(settings.DATABASES.pop, alias)
-        said = {name: namespace[name] for name in CHANGEABLE}
+        said = {
+            name: namespace[name] for name in namespace if name in CHANGEABLE or name.startswith("CELERY_")
+        }
         self.said.append(said)
         self.stack.enter_context(override_settings(**said))
+        for framework in frameworks.enabled().values():
+            framework.ready()
 
     def check_settings(self) -> None:
         """What each block of settings says can work, each backend of TASKS and dotted path included."""

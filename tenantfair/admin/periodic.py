@@ -439,7 +439,7 @@ def _next_tick(periodic: Status) -> SafeString:
 def _outcome(periodic: Status, links: Links) -> SafeString:
     """Return the outcome of the latest run that has one, linked to it, and the error of firing."""
     known = [run for run in periodic.last_runs if run.outcome in STATE_LABELS]
-    parts = []
+    parts: list[str] = []
     if known:
         parts.append(link(state_badge(known[0].outcome), links.page(Run, query=f"q={known[0].run_id}")))
         if failed := sum(run.outcome in ("failed", "retrying") for run in known):

@@ -77,11 +77,12 @@ class QueueAdmin(QueueAdminMixin, ThemedModelAdmin):
 
 def _waits_and_workers(access: Access) -> tuple[list[Wait], Capacity | None]:
     """Return the dashboard's waits, the longest first, and the workers if the user may know them."""
+    waits, capacity = [], None
     with unless_denied(access.using):
         among = access.unhidden_tenants if access.is_limited else None
         waits = sorted(monitoring.read(among=among, using=access.using).waits(), key=lambda wait: wait.since)
-        return waits, None if access.is_limited else read_capacity(access.using)
-    return [], None
+        capacity = None if access.is_limited else read_capacity(access.using)
+    return waits, capacity
 
 
 def _workers(capacity: Capacity, queue: str, links: Links) -> list[object]:

@@ -34,7 +34,7 @@ from tenantfair.signals import cap_changed
 
 MAX_VERSION: Final = 2**63 - 1
 # How many batches of runs the pause or the resume of a task goes through before it returns.
-_BATCHES_AT_ONCE: Final = 200
+_BATCHES_AT_ONCE: Final = 120
 
 Mode = Literal["legacy", "tenant_fair"]
 

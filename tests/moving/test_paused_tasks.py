@@ -6,6 +6,8 @@ from django.db import connections
 from tenantfair import policy
 from tenantfair.testing import drain
 from tests.moving.support import BOTH, ECHO, enqueue, ids_on, move, move_until
+from tests.periodic.support import HERE, REPORT, daily
+from tests.support.admin_pages import person
 from tests.support.db.domains import migrate, scratch_domain
 from tests.support.db.many_databases import PLACED
 from tests.support.factories import LONG_AGO
@@ -44,3 +46,19 @@ def test_the_way_back_to_0_2_0_gives_the_runs_their_due_times(transactional_db):
         migrate(alias, "0010")
 
         assert cursor.execute("SELECT wake_at FROM tenantfair_run").fetchone() == (LONG_AGO,)
+
+
+def test_the_admin_shows_pauses_and_runs_on_the_database_that_its_address_names(east, settings):
+    PLACED["globex"] = east
+    settings.TENANTFAIR |= {"PERIODIC": {"a": daily(tenants=f"{HERE}.three")}}
+    for alias in BOTH:
+        policy.synchronize(using=alias)
+    client = person("view_task", "change_policy", "change_periodictask")
+
+    client.post("/admin/tenantfair/periodictask/run-entry/?name=a&database=default")
+    client.post(f"/admin/tenantfair/task/?database={east}", {"action": "pause", "name": REPORT})
+
+    for alias, due, held in [("default", 2, 0), (east, 0, 1)]:
+        ((row, cells),) = client.get(f"/admin/tenantfair/task/?database={alias}").context["rows"]
+        counts = {str(label): str(cell) for label, cell in cells}
+        assert (row.is_paused, counts["due"], counts["scheduled"]) == (bool(held), str(due), str(held))

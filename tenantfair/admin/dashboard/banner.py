@@ -112,7 +112,8 @@ def _expired_leases(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s lease has expired.", "%s leases have expired.", int(problem.value))
     detail = _("The worker has died or lost the database, and the run still holds its slot.")
     url = links.page(Lease) or links.runs(state="running")
-    return _alert(problem, headline % _count(problem), detail, _("Show expired leases"), url)
+    cause = _cause(problem, links)
+    return _alert(problem, headline % _count(problem), detail, _("Show expired leases"), url, cause)
 
 
 # Runs

@@ -111,7 +111,7 @@ def _failures(points: list[Point], period: Period, links: Links) -> Chart:
     percent = number_format(100 * failed / (finished or 1), 2)
     note = _("%s %% of finished runs") % percent
     if retried:
-        note = _("%(runs)s for good, %(share)s") % {"runs": number(failed), "share": note}
+        note = _("%(runs)s for good (%(percent)s %%)") % {"runs": number(failed), "percent": percent}
     text = _("%(time)s: %(failed)s for good, %(retried)s retried")
     columns = [
         Column(

@@ -112,7 +112,7 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
     longest = max((wait.wait for wait in figures.waits()), default=None)
     later = link(_("%s scheduled") % number(scheduled), links.runs(state="scheduled"))
     waited = link(_("longest for %s") % duration(longest), links.tenants_by("oldest_wait"))
-    waits = [text for text, applies in ((waited, longest is not None), (later, scheduled)) if applies]
+    waits = [text for text, applies in ((waited, due and longest is not None), (later, scheduled)) if applies]
     tiles = [
         Tile(
             _("tenants"),

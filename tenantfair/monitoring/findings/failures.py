@@ -68,7 +68,7 @@ def _outcomes(points: list[activity.Point]) -> tuple[int, int]:
 
 
 def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find too high a share of failures, for as long as runs go on failing."""
+    """Find too high a share of failures, or a task whose runs all fail, for as long as runs go on failing."""
     if (percent := thresholds.max_failure_percent) is None:
         return
     failed, scope_key = _recent_failures(figures), None
@@ -84,6 +84,23 @@ def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     if 100 * len(failed) > percent * finished:
         text = f"Failed lately: {len(failed)} of {finished} finished runs, more than {percent} %."
         yield _about("runs_failing", failed, text, figures, threshold=percent * finished // 100, since=since)
+    elif scope_key is None and (of_task := _of_broken_task(figures, failed, since)):
+        text = f"Failed lately: {len(of_task)} runs of a task, and none of its runs completed."
+        yield _about("runs_failing", of_task, text, figures, since=since)
+
+
+def _of_broken_task(figures: Figures, failed: Sequence[Row], since: datetime) -> list[Row]:
+    """Return the failures of a task whose runs all fail, among the many runs of others that complete."""
+    finished = SLICES["completed"].of(figures.runs, None).filter(finished_at__gte=since)
+    latest = finished.values_list("task_path", "status", "finished_at")[: 10 * EXAMINED]
+    completed = [(task_path, at) for task_path, status, at in latest if status == "completed"]
+    if not completed:
+        return []
+    # Before the oldest completed run that was read, others may be unread or pruned.
+    working, known_from = {task_path for task_path, _ in completed}, completed[-1][1]
+    broken = [row for row in failed if row["task_path"] not in working and row["at"] >= known_from]
+    broken = broken and _with_commonest("task_path", broken)
+    return broken if len(broken) >= _FEWEST_FAILURES else []
 
 
 def _recent_failures(figures: Figures) -> list[Row]:

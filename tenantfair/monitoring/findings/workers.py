@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
@@ -60,7 +62,10 @@ def counts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         )
     if (most := thresholds.max_expired_leases) is not None and expired.value > most:
         message = f"Runs whose lease has expired: {expired}."
-        yield Problem("expired_leases", expired.value, most, message, is_lower_bound=not expired.is_exact)
+        # One task behind many of them may be what kills the workers.
+        tasks = Counter(run.task_path for run in figures.running if run.has_expired)
+        found = Problem("expired_leases", expired.value, most, message, is_lower_bound=not expired.is_exact)
+        yield replace(found, task_path=max(tasks, key=tasks.__getitem__, default=""))
     if (most := thresholds.max_due) is not None and due.value > most:
         yield Problem("backlog", due.value, most, f"Due runs: {due}, more than {most}.")
 

@@ -71,8 +71,8 @@ class Scene:
         line = self.page.locator(f'.tenantfair-banner [data-kind="{kind}"]')
         reload_until(self.page, line, *(line.get_by_text(each) for each in words))
         expect(line).to_have_class(f"tenantfair-level-{'error' if is_problem else 'warning'}")
-        code, found = health()
-        assert (code, kind in found) == (int(is_problem), True), found
+        code, _ = until(lambda: kind in (found := health())[1] and found, f"the health check finds {kind}")
+        assert code == int(is_problem)
         for mode, screen in MODES.items():
             show_as(self.page, mode)
             assert self.page.evaluate("document.documentElement.scrollWidth") <= screen["viewport"]["width"]
@@ -179,9 +179,7 @@ def all_runs_fail(scene):
     enqueue(tasks.work, "unlucky", 12)
     until_runs(12, status="failed")
     # They have been failing for a while, so that failures no longer rise.
-    activity.record(
-        activity.Tally(failures=Counter({("earlier", "error"): 10_000})), age=timedelta(minutes=9)
-    )
+    activity.record(activity.Tally(failures=Counter({("earlier", "error"): 176})), age=timedelta(minutes=9))
     scene.expect("runs_failing", "Runs keep failing", "incident_tasks.work: TimeoutError")
 
     scene.mend("work")
@@ -195,7 +193,7 @@ def a_task_fails_in_a_loop(scene):
     scene.expect("retry_loop", "8 unfinished runs", "incident_tasks.insist: TimeoutError")
 
     scene.mend("insist")
-    scene.confirm("link", "Cancel all")
+    scene.confirm("link", "Run all matching now")
 
 
 def a_task_is_gone(scene):
@@ -203,7 +201,8 @@ def a_task_is_gone(scene):
     Run.objects.create(tenant_id="early", task_path=f"{tasks.__name__}.renamed", wake_at=ago(0))
     scene.expect("task_not_runnable", "cannot import", "incident_tasks.renamed")
 
-    scene.confirm("link", "Cancel all")
+    scene.mend("renamed")
+    scene.confirm("link", "Run all matching now")
 
 
 def a_periodic_task_does_not_fire(scene):
@@ -228,8 +227,9 @@ def a_task_kills_its_worker(scene):
     scene.break_("crash")
     enqueue(tasks.work, "deadly")
     scene.bury_worker()
-    Run.objects.exclude(claimed_by=None).update(claimed_at=F("claimed_at") - HOURS)
-    scene.expect("expired_leases", "1 lease has expired")
+    # Older than the worker's last report, or the next worker would suspect an outage and spare the lease.
+    Run.objects.exclude(claimed_by=None).update(claimed_at=F("claimed_at") - 2 * HOURS)
+    scene.expect("expired_leases", "1 lease has expired", "incident_tasks.work")
 
     scene.start_worker()
     scene.expect("runs_poisoned", "incident_tasks.work: tenantfair.exceptions.ProcessDied")

@@ -321,7 +321,7 @@ class TestFigures:
         response = dashboard(staff)
 
         chart, table = response.context["activity"]["charts"][1], section(response, "failures")
-        assert (chart.value, chart.note) == ("700", "0 for good, 0.00 % of finished runs")
+        assert (chart.value, chart.note) == ("700", "0 for good (0.00 %)")
         assert table.text.endswith("sync TimeoutError 2 retrying 700 failed attempts")
         assert len(listed(staff, chart.url)) == len(listed(staff, table.links[-1])) == 2
 

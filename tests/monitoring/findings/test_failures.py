@@ -70,6 +70,15 @@ def test_it_names_the_commonest_task_and_its_error_but_no_tenant():
     assert not of_tenant("globex")
 
 
+def test_a_task_whose_runs_all_fail_is_found_among_many_that_complete():
+    add_runs("acme", 200, "completed", finished_at=ago(120))
+    fail([1] * 5, task_path="shop.sync")
+    assert found()["runs_failing"].task_path == "shop.sync"
+
+    add_runs("acme", 1, "completed", finished_at=ago(0), task_path="shop.sync")
+    assert not found()
+
+
 def test_completed_runs_count_after_they_were_pruned():
     fail([0] * 5)
     activity.record(activity.Tally(completed=1000))

@@ -50,6 +50,6 @@ def fire_row(row: PeriodicTask, *, using: str) -> Counter[str]:
 
 def _note(database: Database, statement: str, key: object, outcomes: Sequence[Outcome]) -> None:
     """Add the runs to the last ones. They are enqueued even if a lock or the role's rights prevent that."""
-    if run_ids := [outcome.holder for outcome in outcomes if outcome.holder]:
-        with suppress(Error), without_waiting(database):
-            database.execute(statement, {"key": key, "run_ids": run_ids})
+    run_ids = [outcome.holder for outcome in outcomes if outcome.holder]
+    with suppress(Error), without_waiting(database):
+        database.execute(statement, {"key": key, "run_ids": run_ids})

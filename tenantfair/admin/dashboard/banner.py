@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from datetime import timedelta
 from typing import Final, Literal, NamedTuple
+from urllib.parse import urlencode
 
 from django.utils import timezone
 from django.utils.translation import gettext as _
@@ -222,6 +223,9 @@ def _of_schedule(problem: Problem, links: Links, headline: str, detail: str) -> 
     ):
         cause = printable(f"{problem.name}: {problem.error.removeprefix('builtins.') or problem.task_path}")
         url = links.page(PeriodicTask, "change", problem.pk) if problem.pk else links.page(PeriodicTask)
+        if problem.pk and problem.kind == "schedule_failing":
+            # The list has its last runs, and "run now".
+            url = links.page(PeriodicTask, query=urlencode({"q": problem.name}))
     return _alert(problem, headline, detail, _("Open the periodic task"), url, cause)
 
 

@@ -93,7 +93,7 @@ def _of_broken_task(figures: Figures, failed: Sequence[Row], since: datetime) ->
     """Return the failures of a task whose runs all fail, among the many runs of others that complete."""
     finished = SLICES["completed"].of(figures.runs, None).filter(finished_at__gte=since)
     latest = finished.values_list("task_path", "status", "finished_at")[: 10 * EXAMINED]
-    completed = [(task_path, at) for task_path, status, at in latest if status == "completed"]
+    completed = [(task_path, at) for task_path, status, at in latest if at and status == "completed"]
     if not completed:
         return []
     # Before the oldest completed run that was read, others may be unread or pruned.
@@ -120,7 +120,7 @@ def _stored_completed(figures: Figures, scope_key: str | None, since: datetime, 
     if scope_key is None:
         runs = runs.filter(finished_at__gte=since)
     latest = runs.values_list("status", "finished_at")[:among]
-    return sum(status == "completed" and at >= since for status, at in latest)
+    return sum(status == "completed" and at is not None and at >= since for status, at in latest)
 
 
 def _completed(figures: Figures, scope_key: str | None, since: datetime, enough: int) -> int:

@@ -38,7 +38,7 @@ def _schedules(figures: Figures) -> list[Status]:
     keys = own.order_by("tenant", "check_at").values_list("pk", flat=True)
     first = list(keys[: status.ROWS_PER_PROBE])
     if len(first) == status.ROWS_PER_PROBE:
-        first += keys.filter(pk__in=[each.row_id for each in status.schedules(using=figures.using)])
+        first += keys.filter(pk__in=[each.row_id or 0 for each in status.schedules(using=figures.using)])
     return status.of_rows(first, using=figures.using)
 
 

@@ -220,7 +220,9 @@ def a_periodic_task_fails(scene):
     scene.expect("schedule_failing", "backup: TimeoutError")
 
     scene.mend("work")
-    runs.retry(Run.objects.get(tenant_id="nightly").run_id)
+    scene.page.locator("#result_list .action-select").check()
+    scene.page.locator("select[name=action]").select_option("run_now")
+    scene.confirm("button", "^(Go|Run)$")
 
 
 def a_task_kills_its_worker(scene):

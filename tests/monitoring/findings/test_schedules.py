@@ -7,8 +7,8 @@ from django.db import connection
 from django.utils import timezone
 
 from tenantfair import monitoring, runs
-from tenantfair.models import Partition, PeriodicTask, Run, WorkerStatus
-from tenantfair.periodic import fire_due
+from tenantfair.models import Partition, PeriodicTask, PeriodicTick, Run, WorkerStatus
+from tenantfair.periodic import by_hand, fire_due
 from tenantfair.testing import drain
 from tests.support import tasks
 from tests.support.monitoring.figures import add_runs, ago
@@ -29,8 +29,9 @@ def worker(db):
 
 
 @pytest.fixture
-def entry(settings):
+def entry(settings, request):
     daily = {"task": ADD, "args": [1], "every": DAY, "tenants": f"{__name__}.customers"}
+    daily["missed"] = getattr(request, "param", "once")
     settings.TENANTFAIR = {**settings.TENANTFAIR, "PERIODIC": {"digest": daily}}
 
 
@@ -53,6 +54,19 @@ def test_an_entry_whose_callable_raises_is_a_problem_until_it_fires(entry, monke
 
     monkeypatch.setitem(CUSTOMERS, "all", ["acme"])
     fire_due(using="default")
+
+    assert not found()
+
+
+@pytest.mark.parametrize("entry", ["skip"], indirect=True)
+def test_a_daily_entry_that_skips_is_well_once_it_is_mended_and_run_by_hand(entry, monkeypatch):
+    fire_due(using="default")
+    PeriodicTick.objects.update(last_error="KeyError")
+    fire_due(using="default")
+    assert found().keys() == {"schedule_not_firing"}
+
+    monkeypatch.setitem(CUSTOMERS, "all", [])
+    by_hand.fire_entry("digest")
 
     assert not found()
 

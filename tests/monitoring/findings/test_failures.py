@@ -72,6 +72,7 @@ def test_it_names_the_commonest_task_and_its_error_but_no_tenant():
 
 def test_a_task_whose_runs_all_fail_is_found_among_many_that_complete():
     add_runs("acme", 200, "completed", finished_at=ago(120))
+    activity.record(activity.Tally(completed=200))
     fail([1] * 5, task_path="shop.sync")
     assert found()["runs_failing"].task_path == "shop.sync"
 

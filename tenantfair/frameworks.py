@@ -41,6 +41,9 @@ class Framework:
         """Return the context manager that a worker enters before its first claim and leaves at its end."""
         return nullcontext()
 
+    def enter_thread(self) -> None:
+        """Use the framework's own thread-locals in a new task thread, so that they count as no task's."""
+
     def find_task(self, name: str) -> AnyTask:
         """Return a `Task` that executes the framework's task. Its `module_path` is the run's task path."""
         raise NotImplementedError

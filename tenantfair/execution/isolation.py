@@ -14,6 +14,7 @@ from contextlib import suppress
 from django.core.cache import BaseCache, caches
 from django.db import connections
 
+from tenantfair import frameworks
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.execution")
@@ -62,6 +63,8 @@ class ThreadLocalWatch:
             self._sentinel = None
         # Django's own thread-local of connections does not count: the worker empties it after each task.
         connections.all(initialized_only=True)
+        for framework in frameworks.enabled().values():
+            framework.enter_thread()
         self._clean = self._usage()
 
     def is_clean(self) -> bool:

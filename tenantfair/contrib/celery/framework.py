@@ -49,6 +49,12 @@ class CeleryFramework(Framework):
         """Send Celery's worker signals."""
         return lifecycle.serving(loaded_app(), concurrency, queues)
 
+    def enter_thread(self) -> None:
+        """Use Celery's thread-locals. They hold the app and its result backend, and nothing of a tenant."""
+        app = loaded_app()
+        app.set_current()
+        _ = app.thread_oid
+
     def find_task(self, name: str) -> AnyTask:
         """Return the task that hands a run's message to Celery. Raises `UnknownTask`."""
         attempts.celery_task(name)

@@ -337,8 +337,9 @@ class Completer(Service):
         level = logging.INFO if outcome in _ENDS and pending.seconds else logging.DEBUG
         if logger.isEnabledFor(level):
             lease, seconds = pending.held.lease, pending.seconds
-            line, facts = end_line(lease, _ENDS.get(outcome, outcome), seconds), end_facts(lease, seconds)
-            self.log.log(level, "run_settled", *line, outcome=outcome, **facts, **run_facts(lease))
+            message, *arguments = end_line(lease, _ENDS.get(outcome, outcome), seconds)
+            facts = {"outcome": outcome, **end_facts(lease, seconds)}
+            self.log.log(level, "run_settled", message, *arguments, **facts, **run_facts(lease))
 
     def _refuse(self, pending: _Pending) -> None:
         metrics.increment("tenantfair_fences_lost_total", operation="finish")

@@ -131,7 +131,8 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     if traced.state == states.REJECTED and getattr(traced.error, "requeue", False):
         _go_on(attempt, attempt.message, traced.error, delay=_REQUEUE_DELAY)
     if traced.state == states.IGNORED and "Replaced" in str(traced.error):
-        attempt.context.wait(state={"is_replaced": True})
+        # Whoever reads its result also looks at the steps, because a cancelled one tells no one.
+        attempt.context.wait(state={"is_replaced": True, "steps": attempt.replacement})
     # A task may raise `Retry` without calling `retry()`. Celery then never runs it again.
     if traced.error is not None and traced.state != states.IGNORED:
         raise traced.error

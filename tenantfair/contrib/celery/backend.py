@@ -20,7 +20,7 @@ from tenantfair.contrib.celery.transport import outside_event_loop
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
-from tenantfair.runs.progress import Report
+from tenantfair.runs import progress
 
 _GROUP: Final = "group:"
 # What a result can do without, if it would not fit otherwise.
@@ -72,7 +72,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if state not in states.READY_STATES and state != states.RETRY:
             meter = attempt.context.running.monitor.meter
             detail = payloads.encode(attempt.result, what="result")
-            meter.latest = (meter.latest or Report(0, None, ""))._replace(detail=detail)
+            meter.latest = progress.checked(0, None, str(state))._replace(detail=detail)
 
     def _forget(self, task_id: str) -> None:
         outside_event_loop(partial(results.forget, task_id))
@@ -105,6 +105,9 @@ class Backend(BaseBackend):  # type: ignore[misc]
         """Do the waiting of `AsyncResult.get()`."""
         for _ in self._ready([result], None, timeout, **options):
             pass
+        if propagate and result.failed() and options.get("on_interval"):
+            # It raises the error of a chord's member, which must not depend on when the last poll was.
+            options["on_interval"]()
         return result.maybe_throw(propagate=propagate, callback=callback)
 
     def iter_native(self, result: Any, timeout: float | None = None, **options: Any) -> Iterator[Any]:

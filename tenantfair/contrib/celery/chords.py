@@ -84,7 +84,9 @@ def _send(chord: _Chord, messages: list[Message]) -> None:
     # The absence of these does not show that they were pruned.
     unsent = [each for each, before in canvas.leaves(chord.header, []) if sent.isdisjoint([each, *before])]
     # A worker serves the members' queue, but perhaps not the default one.
-    route = {"queue": messages[0].queue, "priority": messages[0].priority} if messages else {}
+    route = {}
+    for first in messages[:1]:
+        route = {"queue": first.queue, "priority": first.priority, "root_id": first.headers.get("root_id")}
     send = partial(chord.app.send_task, add_to_parent=False, **route)
     with _holding() as own:
         members = [member.as_tuple() for member in chord.header.results]
@@ -149,7 +151,7 @@ def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
     reader = _Reader(task.app, set(unsent))
     values: list[Any] = []
     # Those that had ended at the last look are read again only at the end.
-    for first in (state.get("ended", 0), 0):
+    for first in dict.fromkeys([state.get("ended", 0), 0]):
         values.clear()
         for position in range(first, len(members)):
             if (position - first) % _MEMBERS_PER_READ == 0:
@@ -163,15 +165,15 @@ def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
         if reader.failure is not None:
             raise reader.failure
         with payloads.lifted_size_limit():
-            _send_body(signature, values)
+            _send_body(signature, values, reader.last_id)
     except ChordError as error:
         task.backend.chord_error_from_stack(signature, error)
         raise
 
 
-def _send_body(signature: Any, values: list[Any]) -> None:
+def _send_body(signature: Any, values: list[Any], parent_id: str | None) -> None:
     try:
-        signature.delay(values)
+        signature.apply_async([values], parent_id=parent_id)
     except Exception as error:
         if current.get().context.running.monitor.excuses(error):
             raise
@@ -200,6 +202,7 @@ class _Reader:
         self._unsent = unsent
         self._found: dict[str, results.Found] = {}
         self.failure: ChordError | None = None
+        self.last_id: str | None = None
 
     def load(self, members: list[Any]) -> None:
         """Read the members, which are results as tuples, with their predecessors."""
@@ -222,6 +225,7 @@ class _Reader:
         meta = self._app.backend.meta_of(member.id, found)
         if found.has_failed:
             return self._fail(member.id, meta["result"])
+        self.last_id = member.id
         self.load(added := meta.get("added_to_chord", []))
         others = (self.values(result_from_tuple(each, self._app), []) for each in added)
         return [meta["result"], *(value for values in others for value in values)]

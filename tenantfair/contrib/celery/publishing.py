@@ -12,7 +12,7 @@ from kombu.exceptions import KombuError
 from tenantfair import runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import current, options, revoking
+from tenantfair.contrib.celery import canvas, current, options, revoking
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
@@ -38,8 +38,13 @@ def publish(message: Message) -> None:
         message = replace(message, sender=attempt.sender)
     if (held := current.held.get()) is not None:
         held.append(message)
-    else:
-        insert(message, new_run(message))
+        return
+    insert(message, new_run(message))
+    if attempt is not None and message.nesting > attempt.message.nesting:
+        chain = message.decode(options.get_app())[2].get("chain") or []
+        steps = [message.task_id, *canvas.step_ids(reversed(chain))]
+        if attempt.message.task_id in steps:
+            attempt.replacement = steps[: steps.index(attempt.message.task_id)]
 
 
 def insert(message: Message, run: runs.NewRun) -> None:

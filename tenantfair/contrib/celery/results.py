@@ -48,6 +48,7 @@ class Row(NamedTuple):
     state: State
     result: Any
     saved: Stored | None
+    replacement: list[str] | None
     reported: str | None
     error_class: str | None
     enqueued_at: datetime
@@ -105,7 +106,7 @@ def read(task_ids: Collection[str]) -> dict[str, Found]:
 
     with suppress(RunNotFound):
         databases.search(read_on, database())
-    return {task_id: _found(*map(rows.get, pair)) for task_id, pair in wanted.items()}
+    return {task_id: _replaced(_found(*map(rows.get, pair))) for task_id, pair in wanted.items()}
 
 
 def outcome(task: Found, *predecessors: Found) -> Found:
@@ -155,6 +156,7 @@ def _rows(alias: str, run_ids: list[UUID]) -> list[Row]:
         STATE_EXPRESSION,
         "result",
         F("state__result"),
+        F("state__steps"),
         progress.stored_detail(),
         KT("errors__-1__exception_class_path"),
         "enqueued_at",
@@ -180,6 +182,13 @@ def _found(run: Row | None, note: Row | None) -> Found:
         return Found(run, None, _STATUS_OF_RUN[run.state])
     stored = (noted or own) if run.has_ended else (own or noted)
     return Found(run, stored, stored["status"]) if stored else Found(run)
+
+
+def _replaced(task: Found) -> Found:
+    """Return `task`, or else the failure of a step that replaces it."""
+    if task.run is None or task.run.state != "waiting" or not task.run.replacement:
+        return task
+    return next((step for step in read(task.run.replacement).values() if step.has_failed), task)
 
 
 def _own(run: Row) -> Stored | None:

@@ -6,7 +6,7 @@ from decimal import Decimal
 from uuid import uuid4
 
 import pytest
-from celery import chain, group
+from celery import chain, chord, group
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 from django.db.models.functions import Now
 from kombu.exceptions import ContentDisallowed, DecodeError, EncodeError
@@ -199,6 +199,23 @@ def test_a_replaced_task_ends_with_the_failure_of_an_earlier_step(how):
     drain()
     assert (result.state, "ValueError('a')" in repr(result.result)) == ("FAILURE", True)
     assert not Run.objects.filter(finished_at=None).exists()
+
+
+@pytest.mark.parametrize(("end", "state"), [(runs.cancel, "REVOKED"), (poison, "FAILURE")])
+def test_a_replaced_task_ends_with_a_step_that_ends_unknown_to_celery(end, state):
+    result = stored.become.delay("chain", "a", "b", "c")
+    for _ in range(2):
+        runs.finish([stored.attempt()])
+    end(Run.objects.latest("pk").run_id)
+    assert result.state == state
+
+
+@pytest.mark.parametrize("signature", [chain(echo.s(1), echo.s()), chord([echo.s(1)], echo.s())])
+def test_a_revoke_reaches_what_follows(signature):
+    last = signature.clone().delay()
+    last.parent.revoke()
+    drain()
+    assert (fresh(last).ready(), calls) == (True, [])
 
 
 @pytest.mark.django_db(transaction=True)

@@ -3,6 +3,7 @@
 import ctypes
 import os
 import resource
+import signal
 import time
 
 from celery import Celery, Task, signals
@@ -11,7 +12,7 @@ from django.db import connection
 
 from tests.long.processes import ledger
 
-app = Celery("limits", broker="tenantfair://", set_as_current=False)
+app = Celery("limits", broker="tenantfair://", backend="tenantfair://", set_as_current=False)
 app.conf.task_soft_time_limit = float(os.environ.get("PROCESS_SOFT_LIMIT", "0")) or None
 
 _HANG_SECONDS = 90
@@ -66,3 +67,20 @@ def hang(how):
 @app.task(name="quiet")
 def quiet():
     note("quiet")
+
+
+@app.task(name="member", bind=True)
+def member(self, number, kills_worker=False):
+    if kills_worker and not self.request.delivery_info["redelivered"]:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return number
+
+
+@app.task(name="body")
+def body(numbers):
+    note("body", total=sum(numbers))
+
+
+@app.task(name="errback")
+def errback(request, error, traceback):
+    note("errback", error=repr(error))

@@ -77,3 +77,25 @@ def test_a_celery_task_that_crashes_is_isolated_and_set_aside(stage):
     )
 
     assert stage.workers[0].said().count(" started on ") == 2
+
+
+def test_a_chord_behind_a_chain_goes_on_at_a_cap_of_one_after_a_kill(make_stage):
+    stage = make_stage(CELERY={"APP": APP}, DEFAULT_MAX_ACTIVE_RUNS=1, MAX_ATTEMPTS=3)
+    members = "[member.si(number, kills_worker=number == 7) for number in range(20)]"
+    send(stage, "import celery", f"celery.chain(quiet.si(), celery.group({members}), body.s())()")
+    assert stage.start_worker().exit_code() == -signal.SIGKILL
+    stage.start_worker()
+
+    stage.until_all("completed")
+
+    assert noted(stage, "body", "total") == [(190,)]
+
+
+def test_a_member_that_is_killed_at_its_hard_limit_fails_its_chord(stage):
+    members = "[member.si(1), hang.si('sleep').set(time_limit=1)]"
+    send(stage, "import celery", f"celery.chord({members}, body.s().on_error(errback.s()))()")
+    stage.start_worker()
+
+    ((error,),) = until(lambda: noted(stage, "errback", "error"), "the chord fails")
+
+    assert "TimeLimitExceeded(1" in error

@@ -11,6 +11,7 @@ PARTICULAR = {
     "test_task_redis_result_backend::test_ignoring_result_no_subscriptions": "reads Redis's subscriptions",
     "test_task_redis_result_backend::test_asyncresult_": "reads Redis's subscriptions",
     "test_chord::test_redis_subscribed_channels_leak": "reads Redis's subscriptions",
+    "test_chord::test_generator[": "only Redis's backend starts a chord before its generator has ended",
     "test_chord::test_chord_on_error": "reads Redis's keys",
     "test_chord_header_id_duplicated_on_rabbitmq_msg_duplication": "needs RabbitMQ's duplicates",
 }

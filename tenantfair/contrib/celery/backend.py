@@ -147,7 +147,9 @@ class Backend(BaseBackend):  # type: ignore[misc]
 
     def chord_error_from_stack(self, callback: Any, exc: BaseException) -> Any:
         """Fail a chord's body and the steps that follow it."""
-        self._end_unsent([callback], exc, states.FAILURE)
+        # Celery gives the members of a group the error itself.
+        error = (exc.__cause__ or exc) if callback.subtask_type == "group" else exc
+        self._end_unsent([callback], error, states.FAILURE)
         return super().chord_error_from_stack(callback, exc)
 
     def _end_unsent(self, signatures: Any, error: BaseException, state: str, traceback: Any = None) -> None:

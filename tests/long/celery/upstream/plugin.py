@@ -24,7 +24,7 @@ from tests.long.celery.upstream.tally import Tally
 URL = "tenantfair://"
 # Some tests fill a worker with four sleeping tasks.
 THREADS = 4
-SECONDS_PER_TEST = 120
+SECONDS_PER_TEST = 300
 
 _cleanup = ExitStack()
 

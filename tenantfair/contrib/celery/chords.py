@@ -167,7 +167,9 @@ def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
         with payloads.lifted_size_limit():
             _send_body(signature, values, reader.last_id)
     except ChordError as error:
-        task.backend.chord_error_from_stack(signature, error)
+        # It has a result if it has failed before, and the error callbacks were called then.
+        if not state.get("result"):
+            task.backend.chord_error_from_stack(signature, error)
         raise
 
 
@@ -187,7 +189,9 @@ def _snooze(ended: int, state: dict[str, Any]) -> None:
     # A member wakes the join before its own outcome is stored, so that is worth a second look soon.
     is_woken = due_at - state.get("due_at", lease.enqueued_at.timestamp()) < 0.9 * last
     pause = _FIRST_PAUSE if is_woken else min(2 * last, _LONGEST_PAUSE)
-    context.snooze(delay=timedelta(seconds=pause), state={"ended": ended, "pause": pause, "due_at": due_at})
+    context.snooze(
+        delay=timedelta(seconds=pause), state=state | {"ended": ended, "pause": pause, "due_at": due_at}
+    )
 
 
 class _Unfinished(Exception):

@@ -85,8 +85,8 @@ def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:
 def _revoke_unsent(task_id: str, terminate: bool, using: str | None) -> None:
     """Take the id on each database, because the task's tenant is not known yet."""
     backend = loaded_app().backend
-    if not isinstance(backend, DisabledBackend) and backend.get_state(task_id) in states.READY_STATES:
-        return  # its run has been pruned
+    if not isinstance(backend, DisabledBackend) and backend.get_state(task_id) != states.PENDING:
+        return  # its run has been pruned, or a worker of Celery's has started it
     message = Message(
         headers={"id": task_id, "task": PLACEHOLDER},
         body="[[], {}, {}]",

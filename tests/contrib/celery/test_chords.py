@@ -40,6 +40,7 @@ def test_the_members_are_one_batch_of_the_tenant_and_are_joined_once_at_a_cap_of
     assert starts(drain(queues=["bulk"]), "join_chord") == 1
     assert result.get() == [0, 1, 2, 3, 4]
     assert {tenant for tenant, _ in calls} == {"acme"}
+    assert f'"parent_id": "{result.parent[4].id}"' in runs.get(result.id).args[0]["headers"]
 
 
 def test_a_large_chord_takes_no_more_statements_to_send_than_a_small_one():
@@ -125,6 +126,16 @@ def test_an_operators_retry_of_the_failed_member_completes_the_chord():
     runs.retry(result.parent[0].id)
     drain()
     assert (fresh(result).get(), len(calls)) == (["a", "b"], 2)
+
+
+def test_a_chord_that_fails_before_its_batch_ends_calls_its_error_callback_once():
+    broken.add("a")
+    chord([chain(echo.s("a"), fragile.s())], echo.s().on_error(errback.s()))()
+    late = stored.attempt()
+    drain()
+    runs.finish([late])
+    drain()
+    assert calls == [("acme", "a"), "errback ChordError"]
 
 
 @pytest.mark.parametrize("crashes_at", range(6))

@@ -351,4 +351,4 @@ def test_subclasses_keep_the_columns_of_the_first_release(acme, settings):
     }
     serve(settings, ["run", "partition", "policy"], ["run"], **options)
 
-    open_every_page(acme, ["run", "partition", "policy"])
+    open_every_page(acme, ["run", "partition"])

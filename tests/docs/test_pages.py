@@ -299,7 +299,7 @@ def test_the_backends_options_states_and_context_are_shown() -> None:
 
 def test_the_states_and_operations_of_runs_are_shown() -> None:
     page = REFERENCE / "runs.md"
-    assert set(firsts(table(page, "States"))) == set(get_args(runs.State))
+    assert set(firsts(table(page, "States"))) == {*get_args(runs.State), *get_args(runs.states.Word)}
     shown = {name.split("(")[0] for name in firsts(table(page, "Operations"))}
     assert shown == {
         "enqueue",

@@ -16,13 +16,13 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.databases import has_many_databases
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import cause_badge, duration, link, moment
+from tenantfair.admin.base.markup import cause_badge, duration, link, moment, with_detail
 from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
-from tenantfair.monitoring import Count, Figures, TenantLoad
+from tenantfair.monitoring import Count, Figures, TenantLoad, Wait
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.findings.failures import last_error
@@ -45,14 +45,21 @@ def waits(figures: Figures, links: Links) -> Table:
     rows = [
         {
             "tenant": links.tenant(tenant.scope_key),
-            "cause": cause_badge(cause),
+            "cause": _cause(wait),
             "wait": duration(wait.wait),
             "backlog": _held_back(tenant, links),
         }
-        for cause, pairs in by_cause.items()
+        for pairs in by_cause.values()
         for wait, tenant in pairs[:MAX_ROWS_PER_CAUSE]
     ]
     return {"rows": rows, "url": links.tenants_by("oldest_wait")}
+
+
+def _cause(wait: Wait) -> SafeString:
+    """Return the badge of a wait. Beside it, a tenant may be seen with fewer running runs than its cap."""
+    badge = cause_badge(wait.cause)
+    is_below_cap = wait.is_between_runs and wait.cause == "at_cap"
+    return with_detail(badge, _("its next run is starting")) if is_below_cap else badge
 
 
 def _held_back(tenant: TenantLoad, links: Links) -> SafeString:

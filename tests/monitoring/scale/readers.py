@@ -25,7 +25,7 @@ _STATES = ("queued", "scheduled", "waiting", "poisoned", "completed", "failed", 
 # Parameters whose value selects a query, and not merely other rows.
 _CHOICES = frozenset(("state", "o", "load", "cap", "cause"))
 # These confirmations state exactly how many runs an action will change, and so have to read those runs.
-_EXACT_COUNTS = re.compile(r"/(cancel-matching|retry-matching|remove)/")
+_EXACT_COUNTS = re.compile(r"/(cancel-matching|retry-matching|run-now-matching|remove)/")
 
 
 def readers():

@@ -13,7 +13,7 @@ from tenantfair.admin.base import counts
 from tenantfair.admin.dashboard import tables
 from tenantfair.admin.runs import listing
 from tenantfair.models import Run
-from tenantfair.monitoring import activity, figures
+from tenantfair.monitoring import activity, breakdown, figures, retries
 from tenantfair.policy import similar
 from tenantfair.runs import explaining
 from tests.monitoring.scale.domain import GrowingDomain, rows_read
@@ -29,7 +29,9 @@ RUNS = int(os.environ.get("TENANTFAIR_SCALE_RUNS", SMALL))
 def bounds(monkeypatch):
     if RUNS == SMALL:
         monkeypatch.setattr(counts, "DEPTH", 100)
-        monkeypatch.setattr(listing, "WINDOW", 200)
+        for module in (listing, retries, breakdown):
+            monkeypatch.setattr(module, "WINDOW", 200)
+        monkeypatch.setattr(breakdown, "_LANE_ROWS", 20)
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
         for module in (activity, tables):
             monkeypatch.setattr(module, "LATEST_FAILURES", 20)

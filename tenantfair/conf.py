@@ -7,6 +7,7 @@ from here: a starting worker writes them to the policy row, and claims read that
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -143,14 +144,23 @@ def require_default_cap(settings: Settings) -> int:
 
 
 def doubtful_retention() -> list[str]:
-    """Return a warning for each age of RETENTION that is a number so small that it may mean days."""
+    """Return a warning for each age of RETENTION that may be meant as days or months, and is far less."""
     ages = getattr(django_settings, SETTING)["RETENTION"] if get_settings().retention else {}
-    return [
-        f"{SETTING}['RETENTION'][{state!r}] = {age:g} is seconds, so workers delete {state} runs after"
-        f" {spell_duration(age)}. Write '{age:g}d' for days, or '{age:g}s' if you mean seconds"
-        for state, age in ages.items()
-        if isinstance(age, int | float) and 0 < age < HOUR
-    ]
+    warnings = []
+    for state, age in ages.items():
+        name, effect = f"{SETTING}['RETENTION'][{state!r}]", f"so workers delete {state} runs after"
+        if isinstance(age, int | float) and 0 < age < HOUR:
+            warnings.append(
+                f"{name} = {age:g} is seconds, {effect} {spell_duration(age)}."
+                f" Write '{age:g}d' for days, or '{age:g}s' if you mean seconds"
+            )
+        elif isinstance(age, str) and (match := re.fullmatch(r"([1-9][0-9.]*)\s*m", age.strip())):
+            count = float(match[1])
+            warnings.append(
+                f"{name} = {age!r} is minutes, {effect} {spell_duration(60 * count)}."
+                f" Write '{30 * count:g}d' for months, or '{count:g}min' if you mean minutes"
+            )
+    return warnings
 
 
 def is_queue_name(value: object) -> bool:

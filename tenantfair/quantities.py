@@ -42,7 +42,8 @@ _CALENDAR_UNITS: Final = frozenset(
 _LONGEST_TEXT: Final = 500
 _TERM: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?) *([A-Za-z]+)(?:,? +(?:and +)?)?")
 # What Django's parser may see: ISO 8601 and H:MM:SS. It would also take "P" for zero and guess at "1:30".
-_STANDARD_FORM: Final = re.compile(r"P.*[WDHMS]|([0-9]+ (days?,? )?)?[0-9]+:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?")
+_CLOCK: Final = re.compile(r"[0-9]+:[0-5][0-9]:[0-5][0-9](\.[0-9]+)?")
+_STANDARD_FORM: Final = re.compile(rf"P.*[WDHMS]|([0-9]+ (days?,? )?)?{_CLOCK.pattern}")
 THOUSANDS: Final = re.compile(r"(?<![0-9:])[1-9][0-9]{0,2}[.,][0-9]{3}(?![0-9])")
 _ADVICE: Final = (
     "write a number and a unit, such as 7d or '7 days': s (seconds), m (minutes), h (hours), d (days),"
@@ -105,6 +106,13 @@ def parse_duration(text: str, *, unit_required: bool = False) -> float:
             # Rounded, so that 1.1h is a whole number of seconds.
             return round(sum(float(count) * _unit(name) for count, name in _TERM.findall(words)), 6)
     raise ValueError(f"{shown(text)} is not a duration; {_ADVICE}")
+
+
+def clock_problem(value: object) -> str | None:
+    """Return why text such as "09:00:00" is refused where both a time and a duration are allowed, or None."""
+    if isinstance(value, str) and _CLOCK.fullmatch(value.strip()):
+        return f"{shown(value)} can be a time of day or a duration; give a date with it, or a unit as in 9h"
+    return None
 
 
 def _number(text: str) -> float | None:

@@ -65,7 +65,7 @@ class TenantTask(AnyTask):
         """Return a copy with other defaults, as `Task.using()`, or for another tenant."""
         if isinstance(changes.get("run_after"), str):
             try:
-                changes["run_after"] = values.delay(changes["run_after"], what="run_after")
+                _, changes["run_after"] = values.due(changes["run_after"], what="run_after")
             except InvalidRun as error:
                 raise InvalidTask(str(error)) from error
         changed = super().using(**changes)

@@ -109,7 +109,7 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.W007",
-            "An age of RETENTION is a number below 3600, which is seconds and not days.",
+            "An age of RETENTION is seconds and not days (below 3600), or minutes and not months (6m).",
             'Write it with a unit, such as "7d".',
         ),
         Check(

@@ -14,7 +14,7 @@ from django.utils import timezone
 from tenantfair.compat import AnyTask, task_backends
 from tenantfair.conf import LEAVE_FIFO, get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.quantities import is_integer, read_seconds, shown
+from tenantfair.quantities import clock_problem, is_integer, read_seconds, shown
 
 T = TypeVar("T")
 
@@ -42,6 +42,13 @@ def delay(value: object, *, what: str) -> timedelta:
     """Return a timedelta, or text with a unit, of zero to 36,525 days. Raises `InvalidRun` for others."""
     checked = seconds(value, what=what, unit_required=True)
     return value if isinstance(value, timedelta) else timedelta(seconds=checked)
+
+
+def unambiguous(value: T, *, what: str) -> T:
+    """Return `value`, which may be a time or a duration. Raises `InvalidRun` for text that can be both."""
+    if problem := clock_problem(value):
+        raise InvalidRun(f"{what} {problem}")
+    return value
 
 
 def seconds(value: object, *, what: str, unit_required: bool = False) -> float:
@@ -77,7 +84,7 @@ def due(value: object, *, what: str) -> tuple[datetime | None, timedelta | None]
     if value is None:
         return None, None
     if isinstance(value, timedelta | str):
-        return None, delay(value, what=what)
+        return None, delay(unambiguous(value, what=what), what=what)
     return moment(value, what=what), None
 
 

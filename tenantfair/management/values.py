@@ -16,7 +16,7 @@ from typing import Final
 from django.utils import timezone
 from django.utils.dateparse import parse_datetime
 
-from tenantfair.quantities import DAY, THOUSANDS, parse_duration, spell_duration
+from tenantfair.quantities import DAY, THOUSANDS, clock_problem, parse_duration, spell_duration
 
 _SIZE: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) *(?:([KMG])(?:i?B)?)?", re.IGNORECASE | re.ASCII)
 
@@ -42,6 +42,8 @@ def age(text: str) -> timedelta:
 
 def time_or_age(text: str) -> datetime | timedelta:
     """Read an ISO 8601 date or time, by default in the project's time zone, or an age with a unit."""
+    if problem := clock_problem(text):
+        raise ArgumentTypeError(problem)
     if text[4:5] != "-":
         return age(text)
     with suppress(ValueError):

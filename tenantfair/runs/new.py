@@ -289,7 +289,7 @@ def _expiry(expires: object, due: _When) -> _When:
         return None, None
     if isinstance(expires, datetime):
         return values.moment(expires, what="expires"), None
-    return _later(due, validate_expires(expires), "expires")
+    return _later(due, validate_expires(values.unambiguous(expires, what="expires")), "expires")
 
 
 def _later(when: _When, seconds: float, what: str) -> _When:

@@ -98,7 +98,7 @@ def select(
         filters["queue"] = values.label(queue, what="queue")
         condition &= Q(queue_name=filters["queue"])
     if isinstance(before, timedelta | str):
-        before = values.delay(before, what="before")
+        before = values.delay(values.unambiguous(before, what="before"), what="before")
     elif before is not None:
         before = values.moment(before, what="before")
     if scope_key is None and before is None and not filters:

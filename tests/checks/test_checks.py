@@ -378,6 +378,15 @@ def test_w006_names_a_capped_queue_that_no_backend_has(settings: Any) -> None:
         assert found() == {}
 
 
+@pytest.mark.parametrize("age", ["6m", " 6 m", "1.5m", "120m"])
+def test_w007_names_a_retention_that_may_mean_months(settings: Any, age: str) -> None:
+    settings.TENANTFAIR = {**FAIR, "RETENTION": {"failed": age}}
+    assert "is minutes, so workers delete failed runs after" in found()["tenantfair.W007"]
+    for clear in ("6min", "6 minutes", "1h 6m", "6ms"):
+        settings.TENANTFAIR = {**FAIR, "RETENTION": {"failed": clear}}
+        assert found() == {}
+
+
 def test_w007_names_a_retention_that_may_mean_days(settings: Any) -> None:
     settings.TENANTFAIR = {**FAIR, "RETENTION": {"completed": 7, "failed": None}}
     assert found() == {

@@ -1,5 +1,6 @@
 """Wherever the Python API takes a duration, it takes text too."""
 
+from argparse import ArgumentTypeError
 from datetime import timedelta
 
 import pytest
@@ -9,6 +10,7 @@ from tenantfair import runs
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, task
 from tenantfair.exceptions import InvalidOption, InvalidRun, WaitTimeout
+from tenantfair.management.values import time_or_age
 from tenantfair.models import Run
 from tenantfair.monitoring import Thresholds
 from tenantfair.testing import drain
@@ -78,3 +80,22 @@ def test_ages_and_time_limits():
 def test_an_age_needs_a_unit(age):
     with pytest.raises(InvalidRun, match="older_than must be a timedelta or text"):
         runs.prune(older_than=age)
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize("text", ["09:00:00", " 9:00:00.5 "])
+def test_a_time_of_day_is_refused_where_a_moment_is_allowed_too(text):
+    for call in (
+        lambda: runs.enqueue(add, args=[1, 2], tenant_id="acme", run_after=text),
+        lambda: runs.enqueue(add, args=[1, 2], tenant_id="acme", expires=text),
+        lambda: runs.cancel_many(before=text),
+        lambda: drain(now=text),
+    ):
+        with pytest.raises(InvalidRun, match="time of day"):
+            call()
+    with pytest.raises(InvalidTask, match="time of day"):
+        add.using(run_after=text)
+    with pytest.raises(ArgumentTypeError, match="time of day"):
+        time_or_age(text)
+
+    assert add.using(run_after="1 day, 9:00:00").run_after == timedelta(hours=33)

@@ -68,6 +68,7 @@ class SettingsTicker(Ticker):
         # By name, when this worker first found that another one lacks the entry.
         self._disputed_since: dict[str, datetime] = {}
         self._works: dict[str, _Work] = {}
+        self._rehearsals: dict[str, Call[Pass]] = {}
         # By name: the number of consecutive failures, and when to try again by `time.monotonic()`.
         self._failures: dict[str, tuple[int, float]] = {}
         # Since when each name has had its schedule, as far as this worker knows.
@@ -129,7 +130,7 @@ class SettingsTicker(Ticker):
             self._failures[name] = failures, time.monotonic() + wait
             self._report_failure(repr(name), error)
         else:
-            if name not in self._works:
+            if name not in self._works and name not in self._rehearsals:
                 self._failures.pop(name, None)
         return wait
 
@@ -157,10 +158,13 @@ class SettingsTicker(Ticker):
                 return SOON
             del self._works[name]  # another worker has fired it, or a later tick takes its place
             work = None
+        # An entry that skips has no open tick that would show whether its callable still fails.
+        may_still_fail = entry.skips_missed and entry.tenants and stored and stored["last_error"]
+        if tick is None and may_still_fail and not self._rehearse(name, entry, now):
+            return SOON
+        self._rehearsals.pop(name, None)
         if tick is None:
-            # An entry that skips has no open tick either while its callable keeps failing.
-            if not (entry.skips_missed and entry.tenants):
-                self._store_error(name, stored, None)
+            self._store_error(name, stored, None)
             return until_next
         if work is None and tick >= start and entry.skips(tick, self._seen_at(name, now)):
             return until_next if self._skip(name, entry, tick, since) else SOON
@@ -180,6 +184,17 @@ class SettingsTicker(Ticker):
         if not self._has_returned(work.call):
             return SOON
         return 0 if self._fire_piece(name, entry, work, since) else SOON
+
+    def _rehearse(self, name: str, entry: Entry, now: datetime) -> bool:
+        """Prepare a pass for no tenant. Return whether that has ended, or raise its error."""
+        if name not in self._rehearsals:
+            future = self._start(f"entry {name}", partial(self.prepare, name, entry, now, ()))
+            self._rehearsals[name] = Call(repr(name), future)
+            futures.wait([future], PATIENCE)
+        if not self._has_returned(self._rehearsals[name]):
+            return False
+        self._rehearsals.pop(name).result()
+        return True
 
     def _scheduled_since(
         self, name: str, entry: Entry, stored: dict[str, Any] | None, now: datetime

@@ -69,6 +69,18 @@ def test_the_error_of_a_callable_is_stored_until_the_entry_fires(settings, misse
     assert [run.outcome for run in only().last_runs] == ["open"] * 3
 
 
+@pytest.mark.parametrize("fault", [{"task": f"{HERE}.gone"}, {"tenants": f"{HERE}.raises"}])
+def test_the_error_of_a_fan_out_that_skips_ends_with_the_remedy_and_needs_no_tick(settings, fault):
+    mended = daily(tenants=f"{HERE}.three", missed="skip")
+    configure(settings, a=mended | fault)
+    fire("2020-01-01 06:00", "2020-01-01 07:00")
+    assert only().error
+
+    configure(settings, a=mended)
+    fire("2020-01-01 08:00")
+    assert (only().error, Run.objects.count()) == ("", 0)
+
+
 def test_the_error_of_a_task_that_is_gone_ends_with_the_remedy_and_needs_no_tick(settings):
     configure(settings, a=daily(task=f"{HERE}.gone"))
     assert "names no task" in only().error

@@ -1,5 +1,8 @@
 """A process is recognised by its mark, in any session and however long its program takes to load."""
 
+import subprocess
+import sys
+
 import pytest
 
 from tenantfair import process_table
@@ -58,3 +61,35 @@ def test_an_empty_environment_is_not_waited_for(proc):
 
     assert process_table.Table((), None).family(None, "ours") == []
     assert files.reads == 1
+
+
+FORKS = """
+import multiprocessing, os, subprocess, sys, time
+from tenantfair import process_table
+
+def leave(pipe):
+    os.setsid()
+    pipe.send(None)
+    time.sleep(60)
+
+if __name__ == "__main__":
+    own = subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True)
+    ours, theirs = multiprocessing.Pipe()
+    child = multiprocessing.get_context(sys.argv[1]).Process(target=leave, args=[theirs], daemon=True)
+    child.start()
+    theirs.close()
+    ours.recv()
+    process_table.kill_forks(os.getpid(), since=own.pid)
+    multiprocessing.connection.wait([ours], 30)  # its end closes when it dies
+    own.communicate()
+    print(ours.poll(), own.returncode)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not process_table.EXISTS, reason="there is no /proc")
+@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+def test_a_multiprocessing_child_is_killed_in_any_session_and_a_detached_program_is_not(tmp_path, method):
+    (script := tmp_path / "forks.py").write_text(FORKS)
+    ended = subprocess.run([sys.executable, script, method], capture_output=True, text=True, check=True)
+    assert ended.stdout == "True 0\n"

@@ -22,7 +22,8 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple
+from weakref import WeakSet
 
 from tenantfair import process_table
 from tenantfair.claim.records import Lease
@@ -34,6 +35,8 @@ logger = logging.getLogger("tenantfair.worker")
 
 # How long the watchdog gets to exit after its input is closed. It does not notice that while it connects.
 _CLOSING_SECONDS: Final = 0.5
+# The pipes to the watchdogs of this process.
+_inputs: Final[WeakSet[IO[bytes]]] = WeakSet()
 
 
 class Ending(NamedTuple):
@@ -146,6 +149,7 @@ class Watchdog:
                 start_new_session=True,
             )
             assert self._process.stdin is not None  # noqa: S101 - a pipe was asked for
+            _inputs.add(self._process.stdin)
             self._process.stdin.write(_line(configuration))
             self._process.stdin.flush()
             # Later writes must not block, even if the watchdog is slow to read.
@@ -223,3 +227,15 @@ class Watchdog:
 
 def _line(value: Any) -> bytes:
     return json.dumps(value).encode() + b"\n"
+
+
+def _release_inputs() -> None:
+    """In a forked child, let go of the pipes, whose end tells a watchdog that the worker was replaced."""
+    for pipe in _inputs:
+        # The descriptor stays taken, because the pipe's object will close it.
+        with suppress(OSError, ValueError), open(os.devnull, "wb") as nothing:
+            os.dup2(nothing.fileno(), pipe.fileno(), inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_release_inputs)

@@ -37,9 +37,11 @@ def _sleep_with_the_gil():
     ctypes.PyDLL(None).sleep(_HANG_SECONDS)
 
 
-def _fork_and_sleep_with_the_gil():
+def _fork_and_sleep_with_the_gil(*, leaves_group=False):
     child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[_HANG_SECONDS])
     child.start()
+    if leaves_group:
+        os.setpgid(child.pid, child.pid)
     Path(os.environ[ledger.VARIABLE]).with_name(f"fork-{child.pid}").touch()
     _sleep_with_the_gil()
 
@@ -51,6 +53,7 @@ HANGS = {
     "gil_asleep": _sleep_with_the_gil,
     "gil_busy": _backtrack,
     "gil_forked": _fork_and_sleep_with_the_gil,
+    "gil_forked_apart": lambda: _fork_and_sleep_with_the_gil(leaves_group=True),
 }
 
 

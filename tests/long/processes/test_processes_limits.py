@@ -163,6 +163,19 @@ def test_a_frozen_worker_that_gets_a_signal_ends_with_its_forks_and_is_not_repla
     until(lambda: not is_running(fork), "the fork ends")
 
 
+def test_a_frozen_worker_is_replaced_although_a_fork_has_left_its_process_group(stage):
+    worker = stage.start_worker()
+    (frozen,) = stage.enqueue("limited_tasks.unlimited", "gil_forked_apart")
+    (path,) = until(lambda: list(stage.folder.glob("fork-*")), "the task has forked")
+    (quiet,) = stage.enqueue("quick", tenant="quiet")
+
+    cancel(stage, frozen)
+
+    until(lambda: stage.run(quiet)["status"] == "completed", "the other tenant's run completes")
+    assert stage.run(quiet)["result"] == worker.pid
+    assert not is_running(int(path.name.removeprefix("fork-")))
+
+
 def test_max_tasks_counts_on_in_the_process_that_replaces_a_stuck_one(stage):
     (hanging,) = stage.enqueue("limited_tasks.limited", "sleep")
     stage.enqueue("quick", count=3)

@@ -6,8 +6,11 @@ put back each run whose task is not paused.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict, deque
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass
 from datetime import datetime
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from django.db.models import DateTimeField, Func, Q, Value
@@ -16,8 +19,9 @@ from tenantfair.db import Database, wakeups
 from tenantfair.db.plans import index_scans_only
 
 BATCH: Final = 500
-# No index has the order of the runs that are aside, so one sort serves this many.
-_SORTED: Final = 100_000
+_LANES_PER_PAGE: Final = 2000
+# After this many batches, a resume looks for the tasks that were resumed since it began.
+_BATCHES_PER_SEARCH: Final = 200
 # The year of tenantfair_aside_at().
 _YEAR: Final = 9000
 
@@ -33,6 +37,18 @@ class Lane(NamedTuple):
     def of(cls, lease: Any) -> Lane:
         """Return the lane that a lease came from."""
         return cls(lease.tenant_id or "", lease.queue_name, lease.priority)
+
+
+_BEFORE_ALL_LANES: Final = Lane("", "", -32_767)
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """One tenant's runs of one task that are aside. The last lane is next, from the run after `last_id`."""
+
+    task_path: str
+    lanes: list[Lane]
+    last_id: int = 0
 
 
 def is_aside_at(wake_at: datetime) -> bool:
@@ -59,19 +75,53 @@ def set_aside(database: Database, lane: Lane | None = None) -> Iterator[None]:
 
 
 def put_back(database: Database) -> Iterator[None]:
-    """Put back the runs of tasks that are not paused, in their order, and yield after each batch."""
-    for (task_path,) in database.rows("resumed_tasks"):
-        has_more = True
-        while has_more:
-            with index_scans_only(database.alias):
-                ids = [pk for (pk,) in database.rows("runs_aside", {"task": task_path, "limit": _SORTED})]
-            changed = 0
-            for start in range(0, len(ids), BATCH):
-                with database.short_transaction(), index_scans_only(database.alias):
-                    changed += database.execute("put_back", {"ids": ids[start : start + BATCH]})
-                    wakeups.request(database.alias)
-                yield
-            has_more = len(ids) == _SORTED and changed > 0
+    """Put back the runs of tasks that are not paused, by turns, and yield after each batch."""
+    has_more = True
+    while has_more and (tasks := [path for (path,) in database.rows("resumed_tasks")]):
+        backlogs = yield from _find_backlogs(database, tasks)
+        # Enough to get through every lane whose runs are all locked or moving, so that the pass ends.
+        for _ in range(_BATCHES_PER_SEARCH + sum(len(each.lanes) for each in backlogs)):
+            if not backlogs:
+                break
+            served = [backlogs.popleft() for _ in range(min(len(backlogs), BATCH))]
+            _put_back_batch(database, served)
+            backlogs.extend(each for each in served if each.lanes)
+            yield
+        has_more = bool(backlogs)
+
+
+def _find_backlogs(database: Database, tasks: list[str]) -> Generator[None, None, deque[_Backlog]]:
+    """Return the tasks' backlogs, at one index search for each lane and task. Yield between pages."""
+    found: defaultdict[tuple[str, str], list[Lane]] = defaultdict(list)
+    lane = _BEFORE_ALL_LANES
+    while True:
+        with index_scans_only(database.alias):
+            rows = database.rows("lanes_aside", lane._asdict() | {"tasks": tasks, "limit": _LANES_PER_PAGE})
+        for *columns, paths in rows:
+            lane = Lane(*columns)
+            for path in paths:
+                found[path, lane.scope_key].append(lane)
+        if len(rows) < _LANES_PER_PAGE:
+            by_priority = attrgetter("priority")
+            return deque(_Backlog(path, sorted(own, key=by_priority)) for (path, _), own in found.items())
+        yield
+
+
+def _put_back_batch(database: Database, backlogs: list[_Backlog]) -> None:
+    """Put back an equal share of each backlog, and advance it."""
+    share = BATCH // len(backlogs)
+    columns = zip(*((each.task_path, *each.lanes[-1], each.last_id) for each in backlogs), strict=True)
+    names = ("task_paths", "scope_keys", "queue_names", "priorities", "last_ids")
+    params = dict(zip(names, map(list, columns), strict=True))
+    with database.short_transaction(), index_scans_only(database.alias):
+        rows = database.rows("put_back", params | {"limit": share})
+        if rows:
+            wakeups.request(database.alias)
+    unfinished = {ordinal: last_id for ordinal, count, last_id in rows if count == share}
+    for ordinal, backlog in enumerate(backlogs, start=1):
+        backlog.last_id = unfinished.get(ordinal, 0)
+        if ordinal not in unfinished:
+            backlog.lanes.pop()
 
 
 def set_aside_behind(database: Database, lanes: set[Lane]) -> Iterator[None]:

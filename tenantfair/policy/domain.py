@@ -17,6 +17,7 @@ from django.db.models.functions import Coalesce, Now
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings, is_queue_name
+from tenantfair.core.task_paths import stored_paths, task_paths
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import (
     InactiveEngine,
@@ -216,13 +217,15 @@ def resume_queue(
 def pause_task(
     task: AnyTask | str, *, expected_version: int | None = None, using: str | None = None
 ) -> DefaultPolicy:
-    """Start no more runs of this task, or of the task with this path, and return the policy.
+    """Start no more runs of this task, or of the task with this path or Celery name, and return the policy.
 
     Its runs keep their order and delay no others. Raises the errors of `pause_queue()`.
     """
     path = _task_path(task)
+    # An unknown path is paused as it is, because workers may have other code.
+    paths = stored_paths(path) or {path}
     written = _write_pause(
-        lambda row: {"paused_tasks": sorted({*row.paused_tasks, path})}, expected_version, using
+        lambda row: {"paused_tasks": sorted({*row.paused_tasks, *paths})}, expected_version, using
     )
     _begin_after_commit(aside.set_aside, using)
     return written
@@ -231,10 +234,13 @@ def pause_task(
 def resume_task(
     task: AnyTask | str, *, expected_version: int | None = None, using: str | None = None
 ) -> DefaultPolicy:
-    """End the pause of this task, and return the policy."""
+    """End the pause of this task under each of its paths, and return the policy."""
     path = _task_path(task)
+    own = {*task_paths(path), *stored_paths(path)}
+    # Before the policy is locked, because this imports modules.
+    paths = own | {each for each in get_default(using=using).paused_tasks if own & stored_paths(each)}
     written = _write_pause(
-        lambda row: {"paused_tasks": sorted(set(row.paused_tasks) - {path})}, expected_version, using
+        lambda row: {"paused_tasks": sorted(set(row.paused_tasks) - paths)}, expected_version, using
     )
     _begin_after_commit(aside.put_back, using)
     return written

@@ -14,6 +14,7 @@ from django.db.models.functions import Cast, Collate, Right
 from django.db.models.lookups import Exact, GreaterThan
 
 from tenantfair import frameworks
+from tenantfair.core.task_paths import task_paths
 from tenantfair.db import Database, plans
 from tenantfair.models import Batch, Run
 from tenantfair.runs.states import SLICES, UNFINISHED, ids_in_states
@@ -78,11 +79,6 @@ def short_name(path: str) -> str:
 def is_short(name: str) -> bool:
     """Return whether `name` is only the last part of a path."""
     return name == short_name(name)
-
-
-def task_paths(name: str) -> list[str]:
-    """Return the paths of the tasks whose whole name is `name`, in Django or in another framework."""
-    return [name, *(f"{framework}:{name}" for framework in frameworks.enabled())]
 
 
 def is_task(name: str) -> Q:

@@ -2,6 +2,8 @@
 
 from datetime import timedelta
 from io import StringIO
+from itertools import islice
+from unittest import mock
 
 import pytest
 from django.core.management import call_command
@@ -13,6 +15,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import AuditEntry, Partition, Policy, Run
 from tenantfair.policy import aside
+from tenantfair.tenants import TENANTLESS
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tests.certify.scene import certified
@@ -69,9 +72,9 @@ def test_a_backlog_that_is_paused_delays_no_other_run():
     assert {lease.run_id for lease in claim(2).leases} == {*own, *others}
 
 
-def test_a_flood_during_the_pause_takes_one_turn_and_one_token():
+def test_a_flood_during_the_pause_takes_one_turn_and_no_token():
     policy.pause_task(report)
-    policy.configure("acme", rate="1/h", burst=2)
+    policy.configure("acme", rate="1/h", burst=1)
     enqueue(number=3 * aside.BATCH)
     own = enqueue(add)
 
@@ -82,6 +85,50 @@ def test_a_flood_during_the_pause_takes_one_turn_and_one_token():
     assert [lease.run_id for lease in claim().leases] == own
     assert claim().call.outcomes == 0
     assert Partition.objects.get().admission_epoch == 2
+
+
+@pytest.mark.parametrize("limited", ["acme", "parent", "default"])
+@pytest.mark.parametrize("owner", ["acme", "parent"])
+def test_the_token_goes_to_the_next_run_and_the_rate_holds(limited, owner):
+    policy.configure("acme", parent="parent")
+    if limited == "default":
+        Policy.objects.update(rate="1/h", rate_micros=3600 * 10**6, burst=2)
+    else:
+        policy.configure(owner if limited == "acme" else limited, rate="1/h", burst=2)
+    policy.pause_task(report)
+
+    def play():
+        own = enqueue(add, number=3, tenant=owner)
+        enqueue(number=5, priority=5, tenant=owner)
+        leases = []
+        while (batch := claim(5)).call.outcomes:
+            leases += batch.leases
+        assert [lease.run_id for lease in leases] == own[:2]
+
+    certificate = certified(play)
+    assert (certificate.violations, certificate.peaks[owner].admitted) == ([], 2)
+    call_command("tenantfair_doctor", stdout=StringIO())
+
+
+@pytest.mark.parametrize("state", ["ready", "claimed"])
+def test_a_run_that_was_admitted_earlier_gives_no_token_back(state):
+    policy.pause_task(report)
+    run = run_in(state, task_path=REPORT)
+    policy.configure(run.tenant_id, rate="1/h", burst=1)
+    Partition.objects.update(bucket_empty_at=Now())
+    enqueue(add, tenant=run.tenant_id)
+
+    assert (len(claim().set_aside), claim().leases) == (1, [])
+
+
+def test_a_worker_uses_the_token_at_once():
+    policy.pause_task(report)
+    policy.configure("acme", rate="1/h", burst=1)
+    enqueue(priority=5)
+    (own,) = enqueue(add)
+
+    with running(Worker(interval=600)):
+        until(lambda: runs.get(own).state == "completed", "the other run completes")
 
 
 @pytest.mark.parametrize("state", ["queued", "ready", "claimed"])
@@ -142,6 +189,51 @@ def test_what_a_resume_misses_is_put_back_later():
     assert started() == [moving, moved_by_0_2_0]
 
 
+def test_tenants_and_tasks_take_turns_in_a_resume(monkeypatch):
+    monkeypatch.setattr(aside, "BATCH", 4)
+    enqueue(number=20)
+    waiting = enqueue(priority=1) + enqueue(tenant="globex") + enqueue(add)
+    policy.pause_task(report)
+    policy.pause_task(add)
+    Policy.objects.update(paused_tasks=[])
+    steps = aside.put_back(DATABASE)
+
+    next(steps)
+    assert set(Run.objects.filter(wake_at__lte=Now()).values_list("run_id", flat=True)) == set(waiting)
+    aside.finish(steps)
+    assert aside_count() == 0
+
+
+def test_a_task_that_is_resumed_later_joins_the_turns(monkeypatch):
+    monkeypatch.setattr(aside, "BATCH", 2)
+    monkeypatch.setattr(aside, "_BATCHES_PER_SEARCH", 1)
+    enqueue(number=20)
+    enqueue(add)
+    policy.pause_task(report)
+    policy.pause_task(add)
+    Policy.objects.update(paused_tasks=[add.module_path])
+    steps = aside.put_back(DATABASE)
+    next(steps)
+
+    Policy.objects.update(paused_tasks=[])
+    aside.finish(islice(steps, 3))
+    assert aside_count() > 0
+    assert not Run.objects.filter(aside.is_aside(add.module_path)).exists()
+
+
+def test_a_resume_reaches_more_tenants_than_a_batch_holds(monkeypatch):
+    monkeypatch.setattr(aside, "BATCH", 2)
+    monkeypatch.setattr(aside, "_LANES_PER_PAGE", 3)
+    for tenant in (TENANTLESS, "a", "b", "c", "d"):
+        enqueue(add, tenant=tenant)
+        enqueue(number=2, tenant=tenant, priority=-100)
+    policy.pause_task(report)
+    assert aside_count() == 10
+
+    policy.resume_task(report)
+    assert aside_count() == 0
+
+
 def test_a_new_pause_stops_a_resume_that_is_under_way(monkeypatch):
     monkeypatch.setattr(aside, "BATCH", 1)
     first = enqueue(priority=1)
@@ -196,14 +288,15 @@ def test_the_certificate_and_the_doctor_find_nothing():
     assert certificate.holds, certificate.violations
 
 
-def test_a_worker_sets_a_flood_aside_in_bulk_and_puts_back_what_no_resume_did():
+def test_a_worker_sets_a_flood_aside_in_bulk_and_puts_back_what_no_resume_did(monkeypatch):
     policy.pause_task(report)
     policy.configure("acme", rate="1/h", burst=1)
     enqueue(number=20)
+    monkeypatch.setattr(aside, "set_aside", in_bulk := mock.Mock(wraps=aside.set_aside))
 
     with running(Worker(interval=0.05)):
-        until(lambda: aside_count() == 20, "the flood is aside")
-        assert Partition.objects.get().admission_epoch == 1
+        until(lambda: in_bulk.called and aside_count() == 20, "the flood is aside")
+        assert in_bulk.call_args.args[1] == ("acme", "default", 0)
         assert not Run.objects.exclude(started_at=None).exists()
 
         policy.configure("acme", rate=None)
@@ -237,3 +330,16 @@ def test_the_command_pauses_and_resumes_and_warns_of_a_path_without_a_task():
     assert 'has no task "report"' in err.getvalue()
     call_command("tenantfair_caps", "resume", "--task", REPORT, stdout=out)
     assert (aside_count(), policy.get_default().paused_tasks) == (0, ("report",))
+
+
+@pytest.mark.parametrize("resumed", [f"{__name__}.report", REPORT])
+def test_another_path_to_the_task_pauses_and_resumes_it(resumed):
+    alias = f"{__name__}.report"
+    enqueue()
+    run_in("queued", task_path=alias)  # as from before the task was moved
+
+    call_command("tenantfair_caps", "pause", "--task", alias, stdout=StringIO())
+    assert started() == []
+
+    assert policy.resume_task(resumed).paused_tasks == ()
+    assert len(started()) == 2

@@ -1186,6 +1186,11 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 0ccf6d429b52f405e44267bdd924ca25
 
+-- FUNCTION tenantfair_refund(p_scope text)
+--     RETURNS void
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     body md5 17d7f3661eddf477d37debfa27a87919
+
 -- FUNCTION tenantfair_restartable(p_scope text,
 --         p_now timestamp with time zone,
 --         p_expired_before timestamp with time zone)
@@ -1311,12 +1316,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     SET search_path=<schema>, pg_temp
 --     body md5 243f46035f91337e118b4a458ba65074
 
--- FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestamp with time zone)
+-- FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestamp with time zone, p_work_class text)
 --     RETURNS boolean
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET enable_seqscan=off
 --     SET search_path=<schema>, pg_temp
---     body md5 cde55eb642feb8c43481e2f8a4da35d8
+--     body md5 642a8b034ad5adb91e35fca8dbd27e72
 
 -- FUNCTION tenantfair_shipment_guard()
 --     RETURNS trigger

@@ -35,12 +35,13 @@ from tenantfair.admin.runs.filters import (
     UNTIL,
     RunFilters,
 )
+from tenantfair.core.task_paths import task_paths
 from tenantfair.db.plans import OneOf, index_scans_only, without_sorts
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, TASK_PREFIX, TASK_PREFIX_LENGTH
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
-from tenantfair.runs.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short, task_paths
+from tenantfair.runs.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short
 from tenantfair.runs.states import SLICES, State
 
 # How many index entries are examined if an index holds more than the wanted rows.

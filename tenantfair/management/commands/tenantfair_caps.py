@@ -15,9 +15,9 @@ from django.db import transaction
 from tenantfair import policy
 from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted, scope_label
+from tenantfair.core.task_paths import stored_paths
 from tenantfair.core.values import queue_problem
 from tenantfair.exceptions import StaleVersion
-from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,
@@ -263,11 +263,9 @@ def _names_no_scope(options: dict[str, Any]) -> bool:
 
 def _unknown_task_warning(path: str) -> str | None:
     """Return a warning if the path leads to no task. It is paused anyway: workers may have other code."""
-    try:
-        find_task(path)
-    except UnknownTask:
-        return f"Warning: this code has no task {quoted(path)}. Give the whole path, as its runs have it."
-    return None
+    if stored_paths(path):
+        return None
+    return f"Warning: this code has no task {quoted(path)}. Give the whole path, as its runs have it."
 
 
 def _new_parent_warning(parent: str | None, alias: str) -> str | None:

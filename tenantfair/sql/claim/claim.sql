@@ -46,7 +46,8 @@ SELECT
     (run).poisoned_at,
     (run).poison_reason,
     CASE
-        WHEN at.paused_tasks ? (run).task_path THEN tenantfair_set_aside(claimed.run_id, claimed.eligible_at)
+        WHEN at.paused_tasks ? (run).task_path
+        THEN tenantfair_set_aside(claimed.run_id, claimed.eligible_at, claimed.work_class)
     END AS is_set_aside,
     -- the call
     claimed.inspections,

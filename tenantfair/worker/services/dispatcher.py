@@ -220,8 +220,9 @@ class Dispatcher(Service):
             self._start(batch, asked_at)
             if batch.set_aside:
                 self._clear_lanes(batch)
-            if batch.call.outcomes >= demand:
-                # The call was filled. If poisoned runs or ended tasks leave threads free, a new walk begins.
+            if batch.call.outcomes >= demand or batch.set_aside:
+                # The call was filled, or runs of a paused task have given their slots and tokens back.
+                # If threads are free, a new walk begins.
                 end = None
                 continue
             if end is None:

@@ -5,6 +5,7 @@ from io import StringIO
 import pytest
 from django.core.management import call_command
 
+from tenantfair import policy
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
 from tests.contrib.celery.project import note
@@ -45,3 +46,13 @@ def test_filters_take_each_of_its_names(admin_client, name):
     assert found(admin_client, f"?task={name}") == found(admin_client, f"?task={name}&state=failed") == 1
     call_command("tenantfair_retry", "--task", name, "--noinput", stdout=out, stderr=StringIO())
     assert out.getvalue() == "retried 1 of 1 matching run\n"
+
+
+@pytest.mark.parametrize("name", ["shop.note", "celery:shop.note"])
+def test_it_is_paused_and_resumed_by_its_name(name):
+    policy.synchronize()
+    err = StringIO()
+    call_command("tenantfair_caps", "pause", "--task", name, stdout=StringIO(), stderr=err)
+    assert (policy.get_default().paused_tasks, err.getvalue()) == (("celery:shop.note",), "")
+
+    assert policy.resume_task(name).paused_tasks == ()

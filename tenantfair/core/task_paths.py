@@ -1,0 +1,78 @@
+"""Finds the `Task` that a path or another framework's name stands for."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from importlib import import_module
+
+from tenantfair import frameworks
+from tenantfair.compat import AnyTask, Task
+from tenantfair.conf import SETTING, get_settings, installed_frameworks
+from tenantfair.core.errors import bounded, safe_error_text
+from tenantfair.exceptions import TenantFairError
+
+_REASON_BYTES = 1024
+
+
+class UnknownTask(TenantFairError):
+    """This host cannot run the task; another one, or a later version of this one, may.
+
+    `reason` is one storable line of at most 1 KiB.
+    """
+
+    def __init__(self, reason: str) -> None:
+        self.reason = safe_error_text(reason, _REASON_BYTES)
+        super().__init__(self.reason)
+
+    @classmethod
+    def from_error(cls, problem: str, error: BaseException) -> UnknownTask:
+        """Return `problem: type: message`, even for an exception whose own code hangs or raises."""
+        safe_error = bounded(error)
+        return cls(f"{problem}: {type(safe_error).__name__}: {safe_error}")
+
+
+def find_task(task_path: str) -> AnyTask:
+    """Return the task at `task_path` as its module defines it, or raise `UnknownTask`."""
+    if (framework := frameworks.owner(task_path)) is not None:
+        return framework.find_task(frameworks.task_name(task_path))
+    if frameworks.is_foreign(task_path) and (prefix := task_path.partition(":")[0]) in installed_frameworks():
+        raise UnknownTask(f"the framework {prefix!r} needs {SETTING}[{prefix.upper()!r}] on this host")
+    module_name, _, name = task_path.rpartition(".")
+    if not module_name or not all(map(str.isidentifier, task_path.split("."))):
+        raise UnknownTask(f"{task_path!r} is not the dotted path of a module and a task in it")
+    require_allowed_module(module_name)
+    try:
+        task = getattr(import_module(module_name), name)
+    except BaseException as error:  # a module's body may raise anything
+        raise UnknownTask.from_error(f"{task_path!r} cannot be imported", error) from error
+    if not isinstance(task, Task):
+        raise UnknownTask(f"{task_path!r} is not a Task but a {type(task).__name__}")
+    return task
+
+
+def require_allowed_module(module_name: str) -> None:
+    """Raise `UnknownTask` if `TASK_MODULES` is set and does not include the module."""
+    allowed = get_settings().task_modules
+    if allowed is not None and not any(_is_within(module_name, prefix) for prefix in allowed):
+        raise UnknownTask(f"{module_name!r} is not among TASK_MODULES")
+
+
+def task_paths(name: str) -> list[str]:
+    """Return the paths of the tasks whose whole name is `name`, in Django or in another framework."""
+    return [name, *(f"{framework}:{name}" for framework in frameworks.enabled())]
+
+
+def stored_paths(name: str) -> set[str]:
+    """Return the paths that runs of the tasks named `name` have; none if this code has no such task.
+
+    A path that only imports a task counts too, since runs keep it when the task moves to another module.
+    """
+    paths = set()
+    for path in task_paths(name):
+        with suppress(UnknownTask):
+            paths |= {path, find_task(path).module_path}
+    return paths
+
+
+def _is_within(module_name: str, prefix: str) -> bool:
+    return module_name == prefix or module_name.startswith(f"{prefix}.")

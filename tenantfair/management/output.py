@@ -17,7 +17,7 @@ from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Opt
 # The quota comes last, so that the other columns keep their places.
 _COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind == "quota")
 OPTION_HEADER: Final = tuple(option.name.upper().replace("_", " ") for option in _COLUMNS)
-_ABOUT_TENANTS: Final = ("TENANT", "SCOPE", "SOURCE", "MODE", "SCAN BUDGET")
+_ABOUT_TENANTS: Final = ("TENANT", "SOURCE", "MODE", "SCAN BUDGET")
 
 
 def as_json(value: Any) -> str:

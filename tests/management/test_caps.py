@@ -45,7 +45,7 @@ def test_list_shows_the_default_and_every_override(initialised: None) -> None:
     policy.reset_override("reset")
 
     assert [row.split() for row in run("list").splitlines()] == [
-        ["SCOPE", "CAP", "VERSION"],
+        ["TENANT", "CAP", "VERSION"],
         ["(default)", "10", "1"],
         ["(tenantless)", "2", "1"],
         ["acme", "3", "1"],
@@ -159,7 +159,7 @@ def test_a_refused_cap_does_not_initialise_the_policy() -> None:
 
 
 def test_a_missing_cap_is_named(initialised: None) -> None:
-    with pytest.raises(CommandError, match="the cap or the scope is missing"):
+    with pytest.raises(CommandError, match="the cap or the tenant is missing"):
         run("set", "acme")
 
 

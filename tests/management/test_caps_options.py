@@ -39,7 +39,7 @@ def test_a_backlog_quota_is_set_shown_and_reset(settings):
     run("configure acme --max-backlog 7")
     run("configure big --max-backlog unlimited")
     assert [" ".join(line.split()) for line in run("list")[0].splitlines()] == [
-        "SCOPE CAP VERSION MAX BACKLOG",
+        "TENANT CAP VERSION MAX BACKLOG",
         "(default) 10 1 -",
         "acme - 1 7",
         "big - 1 unlimited",
@@ -59,7 +59,7 @@ def test_a_scope_a_queue_and_the_domain_are_paused_listed_and_resumed():
         run(f"pause {target}")
     run("configure acme --weight 3")
     assert [" ".join(line.split()) for line in run("list")[0].splitlines()] == [
-        "SCOPE CAP VERSION WEIGHT PAUSED",
+        "TENANT CAP VERSION WEIGHT PAUSED",
         "(default) 10 3 - -",
         "(tenantless) - 1 - yes",
         "acme - 2 3 yes",

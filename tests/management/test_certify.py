@@ -59,7 +59,7 @@ def test_a_sound_domain_is_certified_and_exits_0(backlogged_domain: ClaimDomain)
     lines = beside(backlogged_domain).splitlines()
     assert lines[0].startswith("recorded ")
     assert lines[1].split() == [
-        "SCOPE",
+        "TENANT",
         "WINDOWS",
         "GRANTS",
         "OUTCOMES",

@@ -97,7 +97,7 @@ def test_the_exit_code_is_the_highest_and_a_named_database_prints_as_a_single_on
     assert f"\n\ndatabase {east}\nerror: " in out
     assert message.startswith(f"database default: unhealthy: no_worker; database {east}: ")
     assert json.loads(command("caps default --database default --format json")[1]).keys() >= {"cap"}
-    assert command("caps list --database default")[1].startswith("SCOPE")
+    assert command("caps list --database default")[1].startswith("TENANT")
     assert command("inspect --database west")[0] == command("certify")[0] == 2
 
 

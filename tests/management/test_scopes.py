@@ -76,7 +76,7 @@ def test_columns_stay_aligned_and_labels_distinct():
         policy.put_override(tenant_id, 3)
 
     assert run("caps", "list")[0].splitlines() == [
-        "SCOPE           CAP  VERSION",
+        "TENANT          CAP  VERSION",
         "(default)        10        1",
         "(tenantless)      3        1",
         '"(tenantless)"    3        1',

@@ -44,7 +44,7 @@ from tenantfair.policy.similar import is_known
 _FLAGS: Final = {option.name: option.flag for option in CONFIGURABLE}
 # By the kind of an option.
 _METAVARS: Final = {"integer": "N", "quota": "N", "rate": "RATE", "tenant": "TENANT"}
-OVERRIDE_HEADER: Final = ("SCOPE", "CAP", "VERSION")
+OVERRIDE_HEADER: Final = ("TENANT", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
 
@@ -166,7 +166,7 @@ class Command(DomainCommand):
             entry = policy.resume(tenant_id, expected_version=options["expected_version"], using=alias)
         inspection = policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key]
         if inspection.held_by == "paused":
-            self.warn("Warning: a pause of its parent, its queue or the domain still holds this scope back.")
+            self.warn("Warning: a pause of its parent, its queue or all work still holds this tenant back.")
         return _options_answer(entry)
 
     def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
@@ -186,7 +186,7 @@ class Command(DomainCommand):
             self.warn(_unknown_task_warning(*options["tasks"]))
         lines = [f"version {default.version}", *domain_lines(default)]
         if not (default.paused or default.paused_queues or default.paused_tasks):
-            lines.append("neither the domain nor a queue is paused")
+            lines.append("neither all work nor a queue is paused")
         return Answer("\n".join(lines), _domain_document(default))
 
 
@@ -215,7 +215,7 @@ def _tenant(names: list[str], options: dict[str, Any]) -> str | None:
     if options["scope"] is not None:
         names = [*names, options["scope"]]
     if len(names) != (0 if options["tenantless"] else 1):
-        raise CommandError("name one SCOPE, or say --tenantless", returncode=EXIT_USAGE)
+        raise CommandError("name one TENANT, or say --tenantless", returncode=EXIT_USAGE)
     return typed_tenant(names[0]) if names else None
 
 
@@ -223,7 +223,7 @@ def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
     values = options["values"]
     if len(values) < (1 if options["tenantless"] or options["scope"] is not None else 2):
         raise CommandError(
-            "the cap or the scope is missing: write `set SCOPE CAP` or `set --tenantless CAP`",
+            "the cap or the tenant is missing: write `set TENANT CAP` or `set --tenantless CAP`",
             returncode=EXIT_USAGE,
         )
     return _tenant(values[:-1], options), parse_option(values[-1], integer(), "the cap ")
@@ -255,7 +255,7 @@ def _names_no_scope(options: dict[str, Any]) -> bool:
     scopes = len(options["values"]) + (options["scope"] is not None) + options["tenantless"]
     if scopes + len(options["queues"] or ()) + len(options["tasks"] or ()) + options["domain"] != 1:
         raise CommandError(
-            "name one SCOPE, --tenantless, one --queue NAME, one --task PATH, or --domain",
+            "name one TENANT, --tenantless, one --queue NAME, one --task PATH, or --domain",
             returncode=EXIT_USAGE,
         )
     return not scopes
@@ -322,26 +322,26 @@ def _add_actions(parser: CommandParser) -> None:
     """Add one subcommand for each action."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
 
-    listing = actions.add_parser("list", help="the defaults, and every scope with a cap or another option")
+    listing = actions.add_parser("list", help="the defaults, and every tenant with a cap or another option")
     listing.add_argument(
         "--limit", type=row_limit, default=1000, metavar="N", help="at most this many (default: 1000)"
     )
     add_common_arguments(listing)
 
     change = actions.add_parser(
-        "set", help="give one scope its own cap", usage="%(prog)s (SCOPE | --tenantless) CAP [options]"
+        "set", help="give one tenant its own cap", usage="%(prog)s (TENANT | --tenantless) CAP [options]"
     )
     change.add_argument(
-        "values", nargs="+", metavar="SCOPE CAP", help="the tenant, and its cap in 1..2147483647"
+        "values", nargs="+", metavar="TENANT CAP", help="the tenant, and its cap in 1..2147483647"
     )
     _add_write_arguments(change, scoped=True)
 
     reset = actions.add_parser(
         "reset",
-        help="let one scope inherit the default cap",
-        usage="%(prog)s (SCOPE | --tenantless) [options]",
+        help="let one tenant inherit the default cap",
+        usage="%(prog)s (TENANT | --tenantless) [options]",
     )
-    reset.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    reset.add_argument("values", nargs="*", metavar="TENANT", help="the tenant")
     _add_write_arguments(reset, scoped=True)
 
     default = actions.add_parser(
@@ -361,16 +361,16 @@ def _add_actions(parser: CommandParser) -> None:
     _add_option_arguments(
         actions.add_parser(
             "configure",
-            help="set one scope's weight, rate, burst, parent or backlog quota",
-            usage="%(prog)s (SCOPE | --tenantless) [options]",
+            help="set one tenant's weight, rate, burst, parent or backlog quota",
+            usage="%(prog)s (TENANT | --tenantless) [options]",
         )
     )
     for name, purpose in (("pause", "start no more runs of"), ("resume", "end the pause of")):
         _add_pause_arguments(
             actions.add_parser(
                 name,
-                help=f"{purpose} one scope, one queue, one task or the domain",
-                usage="%(prog)s (SCOPE | --tenantless | --queue NAME | --task PATH | --domain) [options]",
+                help=f"{purpose} one tenant, one queue, one task or all work",
+                usage="%(prog)s (TENANT | --tenantless | --queue NAME | --task PATH | --domain) [options]",
             )
         )
 
@@ -379,7 +379,7 @@ def _add_actions(parser: CommandParser) -> None:
 
 
 def _add_option_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    parser.add_argument("values", nargs="*", metavar="TENANT", help="the tenant")
     for option in CONFIGURABLE:
         read = {"integer": integer(), "quota": _quota}.get(option.kind, str)
         parser.add_argument(
@@ -400,7 +400,7 @@ def _quota(text: str) -> int:
 
 
 def _add_pause_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("values", nargs="*", metavar="SCOPE", help="the tenant")
+    parser.add_argument("values", nargs="*", metavar="TENANT", help="the tenant")
     # Collected, because argparse would silently drop all but the last.
     parser.add_argument(
         "--queue", action="append", dest="queues", metavar="NAME", help="one queue, for all tenants"
@@ -415,8 +415,8 @@ def _add_pause_arguments(parser: ArgumentParser) -> None:
 def _add_write_arguments(parser: ArgumentParser, *, scoped: bool = False) -> None:
     if scoped:
         # Without an option of this name, argparse would take --tenant as short for --tenantless.
-        parser.add_argument("--scope", "--tenant", metavar="TENANT", help="another way to give SCOPE")
-        parser.add_argument("--tenantless", action="store_true", help="the tenantless scope")
+        parser.add_argument("--scope", "--tenant", metavar="TENANT", help="another way to give TENANT")
+        parser.add_argument("--tenantless", action="store_true", help="the runs without a tenant")
     parser.add_argument(
         "--expected-version", type=integer(), metavar="N", help="change only if this is the stored version"
     )

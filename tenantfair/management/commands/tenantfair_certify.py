@@ -28,7 +28,7 @@ from tenantfair.worker.process.signals import StopRequests
 
 # For a recording that proves nothing, which must not look like a passed certificate.
 EXIT_NOTHING: Final = EXIT_USAGE
-_HEADER: Final = ("SCOPE", "WINDOWS", "GRANTS", "OUTCOMES", "CALLS", "RATIO", "A", "H", "S", "L")
+_HEADER: Final = ("TENANT", "WINDOWS", "GRANTS", "OUTCOMES", "CALLS", "RATIO", "A", "H", "S", "L")
 
 seconds: Final = duration(0.1, HOUR)
 count: Final = integer(1, 999_999_999)
@@ -139,7 +139,7 @@ def _summary(certificate: Certificate) -> str:
     if certificate.violations:
         return f"NOT certified: {len(certificate.violations)} times a rule was broken"
     if not certificate.holds:
-        return "nothing to certify: no judged wait of a scope with competitors"
+        return "nothing to certify: no judged wait of a tenant with competitors"
     shares = ", ".join(f"{what} {share:.2f}" for what, share in certificate.ratios.items())
     return (
         f"certified: {certificate.judged} of {certificate.waits} waits judged, of the bound at most {shares}"
@@ -158,7 +158,7 @@ def _lines(certificate: Certificate, label: Callable[[str], str], limit: int) ->
         yield f"and {len(worst) - limit} more scopes, each further from its bound"
     alone = len(certificate.windows) - len(certificate.contended)
     if alone:
-        yield f"judged and not shown: {alone} waits of a scope alone on the walk"
+        yield f"judged and not shown: {alone} waits of a tenant alone on the walk"
     for reason, number in sorted(certificate.ineligible.items(), key=lambda item: -item[1]):
         yield f"not judged: {number}, {reason}"
     for scope, peak in _peaks(certificate, limit):

@@ -1,4 +1,4 @@
-"""`manage.py tenantfair_doctor`: say what is wrong with a domain, and repair what can be computed."""
+"""`manage.py tenantfair_doctor`: say what is wrong with a database, and repair what can be computed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ seconds: Final = duration(0, 365 * DAY)
 
 class Command(DomainCommand):
     help = (
-        "Say what is wrong with a domain, from one consistent snapshot; nothing is locked. Reads every run,"
+        "Say what is wrong with a database, from one consistent snapshot; nothing is locked. Reads every run,"
         " finished ones too, and imports the tasks of unfinished ones. Exit codes: 0 nothing grave or wrong,"
         " 1 findings, 2 for wrong usage, 78 for settings or a schema that do not fit."
     )

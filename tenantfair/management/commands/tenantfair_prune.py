@@ -17,6 +17,7 @@ from tenantfair.management.base import (
     DomainCommand,
     add_common_arguments,
     checked_alias,
+    exit_codes,
     parse_option,
 )
 from tenantfair.management.values import age, integer
@@ -53,8 +54,9 @@ class Command(DomainCommand):
         older_than = parse_option(options["older_than"], age)
         if older_than is None:
             raise CommandError("--older-than is required", returncode=EXIT_USAGE)
-        for problem in doubtful_retention():
-            self.warn(f"{problem}.")
+        with exit_codes():
+            for problem in doubtful_retention():
+                self.warn(f"{problem}.")
         self.on_each(options, partial(self._prune, older_than, options))
 
     def _prune(self, older_than: timedelta, options: dict[str, Any], alias: str) -> Answer:

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from typing import Any
+from uuid import UUID
 
 from django.core.checks import CheckMessage
 from django.db.models import Expression
@@ -54,6 +55,13 @@ class Framework:
 
     def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:
         """Handle the final failure of a run. Its task may have been killed, and know nothing of it."""
+
+    def on_poisoned(self, run_id: UUID, alias: str) -> None:
+        """Handle a run that a claim has poisoned. Claims wait for it, so it must call no task or hook."""
+
+    def shown_result(self, result: Any) -> Any:
+        """Return a stored result as a JSON value for an operator. A run's state and signals are not shown."""
+        return result
 
     def shown_arguments(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
         """Return stored arguments as the caller wrote them, as JSON values. It must execute none of them."""

@@ -83,6 +83,13 @@ class Attempt:
         # The leases from checkpoints in an atomic block, by number, until it commits or rolls back.
         self._unsettled: dict[int, Lease] = {}
         self._renewed_at = 0.0
+        self._verdict: tuple[BaseException, bool] | None = None
+
+    def is_excused(self, error: BaseException) -> bool:
+        """Return whether an outage explains `error`. The monitor is asked once, because it counts excuses."""
+        if self._verdict is None or self._verdict[0] is not error:
+            self._verdict = error, self.monitor.excuses(error)
+        return self._verdict[1]
 
     @property
     def lease(self) -> Lease:

@@ -336,7 +336,7 @@ class _Execution:
 
     def _retry(self, error: BaseException) -> Outcome:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
-        if self.attempt.monitor.excuses(error):
+        if self.attempt.is_excused(error):
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):
             return self._fail(error)

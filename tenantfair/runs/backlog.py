@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Self
+from typing import Any, Final, Self
 from uuid import UUID
 
 from tenantfair import databases, metrics
@@ -20,6 +22,18 @@ from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull, RunExists
 from tenantfair.runs.new import Columns
+
+_is_exempt: Final = ContextVar("tenantfair_is_exempt_from_quota", default=False)
+
+
+@contextmanager
+def exempt() -> Iterator[None]:
+    """Refuse no run in the block, because what it enqueues follows from work that was accepted."""
+    before = _is_exempt.set(True)
+    try:
+        yield
+    finally:
+        _is_exempt.reset(before)
 
 
 @dataclass(slots=True)
@@ -89,7 +103,7 @@ class Backlogs:
 
         `RunExists` comes first, because a caller that repeats an enqueue must learn that its runs exist.
         """
-        if not self._by_scope:
+        if not self._by_scope or _is_exempt.get():
             return
         for scope, number in Counter(row.tenant_id or "" for row in rows).items():
             backlog = self._by_scope.get(scope)

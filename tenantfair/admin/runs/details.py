@@ -73,8 +73,9 @@ def load_details(run: Run, links: Links, *, with_payload: bool) -> None:
     row = Run.objects.using(run._state.db).filter(pk=run.pk)
     shows_progress = run.claimed_at and Database(row.db).value("may_read_progress")
     progress = {"report": stored_report()} if shows_progress else {}
-    # Another framework can decode only whole arguments.
-    encoded = ("args", "kwargs") if with_payload and frameworks.owner(run.task_path) else ()
+    # Another framework can decode only whole values.
+    framework = frameworks.owner(run.task_path) if with_payload else None
+    encoded = ("args", "kwargs", "result") if framework else ()
     details: Any = row.values("errors", "worker_ids", *encoded, **excerpts, **progress).first()
     if details is None:
         raise Http404
@@ -86,11 +87,12 @@ def load_details(run: Run, links: Links, *, with_payload: bool) -> None:
         for field in PAYLOAD
         if details.get(f"{field}_start") not in _EMPTY_PAYLOADS
     }
-    if encoded:
-        decoded = frameworks.shown_arguments(run.task_path, run.args, run.kwargs)
+    if framework:
+        # Its state and signals are left out: they may hold arguments that it hides.
+        payloads = {}
+        decoded = (*framework.shown_arguments(run.args, run.kwargs), framework.shown_result(run.result))
         for field, value in zip(encoded, decoded, strict=True):
             shown = value if isinstance(value, str) else json.dumps(value, indent=2, ensure_ascii=False)
-            payloads.pop(field, None)
             payloads |= {} if shown in _EMPTY_PAYLOADS else {field: block(shown)}
     vars(run).update(payloads=payloads, attempts=attempt_list(run, with_messages=with_payload))
 

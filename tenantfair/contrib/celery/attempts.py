@@ -13,8 +13,8 @@ from celery import Celery, Task, states
 from celery.exceptions import Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
 
 from tenantfair import databases, runs
-from tenantfair.contrib.celery import canvas, current, lifecycle, revoking, tracer
-from tenantfair.contrib.celery.messages import Message, latest_message
+from tenantfair.contrib.celery import canvas, current, ends, lifecycle, revoking, tracer
+from tenantfair.contrib.celery.messages import UNLOCK, Message, latest_message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
@@ -73,6 +73,10 @@ def execute(context: RunContext, first: Any) -> Any:
     request = tracer.request_of(task, message, is_redelivered=is_redelivered)
     tracer.receive(task, request)
     canvas.name_steps(request.get("callbacks"), attempt.sender)
+    following = (*(request.get("callbacks") or ()), *(request.get("chain") or ()), request.get("chord"))
+    attempt.following = frozenset(canvas.step_ids(filter(None, following), members=True))
+    if message.name == UNLOCK:
+        ends.announce_members(task.app, request["kwargs"]["result"])
     if (expires := message.time("expires")) is not None and expires < datetime.now(UTC):
         tracer.revoke(task, request, "expired")
         raise AttemptEnded(runs.Expired(lease))
@@ -96,9 +100,9 @@ def report_failure(context: RunContext, error: BaseException) -> None:
         if not attempt.is_failure_handled:
             _fail(attempt, error)
     finally:
-        if attempt.result is not None:
-            with suppress(StaleClaim), payloads.lifted_size_limit():
-                context.checkpoint({**(context.state or {}), "result": attempt.result})
+        state = {**(context.state or {}), "failures": context.running.lease.failures + 1}
+        with suppress(StaleClaim), payloads.lifted_size_limit():
+            context.checkpoint(state if attempt.result is None else state | {"result": attempt.result})
 
 
 def _fail(attempt: current.Attempt, error: BaseException) -> None:
@@ -109,11 +113,7 @@ def _fail(attempt: current.Attempt, error: BaseException) -> None:
         error = TimeLimitExceeded(time_limits(task.app, attempt.message)[0])
     elif not isinstance(error, Exception):
         error = WorkerLostError(f"the task raised {type(error).__name__}")
-    try:
-        request = tracer.request_of(task, attempt.message)
-    except Exception:  # the reason of the failure, if the app does not accept the message
-        request = {**attempt.message.headers, "args": (), "kwargs": {}}
-    tracer.fail(task, request, error.with_traceback(traceback))
+    tracer.fail(task, tracer.readable_request(task, attempt.message), error.with_traceback(traceback))
 
 
 def _message(context: RunContext, first: Any) -> Message:

@@ -3,35 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, TypeAlias
 from uuid import uuid5
 
 from celery.result import GroupResult
 
 from tenantfair.contrib.celery.messages import run_id_of
 
+_Signatures: TypeAlias = Iterable[Mapping[str, Any]] | None
 
-def steps(signatures: Iterable[Mapping[str, Any]] | None) -> Iterator[Mapping[str, Any]]:
-    """Yield the single tasks in the signatures, except for the members of chords."""
+
+def steps(signatures: _Signatures, *, members: bool = False) -> Iterator[Mapping[str, Any]]:
+    """Yield the single tasks in the signatures; the members of chords only with `members`."""
     for signature in signatures or ():
         match signature.get("subtask_type"):
             case "chain" | "group":
-                yield from steps(signature["kwargs"]["tasks"])
+                yield from steps(signature["kwargs"]["tasks"], members=members)
             case "chord":
-                yield from steps(filter(None, [signature["kwargs"].get("body")]))
+                header = signature["kwargs"]["header"] if members else ()
+                yield from steps([header] if isinstance(header, Mapping) else header, members=members)
+                yield from steps(filter(None, [signature["kwargs"].get("body")]), members=members)
             case _:
                 yield signature
-        yield from steps(signature.get("options", {}).get("chain"))
+        yield from steps(signature.get("options", {}).get("chain"), members=members)
 
 
-def step_ids(signatures: Iterable[Mapping[str, Any]] | None) -> list[str]:
+def step_ids(signatures: _Signatures, *, members: bool = False) -> list[str]:
     """Return the ids that the `steps()` have."""
-    return [str(task_id) for step in steps(signatures) if (task_id := step.get("options", {}).get("task_id"))]
+    ids = (step.get("options", {}).get("task_id") for step in steps(signatures, members=members))
+    return [str(task_id) for task_id in ids if task_id]
 
 
-def name_steps(signatures: Iterable[Mapping[str, Any]] | None, sender: str) -> None:
+def name_steps(signatures: _Signatures, sender: str) -> None:
     """Give the `steps()` that have no id one that is the same when `sender` repeats its attempt."""
-    for position, step in enumerate(steps(signatures)):
+    for position, step in enumerate(steps(signatures, members=True)):
         step["options"].setdefault("task_id", str(uuid5(run_id_of(sender), str(position))))
 
 

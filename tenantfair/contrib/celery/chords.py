@@ -19,11 +19,13 @@ from celery import Celery, Task, group, shared_task
 from celery.exceptions import ChordError
 from celery.result import result_from_tuple
 from django.db import transaction
+from kombu import serialization
 
 from tenantfair import databases, runs
+from tenantfair.conf import MOST_PAYLOAD_BYTES
 from tenantfair.contrib.celery import canvas, current, publishing, results
 from tenantfair.contrib.celery.exceptions import ResultLost
-from tenantfair.contrib.celery.messages import OWN_TASKS, Message
+from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message
 from tenantfair.contrib.celery.transport import outside_event_loop
 from tenantfair.core import payloads
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
@@ -98,17 +100,17 @@ def _send(chord: _Chord, messages: list[Message]) -> None:
 
 def _insert(messages: list[Message], joining: Message, on_success: Message, on_failure: Message) -> None:
     """Create the runs of a chord: all or none, as far as they are on one database."""
-    found = results.read([message.task_id for message in (*messages, joining)])
-    earlier = found[joining.task_id].run
-    if earlier is not None and publishing.is_repeated(joining, runs.get(earlier.run_id, using=earlier.alias)):
-        return
     new = [publishing.new_run(message) for message in messages]
     tenants = {run.tenant_id for run in new}
     # The body inherits this tenant, so it must not be that of some members only.
     tenant = tenants.pop() if len(tenants) == 1 else publishing.default_tenant()
     own = [replace(publishing.new_run(each), tenant_id=tenant) for each in (joining, on_success, on_failure)]
     alias = databases.for_tenant(Preparation().tenant(tenant), results.database())
-    with transaction.atomic(using=alias):
+    found = results.read([message.task_id for message in (*messages, joining)], alias)
+    earlier = found[joining.task_id].run
+    if earlier is not None and publishing.is_repeated(joining, runs.get(earlier.run_id, using=earlier.alias)):
+        return
+    with transaction.atomic(using=alias), publishing.quota_of(messages):
         counted = {}
         for message, run in zip(messages, new, strict=True):
             is_new = found[message.task_id].run is None and run.run_id not in counted
@@ -144,18 +146,17 @@ def wake(join_id: str, has_succeeded: bool) -> None:
             runs.retry(run.run_id, using=run.alias)
 
 
-@shared_task(name=f"{OWN_TASKS}join_chord", bind=True, ignore_result=True)  # type: ignore[untyped-decorator]
+@shared_task(name=JOIN, bind=True, ignore_result=True)  # type: ignore[untyped-decorator]
 def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
     """Send a chord's body once all members have ended, or fail it. Until then, snooze."""
     state = current.get().context.state or {}
-    reader = _Reader(task.app, set(unsent))
-    values: list[Any] = []
     # Those that had ended at the last look are read again only at the end.
     for first in dict.fromkeys([state.get("ended", 0), 0]):
-        values.clear()
+        reader = _Reader(task.app, set(unsent))
+        values: list[Any] = []
         for position in range(first, len(members)):
             if (position - first) % _MEMBERS_PER_READ == 0:
-                reader.load(members[position : position + _MEMBERS_PER_READ])
+                reader.turn_page(members[position : position + _MEMBERS_PER_READ])
             try:
                 values += reader.values(result_from_tuple(members[position], task.app), [])
             except _Unfinished:
@@ -164,8 +165,7 @@ def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
     try:
         if reader.failure is not None:
             raise reader.failure
-        with payloads.lifted_size_limit():
-            _send_body(signature, values, reader.last_id)
+        _send_body(signature, values, reader.last_id)
     except ChordError as error:
         # It has a result if it has failed before, and the error callbacks were called then.
         if not state.get("result"):
@@ -177,7 +177,7 @@ def _send_body(signature: Any, values: list[Any], parent_id: str | None) -> None
     try:
         signature.apply_async([values], parent_id=parent_id)
     except Exception as error:
-        if current.get().context.running.monitor.excuses(error):
+        if current.get().context.running.is_excused(error):
             raise
         raise ChordError(f"Callback error: {error!r}") from error
 
@@ -205,10 +205,16 @@ class _Reader:
         self._app = app
         self._unsent = unsent
         self._found: dict[str, results.Found] = {}
+        self._size = 0
         self.failure: ChordError | None = None
         self.last_id: str | None = None
 
-    def load(self, members: list[Any]) -> None:
+    def turn_page(self, members: list[Any]) -> None:
+        """Read the next members, and drop what was read for the earlier ones."""
+        self._found.clear()
+        self._load(members)
+
+    def _load(self, members: list[Any]) -> None:
         """Read the members, which are results as tuples, with their predecessors."""
         leaves = (leaf for each in members for leaf in canvas.leaves(result_from_tuple(each, self._app), []))
         if wanted := {each for task_id, before in leaves for each in (task_id, *before)} - self._found.keys():
@@ -221,7 +227,7 @@ class _Reader:
             return [[value for each in inner for value in self.values(each, before)]]
         lineage = [self._found[task_id] for task_id in (member.id, *before)]
         found = results.outcome(*lineage)
-        is_pruned = member.id not in self._unsent and all(each.is_missing for each in lineage)
+        is_pruned = member.id not in self._unsent and all(each.is_absent for each in lineage)
         if is_pruned or found.is_discarded:
             return self._fail(member.id, ResultLost(member.id))
         if not found.is_ready:
@@ -230,9 +236,18 @@ class _Reader:
         if found.has_failed:
             return self._fail(member.id, meta["result"])
         self.last_id = member.id
-        self.load(added := meta.get("added_to_chord", []))
+        self._load(added := meta.get("added_to_chord", []))
         others = (self.values(result_from_tuple(each, self._app), []) for each in added)
-        return [meta["result"], *(value for values in others for value in values)]
+        return [*self._kept(meta["result"]), *(value for values in others for value in values)]
+
+    def _kept(self, value: Any) -> list[Any]:
+        """Return the value in a list, unless the body cannot be sent anyway."""
+        if self.failure is None:
+            self._size += len(serialization.dumps([value], self._app.backend.serializer)[2])
+            if self._size <= MOST_PAYLOAD_BYTES:
+                return [value]
+            self.failure = ChordError(f"The members' results have more than {MOST_PAYLOAD_BYTES} bytes")
+        return []
 
     def _fail(self, task_id: str, error: BaseException) -> list[Any]:
         if self.failure is None:

@@ -21,6 +21,8 @@ class Attempt:
     next_message: Message | None = None
     # The ids of the other tasks that it has sent.
     sent: set[str] = field(default_factory=set)
+    # The ids of the tasks that its message says are to follow it: callbacks, next steps, a chord's body.
+    following: frozenset[str] = frozenset()
     # Whether Celery has handled a failure: stored it, and called the hooks and the error callbacks.
     is_failure_handled: bool = False
     # What the result backend has last been given for this task. The outcome stores it.

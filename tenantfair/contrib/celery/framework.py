@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import lru_cache
 from typing import Any, cast
+from uuid import UUID
 
 from celery.app.backends import BACKEND_ALIASES
 from django.core.checks import CheckMessage
@@ -14,7 +16,7 @@ from django.db.models.fields.json import KT
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.contrib.celery import attempts, backend, checks, lifecycle
+from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
@@ -71,6 +73,16 @@ class CeleryFramework(Framework):
     def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:
         """Store the failure and call the hooks and error callbacks, unless the tracer has."""
         attempts.report_failure(cast("RunContext", context), error)
+
+    def on_poisoned(self, run_id: UUID, alias: str) -> None:
+        """Have the result backend told."""
+        ends.note_poisoned(run_id, alias)
+
+    def shown_result(self, result: Any) -> Any:
+        """Return the task's value as JSON text, or else its state. An extended result also has arguments."""
+        with suppress(LookupError, TypeError, ValueError):
+            return json.dumps(json.loads(result["text"])["result"], indent=2, ensure_ascii=False)
+        return result.get("status") if isinstance(result, dict) else result
 
     def shown_arguments(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
         """Return the arguments in the run's message."""

@@ -13,6 +13,7 @@ from uuid import NAMESPACE_OID, UUID, uuid5
 from celery import Celery
 from celery.utils.saferepr import saferepr
 from kombu import compression, serialization
+from kombu.exceptions import KombuError
 from kombu.utils import json as kombu_json
 
 from tenantfair.contrib.celery.options import NAME
@@ -20,6 +21,9 @@ from tenantfair.contrib.celery.options import NAME
 PREFIX: Final = f"{NAME}:"
 # How the names of the tasks begin that this package adds to an app.
 OWN_TASKS: Final = "celery.tenantfair."
+# The tasks that wait for a chord's members and send its body: ours, and Celery's for other result backends.
+JOIN: Final = f"{OWN_TASKS}join_chord"
+UNLOCK: Final = "celery.chord_unlock"
 
 _JSON: Final = "application/json"
 _REPR_CHARACTERS: Final = 1024
@@ -44,7 +48,7 @@ class Message:
     queue: str
     priority: int | None = None
     reply_to: str | None = None
-    # The attempt that has sent it, by which a repetition of that attempt is recognised.
+    # The attempt, or else the call, that has sent it. A repetition has the same.
     sender: str | None = None
 
     @classmethod
@@ -84,6 +88,11 @@ class Message:
         return self.name.startswith("celery.")
 
     @property
+    def is_join(self) -> bool:
+        """Whether the task waits for a chord. Its arguments are the chord's members and body."""
+        return self.name in (JOIN, UNLOCK)
+
+    @property
     def retries(self) -> int:
         """How often the task has been retried before this message."""
         return int(self.headers.get("retries") or 0)
@@ -114,6 +123,16 @@ class Message:
             body, self.content_type, self.content_encoding, accept=accepted
         )
         return args, kwargs, canvas or {}
+
+    def own_size(self, app: Celery) -> int:
+        """Return the length that the body would have without the canvas."""
+        try:
+            args, kwargs, _ = self.decode(app)
+        except KombuError:  # the app need not accept what it sends
+            return len(self.body)
+        body = serialization.dumps((args, kwargs), serialization.registry.type_to_name[self.content_type])[2]
+        method = self.headers.get("compression")
+        return len(compression.compress(body, method)[0] if method else body)
 
     def shown_arguments(self) -> tuple[Any, Any]:
         """Return args and kwargs for an operator. Only plain JSON is parsed, so that no code can run.

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext, suppress
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
-from uuid import UUID
+from uuid import UUID, uuid5
 
 from kombu.exceptions import KombuError
 
-from tenantfair import runs
+from tenantfair import databases, runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import canvas, current, options, revoking
-from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
-from tenantfair.exceptions import RunExists, RunNotActive, RunNotFound
+from tenantfair.exceptions import DatabasesUnavailable, InvalidPayload, RunExists, RunNotActive, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
+from tenantfair.runs import backlog
 from tenantfair.runs.enqueuing import create
 from tenantfair.runs.new import run_defaults
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, current_tenant
@@ -30,6 +33,11 @@ _HIGHEST_PRIORITY: Final = 100
 def publish(message: Message) -> None:
     """Create the run of `message`. It raises what `runs.enqueue()` raises."""
     attempt = current.attempt.get()
+    if message.is_join:
+        # The body's signature has its arguments, whatever its own `argsrepr` hides.
+        message = message.with_headers(argsrepr="(...)", kwargsrepr="{...}")
+    elif not _is_from_join():
+        _require_own_arguments_fit(message)
     if attempt is not None and attempt.message.task_id == message.task_id:
         attempt.next_message = message
         return
@@ -49,7 +57,7 @@ def publish(message: Message) -> None:
 
 def insert(message: Message, run: runs.NewRun) -> None:
     """Create `run`, unless `message` is a repetition, or is for a run that exists."""
-    with payloads.lifted_size_limit() if needs_room(message) else nullcontext():
+    with payloads.lifted_size_limit() if needs_room(message) else nullcontext(), quota_of([message]):
         try:
             create(run)
         except RunExists:
@@ -57,17 +65,42 @@ def insert(message: Message, run: runs.NewRun) -> None:
 
 
 def needs_room(message: Message) -> bool:
-    """Return whether `message` may exceed `MAX_PAYLOAD_BYTES`, because it carries the rest of its chain."""
+    """Return whether `message` may exceed `MAX_PAYLOAD_BYTES`, because it carries a chord or a chain."""
     # Only a long body is worth decoding. Storing it can double its length.
     if len(message.body) < get_settings().max_payload_bytes // 2:
         return False
+    if message.is_join or _is_from_join():
+        return True
     with suppress(KombuError):  # the app need not accept what it sends
         return bool(message.decode(options.get_app())[2].get("chain"))
     return False
 
 
+def quota_of(messages: Iterable[Message]) -> AbstractContextManager[None]:
+    """Return the context in which to insert the messages. The later parts of a canvas are never refused."""
+    attempt = current.attempt.get()
+    follows = attempt is not None and any(
+        each.task_id in attempt.following or each.name == UNLOCK for each in messages
+    )
+    return backlog.exempt() if follows or _is_from_join() else nullcontext()
+
+
+def _is_from_join() -> bool:
+    return (attempt := current.attempt.get()) is not None and attempt.message.is_join
+
+
+def _require_own_arguments_fit(message: Message) -> None:
+    """Raise `InvalidPayload` if the arguments alone exceed `MAX_PAYLOAD_BYTES`."""
+    limit, app = get_settings().max_payload_bytes, options.get_app()
+    if len(message.body) <= limit or (size := message.own_size(app)) <= limit:
+        return
+    # A chord's body may retry with all of the results that it was given.
+    if (attempt := current.of_task(message.task_id)) is None or size > attempt.message.own_size(app):
+        raise InvalidPayload(f"args and kwargs have {size} bytes together, the limit is {limit}")
+
+
 def is_repeated(message: Message, other: runs.RunView) -> bool:
-    """Return whether an attempt that the sender of `message` repeats has created `other`."""
+    """Return whether the sender of `message` has created `other` before a crash or a lost connection."""
     return message.sender is not None and message.sender == other.args[0].get("sender")
 
 
@@ -130,13 +163,14 @@ def _publish_again(message: Message, run: runs.NewRun) -> None:
                 with suppress(RunNotActive):
                     runs.signal(message.run_id, message.stored(), using=using)
                 return
-            for alias in [using] if using else get_settings().aliases:
-                _release_id(message.run_id, alias)
+            with suppress(DatabasesUnavailable):
+                databases.on_each(partial(_release_id, message.run_id), using)
     try:
         create(run)
     except RunExists:
         # A broker runs both. The id keeps naming the first.
-        create(replace(run, run_id=None))
+        with suppress(RunExists):  # a repetition
+            create(replace(run, run_id=uuid5(message.run_id, str(message.sender))))
 
 
 def _release_id(run_id: UUID, using: str) -> None:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from uuid import UUID, uuid5
 
 from celery import states
+from django.db import Error
 from django.db.models import F
 from django.db.models.fields.json import KT
 from django.db.models.functions import Now
@@ -67,6 +68,8 @@ class Found:
     run: Row | None = None
     stored: Stored | None = None
     status: str = states.PENDING
+    # Whether a database that has not answered may have its run.
+    is_in_doubt: bool = False
 
     @property
     def is_ready(self) -> bool:
@@ -84,15 +87,25 @@ class Found:
         return self.run is None and self.stored is None
 
     @property
+    def is_absent(self) -> bool:
+        """Whether it is missing although every database has answered."""
+        return self.is_missing and not self.is_in_doubt
+
+    @property
     def is_discarded(self) -> bool:
         """Whether the task has ended, and its result is ignored or forgotten."""
         return self.run is not None and self.run.has_ended and not (self.stored or self.is_ready)
 
 
-def read(task_ids: Collection[str]) -> dict[str, Found]:
-    """Return what is known of each task, from one statement on each database that has to be asked."""
+def read(task_ids: Collection[str], home: str | None = None) -> dict[str, Found]:
+    """Return what is known of each task, from one statement on each database that has to be asked.
+
+    A database that is down raises only if it is `home`, by default the current tenant's. A step that is not
+    sent yet is on none, and its reader must not depend on all of them.
+    """
     wanted = {task_id: (run_id_of(task_id), _note_id(task_id)) for task_id in task_ids}
     rows: dict[UUID, Row] = {}
+    answered: set[str] = set()
 
     def read_on(alias: str) -> None:
         for row in _rows(alias, [each for pair in wanted.values() for each in pair]):
@@ -100,13 +113,24 @@ def read(task_ids: Collection[str]) -> dict[str, Found]:
             other = rows.get(row.run_id)
             if other is None or (row.moving_to is None and row.enqueued_at >= other.enqueued_at):
                 rows[row.run_id] = row
+        answered.add(alias)
         for run_id, _ in wanted.values():
             if run_id not in rows or rows[run_id].moving_to is not None:
                 raise RunNotFound(run_id)
 
-    with suppress(RunNotFound):
-        databases.search(read_on, database())
-    return {task_id: _replaced(_found(*map(rows.get, pair))) for task_id, pair in wanted.items()}
+    missing = Found()
+    try:
+        with suppress(RunNotFound):
+            databases.search(read_on, database())
+    except Error as error:
+        home = home or databases.for_tenant(Preparation().tenant(default_tenant()), database())
+        if not (databases.is_unreachable(error) and home in answered):
+            raise
+        missing = Found(is_in_doubt=True)
+    return {
+        task_id: _replaced(_found(rows.get(run_id), rows.get(note_id), missing))
+        for task_id, (run_id, note_id) in wanted.items()
+    }
 
 
 def outcome(task: Found, *predecessors: Found) -> Found:
@@ -165,10 +189,10 @@ def _rows(alias: str, run_ids: list[UUID]) -> list[Row]:
     return [Row(alias, *row) for row in columns]
 
 
-def _found(run: Row | None, note: Row | None) -> Found:
+def _found(run: Row | None, note: Row | None, missing: Found) -> Found:
     noted = note.result if note is not None and note.result else None
     if run is None:
-        return Found(None, noted, noted["status"]) if noted else Found()
+        return Found(None, noted, noted["status"]) if noted else missing
     if run.has_ended and run.result == _FORGOTTEN:
         return Found(run)
     # An earlier note is about the step before it was sent. It still explains why that was cancelled.

@@ -18,6 +18,7 @@ from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, lates
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
+from tenantfair.run_ids import new_run_id
 from tenantfair.runs.new import run_defaults
 from tenantfair.tenants import tenant
 
@@ -59,11 +60,7 @@ def announce(message: Message, *, terminated: bool = False) -> None:
     if (task := app.tasks.get(message.name)) is None:
         app.backend.mark_as_revoked(message.task_id, "revoked")
         return
-    try:
-        request = tracer.request_of(task, message)
-    except Exception:  # a message that cannot be decoded can still be revoked
-        request = dict(message.headers)
-    tracer.revoke(task, request, "terminated" if terminated else "revoked")
+    tracer.revoke(task, tracer.readable_request(task, message), "terminated" if terminated else "revoked")
 
 
 def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:
@@ -106,7 +103,8 @@ def _revoke_unsent(task_id: str, terminate: bool, using: str | None) -> None:
         except IntegrityError:
             if runs.get(message.run_id, using=alias).task_path != columns["task_path"]:
                 for other in aliases:
-                    Run.objects.using(other).filter(**columns).delete()
+                    # Not deleted, because a web process's role may not.
+                    Run.objects.using(other).filter(**columns).update(run_id=new_run_id())
                 _revoke_run(task_id, terminate, alias)
                 return
     announce(message)

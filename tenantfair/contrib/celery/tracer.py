@@ -9,17 +9,20 @@ import socket
 from collections.abc import Callable
 from functools import cache
 from types import SimpleNamespace
-from typing import Any, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from billiard.einfo import ExceptionInfo
 from celery import Task, signals, states
 from celery.app import trace
 from celery.app.task import Context
-from celery.exceptions import Reject
+from celery.exceptions import MaxRetriesExceededError, Reject
 from kombu.utils.imports import symbol_by_name
 
 from tenantfair.contrib.celery import current
 from tenantfair.contrib.celery.messages import Message
+from tenantfair.runs import backlog
+
+_MOST_CAUSES: Final = 32
 
 
 class Traced(NamedTuple):
@@ -38,16 +41,28 @@ class _TraceInfo(trace.TraceInfo):  # type: ignore[misc]
 
     def handle_failure(self, *args: Any, **kwargs: Any) -> Any:
         """Keep from Celery an error that is not the task's: the run will start again, or is cancelled."""
+        _hide_arguments(self.retval)
         if (attempt := current.attempt.get()) is not None:
             monitor = attempt.context.running.monitor
             is_stopped = monitor.lost.is_set() or monitor.control.is_cut_off or monitor.control.is_overdue
-            if is_stopped or monitor.excuses(self.retval):
+            if is_stopped or attempt.context.running.is_excused(self.retval):
                 raise _Interrupted(self.retval)
             attempt.is_failure_handled = True
-        return super().handle_failure(*args, **kwargs)
+        with backlog.exempt():  # for the error callbacks, as below
+            return super().handle_failure(*args, **kwargs)
 
     def _log_error(self, *args: Any) -> None:
         """Log nothing. The worker logs the failure, and leaves the arguments out."""
+
+
+def _hide_arguments(error: BaseException | None) -> None:
+    """Cut the task's arguments from the message of `MaxRetriesExceededError`, in `error` or in its causes."""
+    for _ in range(_MOST_CAUSES):
+        if error is None:
+            return
+        if isinstance(error, MaxRetriesExceededError) and error.args and isinstance(error.args[0], str):
+            error.args = (error.args[0].partition(" args:")[0], *error.args[1:])
+        error = error.__cause__ or error.__context__
 
 
 @cache
@@ -78,6 +93,14 @@ def request_of(task: Task, message: Message, *, is_redelivered: bool = False) ->
     }
 
 
+def readable_request(task: Task, message: Message) -> dict[str, Any]:
+    """Return `request_of()`, or only the headers of a message that cannot be decoded. That can still end."""
+    try:
+        return request_of(task, message)
+    except Exception:
+        return {**message.headers, "args": (), "kwargs": {}}
+
+
 def receive(task: Task, request: dict[str, Any]) -> None:
     """Send `task_received`. Its `request` is not the task's, but the one that a worker of Celery's has."""
     if signals.task_received.receivers:
@@ -106,6 +129,7 @@ def call(task: Task, request: dict[str, Any]) -> Traced:
     return Traced(states.SUCCESS) if info is None else Traced(info.state, info.retval)
 
 
+@backlog.exempt()
 def fail(task: Task, request: dict[str, Any], error: BaseException) -> None:
     """Do for an error that the tracer has not seen what it does for one of the task's."""
     context = Context(request, called_directly=False)
@@ -130,6 +154,7 @@ def fail(task: Task, request: dict[str, Any], error: BaseException) -> None:
         task.request_stack.pop()
 
 
+@backlog.exempt()
 def revoke(task: Task, request: dict[str, Any], reason: Literal["expired", "revoked", "terminated"]) -> None:
     """Tell the result backend and the receivers of `task_revoked` that the task will not run, or not end."""
     context = Context(request)

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
+from uuid import uuid4
 
 from django.db import OperationalError, connections
 from kombu import serialization
@@ -49,6 +50,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             queue=self._queue(exchange, routing_key),
             priority=None if priority is None else int(priority),
             reply_to=properties.get("reply_to") or None,
+            sender=uuid4().hex,
         )
         _with_database(partial(publish, task))
 

@@ -56,7 +56,7 @@ def poll(
         found = outside_event_loop(partial(results.read, wanted))
         for n, result in window.items():
             outcome = results.outcome(*(found[task_id] for task_id in (result.id, *before[n])))
-            if outcome.is_discarded or (outcome.is_missing and result.id in known):
+            if outcome.is_discarded or (outcome.is_absent and result.id in known):
                 raise ResultLost(result.id)
             if outcome.run is not None:
                 known.add(result.id)

@@ -25,7 +25,7 @@ from typing import Final
 
 from django.db import Error
 
-from tenantfair import claim, metrics
+from tenantfair import claim, frameworks, metrics
 from tenantfair.claim.records import ClaimBatch, Preference
 from tenantfair.db import sqlstates, wakeups
 from tenantfair.exceptions import (
@@ -312,6 +312,10 @@ class Dispatcher(Service):
         else:
             for held in surplus:
                 self._completer.give_back(held)
+        for run in batch.poisoned:
+            if (framework := frameworks.owner(run.task_path)) is not None:
+                with context.connections.deadline(DISPATCHER):
+                    framework.on_poisoned(run.run_id, context.database.alias)
         if not have_started:
             raise _Pause
 

@@ -1,7 +1,7 @@
 """A Celery project that keeps its results in tenantfair. Its tasks note their calls in `calls`."""
 
 import pytest
-from celery import Celery, chain, group
+from celery import Celery, Task, chain, group
 from celery.exceptions import Ignore
 from django.db import transaction
 
@@ -39,6 +39,14 @@ def configure(**options):
     app._local.backend = None
     for task in app.tasks.values():
         task._backend = None
+
+
+@pytest.fixture(params=["tenantfair", "file"])
+def any_backend(request, stored_project, tmp_path):
+    """Use our result backend, and then one that joins chords by `celery.chord_unlock`."""
+    urls = {"file": f"file://{tmp_path}", "tenantfair": "tenantfair://"}
+    configure(result_backend=urls.get(request.param, request.param))
+    return request.param
 
 
 def attempt():
@@ -129,3 +137,28 @@ def recruit(self, value):
 @app.task(name="errback")
 def errback(request, error, traceback):
     calls.append(f"errback {type(error).__name__}")
+
+
+@app.task(name="grow", bind=True)
+def grow(self, value, length):
+    if not self.request.retries:
+        self.retry(args=["x" * length, length] if length else None, countdown=0)
+    return len(value)
+
+
+class Quiet(Task):
+    def on_replace(self, sig):
+        sig.delay()
+        raise Ignore
+
+
+@app.task(name="become_quietly", bind=True, base=Quiet)
+def become_quietly(self):
+    return self.replace(fragile.si("a") | fragile.si("b"))
+
+
+@app.task(name="pay", bind=True, max_retries=1)
+def pay(self, retries, card):
+    if self.request.retries < retries:
+        self.retry()
+    return "paid"

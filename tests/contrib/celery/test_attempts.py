@@ -127,6 +127,15 @@ def test_an_operators_retry_gives_the_task_all_its_retries_again():
     assert calls == [("a!!", 0), ("a!!!", 1), ("a!!!!", 2)]
 
 
+@pytest.mark.parametrize("retries", [0, 2])
+def test_an_operators_retry_after_one_attempt_ignores_the_expiry_and_resets_the_retries(retries):
+    result = again.apply_async(["a"], expires=-1, retries=retries)
+    runs.finish([fail_attempt(lease(), TaskTimeout("late"), using="default", worker_id="w")])
+    runs.retry(result.id)
+    drain(now=LATER)
+    assert calls == [("a", 0), ("a!", 1), ("a!!", 2)]
+
+
 def test_ignore_completes_the_run():
     result = hooked.delay("ignore")
     drain()

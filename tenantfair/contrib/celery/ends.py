@@ -1,0 +1,100 @@
+"""Finds the ends that no task sees, and tells other result backends: a run is poisoned or cancelled.
+
+Our own backend reads them from the runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any, Final
+from uuid import UUID
+
+from celery import Celery, Task, shared_task, states
+from celery.app.task import Context
+from celery.exceptions import WorkerLostError
+from celery.result import result_from_tuple
+from kombu import serialization
+
+from tenantfair import databases, runs
+from tenantfair.contrib.celery import canvas, options, tracer
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
+from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
+from tenantfair.models import Run
+from tenantfair.run_ids import new_run_id
+from tenantfair.runs import backlog
+from tenantfair.runs.new import run_defaults
+from tenantfair.runs.states import STATE_EXPRESSION, State
+from tenantfair.tenants import TENANTLESS
+
+_ANNOUNCE: Final = f"{OWN_TASKS}announce_poisoned"
+
+
+def among(task_ids: Iterable[str], *wanted: State) -> dict[str, State]:
+    """Return the state of each task whose run is in a `wanted` one, from the databases that answer."""
+    ids = {run_id_of(task_id): task_id for task_id in task_ids}
+    rows = Run.objects.annotate(end=STATE_EXPRESSION).filter(run_id__in=ids, end__in=wanted, moving_to=None)
+    found: dict[UUID, State] = {}
+    with suppress(DatabasesUnavailable):
+        using = run_defaults(task_named(_ANNOUNCE)).database
+        databases.on_each(lambda alias: found.update(rows.using(alias).values_list("run_id", "end")), using)
+    return {ids[run_id]: state for run_id, state in found.items()}
+
+
+def announce_members(app: Celery, members: list[Any]) -> None:
+    """End those members of a chord, given as tuples, whose run or whose earlier step's run has ended so."""
+    leaves = [leaf for each in members for leaf in canvas.leaves(result_from_tuple(each, app), [])]
+    ended = among(
+        (each for task_id, before in leaves for each in (task_id, *before)), "cancelled", "poisoned"
+    )
+    for task_id, before in leaves:
+        state = next((ended[each] for each in (task_id, *before) if each in ended), None)
+        if state is None or app.backend.get_state(task_id) in states.READY_STATES:
+            continue
+        if state == "cancelled":
+            app.backend.mark_as_revoked(task_id, "revoked")
+        else:
+            app.backend.mark_as_failure(task_id, WorkerLostError("the run is poisoned"))
+
+
+def note_poisoned(run_id: UUID, alias: str) -> None:
+    """Let the next attempt see an operator's retry, as after a failure, and enqueue the announcement."""
+    rows = Run.objects.using(alias).filter(run_id=run_id, poisoned_at__isnull=False, moving_to=None)
+    run = rows.only("task_path", "tenant_id", "queue_name", "state", "failures").first()
+    if run is None or run.task_path == PREFIX + _ANNOUNCE or not isinstance(run.state or {}, dict):
+        return
+    rows.update(state={**(run.state or {}), "failures": run.failures + 1})
+    if (app := options.get_app()).conf.result_backend in (None, "", "disabled", options.URL):
+        return
+    kind, encoding, body = serialization.dumps([[str(run_id), alias], {}, {}], app.conf.task_serializer)
+    message = Message(
+        headers={"id": str(new_run_id()), "task": _ANNOUNCE, "ignore_result": True},
+        body=body,
+        content_type=kind,
+        content_encoding=encoding,
+        queue=run.queue_name,
+    )
+    with backlog.exempt():
+        runs.enqueue(
+            task_named(_ANNOUNCE),
+            args=[message.stored()],
+            tenant_id=run.tenant_id or TENANTLESS,
+            run_id=message.run_id,
+            queue_name=message.queue,
+            using=alias,
+        )
+
+
+@shared_task(name=_ANNOUNCE, bind=True, ignore_result=True)  # type: ignore[untyped-decorator]
+def announce_poisoned(own: Task, run_id: str, alias: str) -> None:
+    """Store a poisoned run's failure, for its task and for what follows that. No hook is called."""
+    with suppress(RunNotFound):
+        if (run := runs.get(run_id, using=alias)).state != "poisoned":
+            return
+        message = latest_message(run.args[0], run.saved_state)
+        task = own.app.tasks.get(message.name, own)
+        request = Context(tracer.readable_request(task, message))
+        error = WorkerLostError("the run is poisoned")
+        with backlog.exempt():  # for the error callbacks of its chord
+            task.backend.mark_as_failure(message.task_id, error, request=request, call_errbacks=False)

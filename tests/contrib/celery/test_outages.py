@@ -1,0 +1,101 @@
+"""A lost connection fails and doubles no task, and a database that is down stops only its own tenants."""
+
+from datetime import timedelta
+
+import psycopg
+import pytest
+from celery import chain, chord
+from celery.exceptions import TimeoutError as CeleryTimeoutError
+from django.db import OperationalError, connection
+
+from tenantfair import runs
+from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.models import Run
+from tenantfair.tenants import tenant
+from tenantfair.testing import drain
+from tests.contrib.celery import stored
+from tests.contrib.celery.stored import broken, calls, echo, errback, fragile, stored_project, total  # noqa: F401
+from tests.contrib.celery.test_attempts import lease
+from tests.contrib.celery.test_backend import fresh
+from tests.support.db.many_databases import down
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+def excusing_once():
+    verdicts = [True]
+    return LeaseMonitor(excuses=lambda error: bool(verdicts and verdicts.pop()))
+
+
+def test_a_task_spends_one_excuse_on_an_error():
+    broken.add("a")
+    fragile.apply_async(["a"], link_error=errback.s())
+    assert (type(execute(lease(), monitor=excusing_once())), calls) == (runs.Released, [])
+
+
+def test_a_join_spends_one_excuse_on_an_error(monkeypatch):
+    chord([echo.s(1)], total.s().on_error(errback.s()))()
+    for _ in ("the member", "the batch's end"):
+        runs.finish([stored.attempt()])
+    monkeypatch.setattr(type(total._get_current_object()), "apply_async", lambda *args, **options: 1 / 0)
+    assert (type(execute(lease(), monitor=excusing_once())), len(calls)) == (runs.Released, 1)
+
+
+@pytest.mark.parametrize("is_id_taken", [False, True])
+def test_a_task_whose_insert_was_not_answered_is_sent_once(is_id_taken):
+    if is_id_taken:
+        echo.apply_async(task_id="id")
+    lost = []
+
+    def lose_answer(execute, sql, params, many, context):
+        result = execute(sql, params, many, context)
+        if "INSERT INTO tenantfair_run" in sql and context["cursor"].rowcount and not lost:
+            lost.append(sql)
+            raise OperationalError from psycopg.errors.AdminShutdown()
+        return result
+
+    with connection.execute_wrapper(lose_answer):
+        echo.apply_async(task_id="id")
+    assert (len(lost), Run.objects.count()) == (1, 1 + is_id_taken)
+
+
+@pytest.fixture
+def other(east, settings, celery_project):
+    """The database that `acme` does not use."""
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "CELERY": celery_project}
+    echo.apply_async(task_id="used")
+    drain()
+    calls.clear()
+    return east
+
+
+def test_a_chord_is_sent_awaited_and_joined_while_another_database_is_down(other):
+    with down(other):
+        result = chord([chain(echo.s(1), stored.second_time.s(), echo.s()), echo.s(2)], total.s())()
+        drain(using="default")
+        with pytest.raises(CeleryTimeoutError):
+            result.get(timeout=0.001)
+        drain(using="default", now=timedelta(minutes=2))
+        assert result.get() == 3
+
+
+def test_a_failure_is_passed_on_while_another_database_is_down(other):
+    broken.add("a")
+    with down(other):
+        result = chain(fragile.s("a").on_error(errback.s()), echo.s())()
+        drain(using="default")
+        assert (calls, repr(fresh(result).result)) == (["errback ValueError"], "ValueError('a')")
+
+
+def test_an_id_is_used_again_while_another_database_is_down(other):
+    with down(other):
+        result = echo.apply_async([2], task_id="used")
+        drain(using="default")
+        assert fresh(result).get() == 2
+
+
+def test_a_result_is_not_called_pending_while_the_tenants_own_database_is_down(other):
+    with tenant("east"):
+        result = echo.delay()
+        with down(other), pytest.raises(OperationalError):
+            fresh(result).ready()

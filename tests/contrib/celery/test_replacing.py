@@ -1,0 +1,100 @@
+"""A task that has replaced itself ends with its replacement, whose last step runs once."""
+
+from datetime import timedelta
+
+import pytest
+from celery import chord
+from celery.exceptions import ChordError
+
+from tenantfair import runs
+from tenantfair.models import Run
+from tenantfair.testing import drain
+from tests.contrib.celery import stored
+from tests.contrib.celery.stored import any_backend, app, become, broken, echo, stored_project  # noqa: F401
+from tests.contrib.celery.test_backend import fresh, poison
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+LATER = timedelta(minutes=5)
+BACKENDS = pytest.mark.parametrize("any_backend", ["tenantfair", "file", "disabled"], indirect=True)
+
+
+def first_step():
+    return Run.objects.filter(task_path="celery:fragile").earliest("pk").run_id
+
+
+def unended():
+    return Run.objects.filter(finished_at=None, poisoned_at=None).count()
+
+
+@BACKENDS
+@pytest.mark.parametrize("end", [runs.cancel, poison, lambda run_id: broken.add("a")])
+def test_it_ends_when_a_step_has(any_backend, end):  # noqa: F811
+    result = become.delay("chain", "a", "b")
+    runs.finish([stored.attempt()])
+    end(first_step())
+    drain(now=LATER)
+    assert unended() == 0
+    assert any_backend == "disabled" or result.ready()
+
+
+@pytest.mark.parametrize("how", ["chain", "group"])
+def test_a_chord_around_it_fails_when_a_step_is_cancelled(any_backend, how):  # noqa: F811
+    result = chord([become.s(how, "a", "b")], echo.s())()
+    runs.finish([stored.attempt()])
+    runs.cancel(first_step())
+    drain(now=timedelta(seconds=130))
+    assert (type(result.result), unended()) == (ChordError, 0)
+
+
+@BACKENDS
+def test_it_outwaits_a_slow_step(any_backend):  # noqa: F811
+    result = become.delay("chain", "a", "b")
+    runs.finish([stored.attempt()])
+    Run.objects.filter(run_id=first_step()).update(queue_name="slow")
+    drain(queues=["celery"], now=LATER)
+    drain()
+    assert (runs.get(result.id).state, Run.objects.count()) == ("completed", 2)
+
+
+def test_a_last_step_that_comes_before_the_wait_is_taken_at_once():
+    result = become.delay("chain", "a", "b")
+    outcome = stored.attempt()
+    drain()
+    runs.finish([outcome])
+    drain()
+    assert fresh(result).state == "SUCCESS"
+
+
+@BACKENDS
+def test_an_operators_retry_of_the_failed_step_runs_the_last_one(any_backend):  # noqa: F811
+    broken.add("a")
+    result = become.delay("chain", "a", "b")
+    drain(now=LATER)
+    broken.clear()
+    runs.retry(first_step())
+    drain()
+    assert (runs.get(result.id).state, unended()) == ("completed", 0)
+
+
+def test_on_replace_may_raise_a_plain_ignore():
+    result = stored.become_quietly.delay()
+    drain()
+    assert (fresh(result).state, Run.objects.count()) == ("SUCCESS", 2)
+
+
+@pytest.mark.parametrize("stop", [app.control.revoke, runs.cancel], ids=["revoke", "cancel"])
+def test_the_last_step_of_a_stopped_task_does_not_run(stop):
+    result = become.delay("chain", "a", "b")
+    runs.finish([stored.attempt()])
+    stop(result.id)
+    assert (len(drain()), runs.get(result.id).state) == (1, "cancelled")
+
+
+def test_a_repeated_step_does_not_run_the_last_one_again():
+    become.delay("chain", "a", "b")
+    runs.finish([stored.attempt()])
+    crashed = stored.attempt()
+    assert len(drain()) == 1
+    runs.interrupt(crashed.lease.run_id)
+    assert len(drain()) == 1

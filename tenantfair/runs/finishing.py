@@ -345,7 +345,8 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "yielded", state=outcome.state, consumed=consumed)
         case Snoozed(until=until, delay=delay, consumed=consumed):
             due_at = None if until is None else values.moment(until, what="until")
-            row = _row(lease, "snoozed", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+            kind = "waiting" if outcome.unless_signalled else "snoozed"
+            row = _row(lease, kind, state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
             return _routed(row, outcome.route)
         case Waiting(consumed=consumed):
             return _row(lease, "waiting", state=outcome.state, consumed=consumed)

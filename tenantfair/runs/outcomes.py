@@ -113,6 +113,8 @@ class Snoozed:
     state: Any = field(default=UNSET, repr=False)
     consumed: int = 0
     route: Route | None = None
+    # Whether it is due at once if a signal is pending beyond those consumed, as after `Waiting`.
+    unless_signalled: bool = False
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)

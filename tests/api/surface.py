@@ -65,6 +65,7 @@ _INTERNAL = {
     "Lease": {"waited"},
     "LeaseMonitor": {"backoff", "control", "excuses"},
     "Retry": {"backoff", "wait"},
+    "Snoozed": {"unless_signalled"},
     "TenantLoad": {"__init__", "counts"},
     "Wait": {"unexplained"},
     "Worker": {

@@ -13,7 +13,7 @@ from celery import Celery, Task, states
 from celery.exceptions import Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
 
 from tenantfair import databases, runs
-from tenantfair.contrib.celery import canvas, current, ends, lifecycle, revoking, tracer
+from tenantfair.contrib.celery import canvas, current, ends, lifecycle, replacing, revoking, tracer
 from tenantfair.contrib.celery.messages import UNLOCK, Message, latest_message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
@@ -59,16 +59,18 @@ def execute(context: RunContext, first: Any) -> Any:
     if revoking.SIGNAL in lease.signals:
         revoking.cancel(message, lease.tenant_id, databases.of_tenant(lease.tenant_id, lease.database).alias)
         raise AttemptEnded(runs.Released(lease, started=True))  # the cancel has taken the lease
-    if (context.state or {}).get("is_replaced"):
-        # The replacement's last step has this task's id, and comes as a signal.
-        if not context.signals:
-            context.wait()
+    steps = (context.state or {}).get("steps")
+    if steps is not None and context.signals:
         _go_on(attempt, Message.load(context.signals[0]), None)
     try:
         task = celery_task(message.name)
     except UnknownTask as error:  # the replacement of the run's own task
         raise AttemptEnded(runs.Abandoned(lease, error.reason)) from None
     lifecycle.enter_process(task.app)
+    if steps is not None:
+        if replacing.give_up_if_broken(task, attempt, steps):
+            raise AttemptEnded(runs.Released(lease, started=True))
+        _await_last_step(attempt, runs.UNSET)
     is_redelivered = lease.attempt > 1 or bool((context.state or {}).get("is_requeued"))
     request = tracer.request_of(task, message, is_redelivered=is_redelivered)
     tracer.receive(task, request)
@@ -130,9 +132,9 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
         _go_on(attempt, attempt.next_message, traced.error)
     if traced.state == states.REJECTED and getattr(traced.error, "requeue", False):
         _go_on(attempt, attempt.message, traced.error, delay=_REQUEUE_DELAY)
-    if traced.state == states.IGNORED and "Replaced" in str(traced.error):
-        # Whoever reads its result also looks at the steps, because a cancelled one tells no one.
-        attempt.context.wait(state={"is_replaced": True, "steps": attempt.replacement})
+    if traced.state == states.IGNORED and attempt.replacement is not None:
+        state = {"message": (attempt.context.state or {}).get("message"), "steps": attempt.replacement}
+        _await_last_step(attempt, _to_save(attempt, state))
     # A task may raise `Retry` without calling `retry()`. Celery then never runs it again.
     if traced.error is not None and traced.state != states.IGNORED:
         raise traced.error
@@ -140,6 +142,12 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
         # Another task may store this one's result later.
         return attempt.result or {"status": states.PENDING}
     return attempt.result if attempt.result and attempt.result["status"] in states.READY_STATES else None
+
+
+def _await_last_step(attempt: current.Attempt, state: Any) -> NoReturn:
+    lease = attempt.context.running.lease
+    pause = replacing.pause(lease.enqueued_at)
+    raise AttemptEnded(runs.Snoozed(lease, delay=pause, state=state, unless_signalled=True))
 
 
 def _go_on(

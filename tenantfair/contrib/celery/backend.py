@@ -14,8 +14,7 @@ from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostErr
 from celery.result import ResultSet, result_from_tuple
 from kombu.exceptions import EncodeError
 
-from tenantfair import runs
-from tenantfair.contrib.celery import canvas, chords, current, results, waiting
+from tenantfair.contrib.celery import canvas, chords, current, replacing, results, waiting
 from tenantfair.contrib.celery.transport import outside_event_loop
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
@@ -162,7 +161,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
             # A task that these steps replace waits for the one that has its id.
             if found.run is not None and not found.run.has_ended:
                 with suppress(RunBusy, RunNotActive, RunNotFound):
-                    runs.cancel(found.run.run_id, using=found.run.alias)
+                    replacing.give_up(found.run.run_id, found.run.alias)
 
     def apply_chord(self, header_result_args: tuple[Any, Any], body: Any, **_: Any) -> None:
         """Have the members that Celery sends next collected into a batch."""

@@ -27,8 +27,8 @@ class Attempt:
     is_failure_handled: bool = False
     # What the result backend has last been given for this task. The outcome stores it.
     result: dict[str, Any] | None = None
-    # If it has replaced itself by a chain: the ids of the steps before the one that has its own id.
-    replacement: list[str] = field(default_factory=list)
+    # If it has replaced itself by several tasks: the ids of the steps before the one that has its own id.
+    replacement: list[str] | None = None
     # The results, as tuples, of the tasks that it has added to its chord.
     added_to_chord: list[Any] = field(default_factory=list)
 

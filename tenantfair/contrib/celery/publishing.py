@@ -14,12 +14,12 @@ from kombu.exceptions import KombuError
 from tenantfair import databases, runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import canvas, current, options, revoking
+from tenantfair.contrib.celery import current, options, replacing, revoking
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
-from tenantfair.exceptions import DatabasesUnavailable, InvalidPayload, RunExists, RunNotActive, RunNotFound
+from tenantfair.exceptions import DatabasesUnavailable, InvalidPayload, RunExists, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import backlog
@@ -46,13 +46,10 @@ def publish(message: Message) -> None:
         message = replace(message, sender=attempt.sender)
     if (held := current.held.get()) is not None:
         held.append(message)
-        return
-    insert(message, new_run(message))
-    if attempt is not None and message.nesting > attempt.message.nesting:
-        chain = message.decode(options.get_app())[2].get("chain") or []
-        steps = [message.task_id, *canvas.step_ids(reversed(chain))]
-        if attempt.message.task_id in steps:
-            attempt.replacement = steps[: steps.index(attempt.message.task_id)]
+    else:
+        insert(message, new_run(message))
+    if attempt is not None:
+        replacing.note_step(attempt, message)
 
 
 def insert(message: Message, run: runs.NewRun) -> None:
@@ -158,10 +155,8 @@ def _publish_again(message: Message, run: runs.NewRun) -> None:
         if other.task_path.startswith(PREFIX):
             if is_repeated(message, other):
                 return
-            if message.nesting > Message.load(other.args[0]).nesting:
-                # The last step of a replacement. It is too late if the replaced task has ended meanwhile.
-                with suppress(RunNotActive):
-                    runs.signal(message.run_id, message.stored(), using=using)
+            is_last_step = message.nesting > Message.load(other.args[0]).nesting
+            if is_last_step and replacing.deliver(message, other, using):
                 return
             with suppress(DatabasesUnavailable):
                 databases.on_each(partial(_release_id, message.run_id), using)

@@ -210,7 +210,7 @@ def _found(run: Row | None, note: Row | None, missing: Found) -> Found:
 
 def _replaced(task: Found) -> Found:
     """Return `task`, or else the failure of a step that replaces it."""
-    if task.run is None or task.run.state != "waiting" or not task.run.replacement:
+    if task.run is None or task.run.has_ended or not task.run.replacement:
         return task
     return next((step for step in read(task.run.replacement).values() if step.has_failed), task)
 

@@ -46,8 +46,8 @@ clock AS MATERIALIZED (
         END AS lock_timeout
 ),
 -- `step` is the outcome's kind after two decisions that need the row: a retry past the limit fails, and a run that
--- waits for a signal that is already pending is woken. An interrupted run is returned like one that has not begun, but
--- can no longer expire.
+-- waits for a signal that is already pending is woken. Otherwise a wait with a time is a snooze. An interrupted run is
+-- returned like one that has not begun, but can no longer expire.
 held AS MATERIALIZED (
     SELECT
         run.id,
@@ -55,6 +55,7 @@ held AS MATERIALIZED (
         CASE
             WHEN outcome.kind = 'retry' AND run.failures >= run.retry_limit THEN 'failed'
             WHEN outcome.kind = 'waiting' AND jsonb_array_length(run.pending_signals) > outcome.consumed THEN 'woken'
+            WHEN outcome.kind = 'waiting' AND num_nonnulls(outcome.due_at, outcome.delay) > 0 THEN 'snoozed'
             WHEN outcome.kind = 'interrupted' THEN 'returned'
             ELSE outcome.kind
         END AS step

@@ -95,6 +95,6 @@ def test_a_repeated_step_does_not_run_the_last_one_again():
     become.delay("chain", "a", "b")
     runs.finish([stored.attempt()])
     crashed = stored.attempt()
-    assert len(drain()) == 1
+    assert isinstance(drain()[-1], runs.Completed)
     runs.interrupt(crashed.lease.run_id)
     assert len(drain()) == 1

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from django.db import connections
 
+from tenantfair.conf import installed_frameworks
 from tenantfair.exceptions import TenantFairError
 
 MAX_FRAMES: Final = 64
@@ -33,7 +34,7 @@ _REPLACEMENT: Final = "\N{REPLACEMENT CHARACTER}"
 _CUT: Final = "\n[... cut ...]\n"
 # The packages whose frames lie between a worker and the function of a task.
 _CALLERS: Final = (
-    *("tenantfair.", "django.tasks.", "django_tasks.", "celery.", "sentry_sdk."),
+    *("tenantfair.", "django.tasks.", "django_tasks.", "sentry_sdk."),
     *("asgiref.", "asyncio.", "concurrent.futures.", "contextlib."),
 )
 
@@ -55,7 +56,9 @@ def from_task(error: BaseException) -> BaseException:
 
 
 def _is_callers(entry: TracebackType) -> bool:
-    return f"{entry.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS)
+    module = f"{entry.tb_frame.f_globals.get('__name__')}."
+    # Another framework's entry point is named after its package.
+    return module.startswith(_CALLERS) or module.partition(".")[0] in installed_frameworks()
 
 
 def bounded(error: BaseException) -> BaseException:

@@ -217,7 +217,7 @@ def resume_queue(
 def pause_task(
     task: AnyTask | str, *, expected_version: int | None = None, using: str | None = None
 ) -> DefaultPolicy:
-    """Start no more runs of this task, or of the task with this path or Celery name, and return the policy.
+    """Start no more runs of this task, or of the task with this path or name, and return the policy.
 
     Its runs keep their order and delay no others. Raises the errors of `pause_queue()`.
     """

@@ -1,4 +1,4 @@
-"""The bound (docs/explanation/fairness.md), the rules, and the result of checking a recording."""
+"""The bound (internals/fairness.md), the rules, and the result of checking a recording."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The table of the options that a tenant can have.
 
 Validation, the command's flags and cells, the admin's form fields, moves and removal all read this table.
-docs/internals/architecture.md lists what else a new option needs.
+internals/architecture.md lists what else a new option needs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Programs written against a release keep working: the package has all that docs/reference/api.md lists."""
+"""Programs written against a release keep working: the package has all that internals/public-api.md lists."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from tenantfair import exceptions
 from tests.api import surface
 from tests.api.compatibility import accepts_same_calls, is_compatible
 from tests.api.surface import Fact
-from tests.support.docs_pages import DOCS, code, table
+from tests.support.docs_pages import INTERNALS, code, table
 
-PAGE = DOCS / "reference" / "api.md"
+PAGE = INTERNALS / "public-api.md"
 HEADINGS = [line.removeprefix("### ") for line in PAGE.read_text().splitlines() if line.startswith("### ")]
 
 

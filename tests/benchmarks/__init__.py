@@ -1,1 +1,1 @@
-"""`make bench` and `make bench-peers`. docs/explanation/performance.md describes the method."""
+"""`make bench` and `make bench-peers`. internals/benchmarks.md describes the method."""

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from tests.support.docs_pages import DOCS, ROOT, code, section
+from tests.support.docs_pages import INTERNALS, ROOT, code, section
 
-PAGE = DOCS / "internals" / "architecture.md"
+PAGE = INTERNALS / "architecture.md"
 PACKAGE = ROOT / "tenantfair"
 
 

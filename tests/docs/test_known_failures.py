@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from tests.support.docs_pages import DOCS, ROOT
+from tests.support.docs_pages import INTERNALS, ROOT
 
 pytestmark = pytest.mark.slow
 
-PAGE = DOCS / "explanation" / "known-failures.md"
+PAGE = INTERNALS / "known-failures.md"
 
 
 def test_every_failure_is_shown_by_a_test_that_is_there() -> None:

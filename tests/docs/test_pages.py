@@ -45,7 +45,19 @@ from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
 from tests.api.surface import log_events
 from tests.support.db.rows import ALL_TABLES
-from tests.support.docs_pages import DOCS, ROOT, anchors, blocks, cells, code, links, pages, section, table
+from tests.support.docs_pages import (
+    DOCS,
+    INTERNALS,
+    ROOT,
+    anchors,
+    blocks,
+    cells,
+    code,
+    links,
+    pages,
+    section,
+    table,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -80,8 +92,10 @@ def test_the_index_leads_to_every_page() -> None:
 
 
 def test_every_decision_is_listed() -> None:
-    listed = {target for target in links(DOCS / "adr/README.md") if not target.startswith("https://")}
-    assert {page.name for page in (DOCS / "adr").glob("0*.md")} <= listed
+    listed = {
+        target for target in links(INTERNALS / "decisions/README.md") if not target.startswith("https://")
+    }
+    assert {page.name for page in (INTERNALS / "decisions").glob("0*.md")} <= listed
 
 
 def test_the_quick_start_takes_at_most_fifteen_lines() -> None:
@@ -211,7 +225,7 @@ def test_the_actions_of_caps_are_those_it_takes() -> None:
 def test_the_exit_codes_are_those_in_use() -> None:
     used = {EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, base.EXIT_USAGE, base.EXIT_CONFIG}
     assert {int(number) for number in firsts(table(COMMANDS, "Exit codes"))} == {*used, EXIT_INTERRUPTED}
-    assert {int(number) for number in firsts(table(DOCS / "howto/deploy.md", "How it stops"))} == used
+    assert {int(number) for number in firsts(table(DOCS / "running/deploy.md", "How it stops"))} == used
 
 
 # Python
@@ -236,7 +250,7 @@ def test_the_rules_and_reasons_of_a_certificate_are_shown() -> None:
     shown = {row[0]: row[1] for row in rows if len(row) == 2}
     rules = {f"`{rule.name.lower()}`": rule.value for rule in certify.Rule}
     assert rules.items() <= shown.items()
-    reasons = table(DOCS / "explanation/fairness.md", "Waits that are not judged")
+    reasons = table(INTERNALS / "fairness.md", "Waits that are not judged")
     assert set(firsts(reasons)) == {reason.name.lower() for reason in list(certify.Reason)[:5]}
 
 

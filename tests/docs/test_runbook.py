@@ -25,7 +25,7 @@ from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
-RUNBOOK = DOCS / "runbook.md"
+RUNBOOK = DOCS / "on-call/runbook.md"
 # Stands in for the page's `shop.tasks.send`.
 SEND = tasks.add.module_path
 INCIDENTS = {

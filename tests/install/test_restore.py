@@ -28,7 +28,7 @@ def client(program, *arguments):
 
 @pytest.mark.parametrize("is_superuser", [True, False])
 def test_a_data_only_restore_loses_nothing(tmp_path, is_superuser):
-    text = section(DOCS / "howto/upgrade.md", "Backup and restore")
+    text = section(DOCS / "running/postgresql.md", "Backup and restore")
     command = re.search(r"^pg_restore .*?shop\.dump", text, re.DOTALL | re.MULTILINE)[0]
     if not is_superuser:
         command = re.sub(".*--disable-triggers.*\n", "", command)

@@ -43,6 +43,6 @@ def test_every_command_that_an_alert_recommends_exists():
 
 
 def test_the_manual_lists_every_alert():
-    shown = [row[0] for row in table(DOCS / "howto/monitor.md", "Alerts")]
+    shown = [row[0] for row in table(DOCS / "on-call/monitoring.md", "Alerts")]
 
     assert shown == [f"`{rule['alert']}`" for rule in RULES]

@@ -1,4 +1,4 @@
-"""The rules of docs/internals/claim.md in plain Python, to compare the SQL with.
+"""The rules of internals/claim.md in plain Python, to compare the SQL with.
 
 Imports nothing of the package. Times and intervals are datetimes and timedeltas, or integers. Nothing happens
 during a call: other sessions hold their locks from before it until after it.

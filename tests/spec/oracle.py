@@ -1,4 +1,4 @@
-"""Judges traces of claims by docs/explanation/fairness.md. Imports nothing of the package.
+"""Judges traces of claims by internals/fairness.md. Imports nothing of the package.
 
 A trace is a list of calls, each with the whole domain before and after it. The oracle carries out each visit
 on a copy of the domain and asks anew who waits. It is slow, and shares no shortcut with the certificate,

@@ -13,6 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
+INTERNALS = ROOT / "internals"
 TUTORIAL = DOCS / "tutorial.md"
 
 _BLOCK = re.compile(
@@ -56,7 +57,11 @@ class Block:
 
 def pages() -> list[Path]:
     """Every page that people read, the decisions included."""
-    return [ROOT / "README.md", ROOT / "SECURITY.md", *sorted(DOCS.rglob("*.md"))]
+    return [
+        ROOT / "README.md",
+        ROOT / "SECURITY.md",
+        *sorted([*DOCS.rglob("*.md"), *INTERNALS.rglob("*.md")]),
+    ]
 
 
 def blocks(page: Path) -> list[Block]:

@@ -1,4 +1,4 @@
--- The claim: leases up to p_demand runs of p_queues (null: all queues). docs/internals/claim.md describes it.
+-- The claim: leases up to p_demand runs of p_queues (null: all queues). internals/claim.md describes it.
 --
 -- Returns one `outcome` row for each leased or poisoned run, with p_trace one `inspection` row for each visit, and one
 -- `call` row; or, if the call is refused, one `error` row alone. p_reserve is the part of the demand that is not lent.

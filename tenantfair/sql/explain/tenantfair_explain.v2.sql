@@ -242,7 +242,7 @@ END
 $tenantfair_longest_waiting$;
 
 -- The most runs of other tenants that claims for p_queues start before they start one of p_scope, which must have a
--- run that can start. This is N * 8 * W of docs/explanation/fairness.md, for the tenants that have unfinished runs.
+-- run that can start. This is N * 8 * W of internals/fairness.md, for the tenants that have unfinished runs.
 --
 -- Null where that bound does not hold, and where more than p_limit tenants have unfinished runs.
 CREATE OR REPLACE FUNCTION tenantfair_starts_before(p_scope text, p_now timestamptz, p_queues text[], p_limit integer)

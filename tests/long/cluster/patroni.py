@@ -30,7 +30,7 @@ _TIMING = {"ttl": 13, "loop_wait": 1, "retry_timeout": 5}
 
 def documented_settings():
     """Return the cluster settings that the how-to recommends."""
-    (block,) = (block for block in blocks(DOCS / "howto" / "failover.md") if block.language == "yaml")
+    (block,) = (block for block in blocks(DOCS / "running/postgresql.md") if block.language == "yaml")
     return yaml.safe_load(block.text)
 
 

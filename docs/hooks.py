@@ -20,12 +20,12 @@ _CODE = re.compile(r"`[^`]+`")
 
 
 def on_config(config: MkDocsConfig) -> None:
-    """Make each section of the index a section of the navigation. A README brings the pages of its folder."""
+    """Make each section of the index a section of the navigation."""
     config.nav = [{"Home": "index.md"}]
     for section in (DOCS / "index.md").read_text(encoding="utf-8").split("\n## ")[1:]:
         title, _, text = section.partition("\n")
         pages = dict.fromkeys(path for path in _targets(text, DOCS) if path.suffix == ".md")
-        config.nav.append({title: [_entry(page) for page in pages]})
+        config.nav.append({title: [_uri(page) for page in pages]})
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
@@ -43,8 +43,13 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **kwargs: object) -> str:
-    """Point links at the files' places in the site, and adapt tables and lists to Python-Markdown."""
+    """Point links at the files' places in the site, and adapt tables and lists to Python-Markdown.
+
+    Only the manual is searched, and not the other files that it links to.
+    """
     source = Path(page.file.abs_src_path)
+    if not source.is_relative_to(DOCS):
+        page.meta["search"] = {"exclude": True}
 
     def relocate(link: re.Match[str]) -> str:
         target = (source.parent / link[0]).resolve()
@@ -69,11 +74,3 @@ def _uri(path: Path) -> str:
     if path.is_relative_to(DOCS):
         return path.relative_to(DOCS).as_posix()
     return f"repository/{path.relative_to(ROOT).as_posix()}"
-
-
-def _entry(page: Path) -> str | dict[str, list[str]]:
-    if page.name != "README.md" or not page.is_relative_to(DOCS):
-        return _uri(page)
-    title = page.read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ")
-    others = sorted(set(page.parent.glob("*.md")) - {page})
-    return {title: [_uri(each) for each in (page, *others)]}

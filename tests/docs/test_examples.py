@@ -177,8 +177,8 @@ def test_the_grants_are_enough_for_each_role() -> None:
     """As the roles page says: one role enqueues, one works, one prunes and sets caps."""
     policy.synchronize()
     with connection.cursor() as cursor:
-        for block in blocks(DOCS / "howto/roles.md"):
-            if block.language == "sql":
+        for block in blocks(DOCS / "running/postgresql.md"):
+            if block.language == "sql" and "GRANT" in block.text:
                 cursor.execute(block.text, None)
 
         cursor.execute("SET ROLE shop_web")

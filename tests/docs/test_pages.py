@@ -88,7 +88,38 @@ def test_every_link_leads_somewhere(page: Path) -> None:
 def test_the_index_leads_to_every_page() -> None:
     index = DOCS / "index.md"
     listed = {(DOCS / target.partition("#")[0]).resolve() for target in links(index)}
-    assert {page for page in DOCS.rglob("*.md") if page.parent.name != "adr"} - {index} <= listed
+    assert {page for page in DOCS.rglob("*.md")} - {index} <= listed
+
+
+def test_the_home_page_has_the_quick_start_of_the_readme() -> None:
+    quick_start = section(ROOT / "README.md", "Quick start")
+    expected = [block.text for block in blocks(ROOT / "README.md") if block.text in quick_start]
+    assert [block.text for block in blocks(DOCS / "index.md")] == expected
+
+
+MANUAL = sorted(DOCS.rglob("*.md"))
+
+
+def test_the_manual_stays_short() -> None:
+    assert len(MANUAL) <= 26
+    assert sum(len(page.read_text(encoding="utf-8").split()) for page in MANUAL) <= 37_500
+
+
+@pytest.mark.parametrize("page", MANUAL, ids=lambda page: str(page.relative_to(DOCS)))
+def test_a_page_describes_todays_product_in_the_users_words(page: Path) -> None:
+    text = page.read_text(encoding="utf-8")
+    prose = re.sub(r"```.*?```|`[^`\n]+`|\]\([^)]*\)", "", text, flags=re.DOTALL)
+    assert re.findall(r"\b(?:domain|scope|ring|parked|legacy|nudge|reaper)s?\b", prose, re.IGNORECASE) == []
+    assert not any("internals/" in target for target in links(page))
+    if page.name != "upgrade.md":
+        assert re.findall(r"\b0\.[12]\.0\b", prose) == []
+    if page.name not in {"index.md", "tutorial.md", "celery.md"}:  # these begin without the setting
+        assert not any("TENANTFAIR = " in block.text for block in blocks(page))
+
+
+def test_the_contributors_guide_leads_to_every_internal_page() -> None:
+    listed = {ROOT / target.partition("#")[0] for target in links(ROOT / "CONTRIBUTING.md")}
+    assert set(INTERNALS.glob("*.md")) <= listed
 
 
 def test_every_decision_is_listed() -> None:

@@ -2,7 +2,6 @@
 
 import re
 from concurrent.futures import wait
-from pathlib import Path
 
 import pytest
 from django.db import OperationalError, connections
@@ -17,10 +16,11 @@ from tenantfair.worker.helpers import Helpers
 from tenantfair.worker.services.maintenance import Forwarder
 from tests.moving.support import BOTH, claim, enqueue, forward, ids_on, move, periodic
 from tests.runs.batches.support import batch_of
+from tests.support.docs_pages import DOCS, section
 from tests.support.factories import LONG_AGO
 from tests.support.worker_parts import worker_context
 
-ROLES_PAGE = Path(__file__).parents[2] / "docs/howto/roles.md"
+ROLES = section(DOCS / "running/postgresql.md", "Database roles")
 # Makes each insert of a run hang until its client has gone.
 HANG = """
     CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql
@@ -110,7 +110,7 @@ def test_a_batch_ends_only_when_late_runs_are_forwarded_and_done(east, work):
 
 def test_the_documented_grants_are_enough_to_move_and_to_forward(east, monkeypatch):
     roles = "shop_web, shop_worker, shop_admin, shop_doctor"
-    grants = "".join(re.findall(r"```sql\n(.*?)```", ROLES_PAGE.read_text(), re.DOTALL))
+    grants = "".join(re.findall(r"```sql\n(.*?)```", ROLES, re.DOTALL))
     enqueue(unique_key="k")
     batch_of("a")
     periodic(enabled=False)

@@ -14,11 +14,11 @@ from tenantfair.db import Database
 from tenantfair.exceptions import RunExists
 from tests.moving.support import BOTH, claim, complete, enqueue, move, partition, periodic
 from tests.support.db.many_databases import EAST, PLACED
-from tests.support.docs_pages import DOCS
+from tests.support.docs_pages import DOCS, section
 from tests.support.factories import run_in
 from tests.support.tasks import echo
 
-BLOCKS = re.findall(r"```sql\n(.*?)```", (DOCS / "howto/roles.md").read_text(), re.DOTALL)
+BLOCKS = re.findall(r"```sql\n(.*?)```", section(DOCS / "running/postgresql.md", "Database roles"), re.DOTALL)
 
 
 @contextmanager

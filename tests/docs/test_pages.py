@@ -88,7 +88,7 @@ def test_every_link_leads_somewhere(page: Path) -> None:
 def test_the_index_leads_to_every_page() -> None:
     index = DOCS / "index.md"
     listed = {(DOCS / target.partition("#")[0]).resolve() for target in links(index)}
-    assert {page for page in DOCS.rglob("*.md")} - {index} <= listed
+    assert set(DOCS.rglob("*.md")) - {index} <= listed
 
 
 def test_the_home_page_has_the_quick_start_of_the_readme() -> None:

@@ -1,4 +1,4 @@
-"""The kinds of findings. Their ids are stable, and the reference page repeats their wording."""
+"""The kinds of findings. Their ids are stable, and internals/doctor.md repeats their wording."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Kind(NamedTuple):
 
 
 _FIX: Final = "Run `manage.py tenantfair_doctor --fix`."
-_ROW: Final = 'See "Rows that break a rule" in the repair guide.'
+_ROW: Final = 'See "Rows that break a rule" in the runbook.'
 
 KINDS: Final = {
     kind.id: kind
@@ -52,7 +52,7 @@ KINDS: Final = {
             Severity.GRAVE,
             "The schema is not the one this version needs: something is missing, disabled or not validated.",
             "Run `manage.py migrate tenantfair`, then `manage.py tenantfair_doctor --reinstall --fix`; for"
-            ' what is left see "When objects are missing" in the upgrade guide.',
+            ' what is left see "When objects are missing" in the runbook.',
         ),
         Kind(
             "function_body",
@@ -95,7 +95,7 @@ KINDS: Final = {
             "ring_position_wrong",
             Severity.GRAVE,
             "Scopes share a ring position, or have one that was never assigned.",
-            'See "Ring positions" in the repair guide.',
+            'See "Ring positions" in the runbook.',
         ),
         Kind(
             "partition_shape",
@@ -113,7 +113,7 @@ KINDS: Final = {
             "identity_missing",
             Severity.GRAVE,
             "A table no longer numbers its rows by itself.",
-            'Restore the identity of the column: see "Ring positions" in the repair guide.',
+            'Restore the identity of the column: see "Ring positions" in the runbook.',
         ),
         Kind(
             "unreadable_time",

@@ -270,7 +270,7 @@ def test_the_checks_are_shown_as_they_are_worded() -> None:
 
 
 def test_the_findings_are_shown_as_they_are_worded() -> None:
-    assert table(REFERENCE / "findings.md", "All findings") == [
+    assert table(INTERNALS / "doctor.md", "All findings") == [
         [f"`{kind.id}`", kind.severity.value, kind.meaning, kind.remedy] for kind in doctor.KINDS.values()
     ]
 
@@ -304,9 +304,9 @@ def test_every_reason_of_a_refused_claim_is_shown() -> None:
 
 
 def test_every_signal_and_metric_is_shown() -> None:
-    page = REFERENCE / "signals.md"
+    page = DOCS / "on-call/monitoring.md"
     assert firsts(table(page, "Signals")) == sorted(signals.__all__, reverse=True)
-    assert table(page, "Metrics") == [
+    assert table(page, "Counters") == [
         [
             f"`{family.name}`",
             "; ".join(
@@ -320,7 +320,7 @@ def test_every_signal_and_metric_is_shown() -> None:
 
 
 def test_every_histogram_and_gauge_is_shown() -> None:
-    page = REFERENCE / "signals.md"
+    page = DOCS / "on-call/monitoring.md"
     assert table(page, "Histograms") == [[f"`{each.name}`", each.help] for each in HISTOGRAMS]
     assert table(page, "Gauges")[: len(GAUGES)] == [
         [f"`{each.name}`", ", ".join(f"`{label}`" for label in each.labels), each.help] for each in GAUGES
@@ -328,8 +328,8 @@ def test_every_histogram_and_gauge_is_shown() -> None:
 
 
 def test_every_log_event_is_shown() -> None:
-    shown = {event for row in table(REFERENCE / "signals.md", "Log events") for event in code(row[1])}
-    assert shown == log_events()
+    rows = table(DOCS / "on-call/monitoring.md", "Log events")
+    assert {event for row in rows for event in code(row[1])} == log_events()
 
 
 def test_the_backends_options_states_and_context_are_shown() -> None:
@@ -409,7 +409,7 @@ def test_the_permissions_are_shown() -> None:
         for model in apps.get_app_config("tenantfair").get_models()
         for permission, _ in model._meta.permissions
     }
-    on_the_page = firsts(table(REFERENCE / "admin.md", "Permissions"))
+    on_the_page = firsts(table(DOCS / "on-call/admin.md", "Permissions"))
     assert ours <= set(on_the_page)
     existing = {f"tenantfair.{permission.codename}" for permission in Permission.objects.all()}
     assert set(on_the_page) <= existing

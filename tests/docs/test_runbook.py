@@ -7,17 +7,20 @@ import subprocess
 import sys
 from contextlib import contextmanager
 from io import StringIO
+from typing import get_args
 
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
 
 from example_project.devserver.database import with_database
-from tenantfair import leases, monitoring, policy, runs
+from tenantfair import doctor, leases, monitoring, policy, runs
 from tenantfair.models import Run
+from tenantfair.monitoring.findings.records import PROBLEM_KINDS, WARNING_KINDS
+from tenantfair.runs.explaining import Reason
 from tenantfair.testing import drain
 from tests.support import tasks
-from tests.support.docs_pages import DOCS, ROOT, blocks, section
+from tests.support.docs_pages import DOCS, ROOT, blocks, code, section, table
 from tests.support.factories import claim, policy_in_force, run_in, worker_status
 from tests.support.monitoring.alerting import RULES
 from tests.support.monitoring.figures import add_runs, ago
@@ -60,8 +63,8 @@ class Steps:
 
     def run(self, exit_code=0):
         """Run the next command, and return what it said."""
-        code, said = manage(*self.left.pop(0))
-        assert code == exit_code, said
+        returned, said = manage(*self.left.pop(0))
+        assert returned == exit_code, said
         return said
 
     @contextmanager
@@ -94,8 +97,28 @@ def states(**filters):
 def test_every_incident_and_alert_of_the_page_exists():
     text = RUNBOOK.read_text()
 
-    assert re.findall(r"^## (.+)", text, re.MULTILINE) == list(INCIDENTS)
+    assert re.findall(r"^### (.+)", section(RUNBOOK, "Incidents"), re.MULTILINE) == list(INCIDENTS)
     assert set(re.findall(r"`(Tenantfair\w+)`", text)) <= {rule["alert"] for rule in RULES}
+
+
+def test_every_problem_and_warning_is_listed():
+    shown = [kind for row in table(RUNBOOK, "Problems") for kind in code(row[0])]
+
+    assert shown == [*PROBLEM_KINDS, *WARNING_KINDS]
+
+
+def test_every_reason_to_wait_is_listed():
+    shown = {reason for row in table(RUNBOOK, "Why a run waits") for reason in code(row[0])}
+
+    assert shown == set(get_args(Reason))
+
+
+def test_every_section_that_a_remedy_names_exists():
+    remedies = " ".join(kind.remedy for kind in doctor.KINDS.values())
+    headings = set(re.findall(r'"([^"]+)" in the runbook', remedies))
+
+    assert headings
+    assert all(section(RUNBOOK, heading) for heading in headings)
 
 
 def test_nothing_starts(steps):

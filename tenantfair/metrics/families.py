@@ -40,7 +40,7 @@ FAMILIES: Final = (
     ),
     Family(name="tenantfair_claim_seconds_total", help="Seconds spent in claim calls."),
     Family(name="tenantfair_claim_demand_total", help="Outcomes asked for."),
-    Family(name="tenantfair_claim_inspections_total", help="Ring positions visited."),
+    Family(name="tenantfair_claim_inspections_total", help="Tenants that claims have visited."),
     Family(name="tenantfair_claim_attempts_total", help="Sum of the attempt numbers of the leases granted."),
     Family(
         name="tenantfair_claim_outcomes_total",
@@ -70,7 +70,7 @@ FAMILIES: Final = (
     ),
     Family(
         name="tenantfair_lost_wakeups_total",
-        help="Parked tenants that the sweep found with work that could start.",
+        help="Idle tenants that the sweep found with work that could start.",
     ),
     Family(
         name="tenantfair_admission_releases_total",

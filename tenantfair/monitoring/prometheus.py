@@ -60,7 +60,7 @@ class Sample(NamedTuple):
 
 UP: Final = Gauge("tenantfair_database_up", "1 if the database's gauges were read in time, else 0.")
 EXACT: Final = Gauge("tenantfair_gauges_exact", "0 if a count or a wait is an estimate or a lower bound.")
-PAUSED: Final = Gauge("tenantfair_domain_paused", "1 while the whole domain is paused.")
+PAUSED: Final = Gauge("tenantfair_domain_paused", "1 while all work on the database is paused.")
 RUNS: Final = Gauge("tenantfair_runs", "Runs by state.", ("state",))
 EXPIRED: Final = Gauge("tenantfair_expired_leases", "Claimed runs whose lease has expired.")
 TENANTS: Final = Gauge("tenantfair_active_tenants", "Tenants with unfinished runs.")

@@ -60,17 +60,17 @@ class Rule(StrEnum):
     """The rules that every claim must follow."""
 
     BOUND = "no wait is longer than the bound allows"
-    CURSOR = "a claim moves the cursor in the transaction of its grants"
-    WALK = "turns follow the cursor, in the claim's queues and within the lap's end"
-    BUDGET = "a call makes at most 32 grants and stays within its demand"
-    STOPPED = "while a tenant waits, a call ends only when it is filled or its budget is used"
+    CURSOR = "a claim records whose turn is next in the transaction that starts its runs"
+    WALK = "turns follow the order of the tenants, in the claim's queues and within the round"
+    BUDGET = "a claim gives at most 32 turns, and no more runs than were asked for"
+    STOPPED = "while a tenant waits, a claim ends only when it is filled or its scan budget is used"
     QUANTUM = "a turn is no larger than the tenant's weight allows"
-    EPOCH = "each grant moves the scope's epoch by one"
-    FAILURES = "the cursor does not pass a waiting tenant"
+    EPOCH = "each turn raises the tenant's count of turns by one"
+    FAILURES = "no waiting tenant is passed over"
     LOAN = "nothing is lent while a tenant below its share waits"
     CAP = "no more runs are admitted than the cap of the tenant, its group and the queue allow"
     RATE = "each admission spends one token that the tenant and its group have"
-    PAUSE = "nothing starts while its tenant, group, queue or domain is paused"
+    PAUSE = "nothing starts while its tenant, group, queue or database is paused"
 
 
 class Violation(NamedTuple):

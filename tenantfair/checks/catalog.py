@@ -60,8 +60,7 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.E009",
-            "All migrations are applied, but the database lacks what they install: counts would not move and"
-            " runs would not be claimed.",
+            "All migrations are applied, but the database lacks what they install, so no run would start.",
             "Run `manage.py tenantfair_doctor --reinstall --fix`; it names what is left.",
         ),
         Check(
@@ -88,7 +87,7 @@ CHECKS: Final = {
         Check(
             "tenantfair.W003",
             "Transactions do not start at READ COMMITTED. Workers do, but elsewhere claims are refused, and a"
-            " commit that enqueues can fail with 40001 beside another for the same tenant.",
+            " commit that enqueues can fail with a serialization failure.",
             'Retry such commits, or remove "isolation_level" from the alias\'s OPTIONS (and'
             " default_transaction_isolation from the database and role).",
         ),

@@ -99,8 +99,8 @@ def test_a_build_that_breaks_a_rule_exits_1(backlogged_domain: ClaimDomain) -> N
     backlogged_domain.replace(FORGETFUL)
     printed = beside(backlogged_domain, calls=5, expected=1)
     assert (
-        "BROKEN: a claim moves the cursor in the transaction of its grants: 1 runs leased without it, hot"
-        in printed
+        "BROKEN: a claim records whose turn is next in the transaction that starts its runs:"
+        " 1 runs leased without it, hot" in printed
     )
     assert printed.splitlines()[-1].startswith("NOT certified: ")
 

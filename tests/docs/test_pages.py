@@ -8,8 +8,8 @@ from __future__ import annotations
 import argparse
 import re
 from dataclasses import fields
-from inspect import isfunction
-from itertools import takewhile
+from importlib import import_module
+from inspect import isfunction, signature
 from pathlib import Path
 from typing import Any, get_args
 
@@ -43,7 +43,7 @@ from tenantfair.monitoring.prometheus import GAUGES
 from tenantfair.policy import Inspection
 from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
-from tests.api.surface import log_events
+from tests.api.surface import MODULES, log_events
 from tests.support.db.rows import ALL_TABLES
 from tests.support.docs_pages import (
     DOCS,
@@ -63,6 +63,7 @@ pytestmark = pytest.mark.slow
 
 REFERENCE = DOCS / "reference"
 COMMANDS = REFERENCE / "commands.md"
+PYTHON = REFERENCE / "python.md"
 SETTINGS = {field.name.upper(): field for field in fields(conf.Settings) if field.name != "frameworks"}
 
 
@@ -233,7 +234,14 @@ def test_every_command_has_its_section() -> None:
 @pytest.mark.parametrize("name", COMMAND_NAMES)
 def test_the_options_of_a_command_are_those_it_takes(name: str) -> None:
     text = section(COMMANDS, name)
+    if like := re.search(r"It takes the options of `(\w+)`", text):
+        text = section(COMMANDS, like[1])
     rows = [cells(line)[0] for line in text.splitlines() if line.startswith("| `--")]
+    rows += [
+        option
+        for option, commands, _ in table(COMMANDS, "Common options")
+        if (name.removeprefix("tenantfair_") in code(commands)) != commands.startswith("all but")
+    ]
     shown = {word.split()[0] for row in rows for word in code(row)}
     taken = {
         option
@@ -246,9 +254,7 @@ def test_the_options_of_a_command_are_those_it_takes(name: str) -> None:
 
 
 def test_the_actions_of_caps_are_those_it_takes() -> None:
-    shown = [
-        line.split("`")[1] for line in section(COMMANDS, "tenantfair_caps").splitlines() if line[:3] == "| `"
-    ]
+    shown = [entry.split()[0] for entry in firsts(table(COMMANDS, "tenantfair_caps"))]
     (parser, *_) = parsers("tenantfair_caps")
     assert [word for word in shown if not word.startswith("--")] == list(subparsers(parser))
 
@@ -263,7 +269,7 @@ def test_the_exit_codes_are_those_in_use() -> None:
 
 
 def test_the_checks_are_shown_as_they_are_worded() -> None:
-    rows = table(REFERENCE / "checks.md", "System checks")
+    rows = table(REFERENCE / "settings.md", "System checks")
     assert rows[: len(checks.CHECKS)] == [
         [f"`{check.id}`", check.meaning, check.hint] for check in checks.CHECKS.values()
     ]
@@ -286,8 +292,7 @@ def test_the_rules_and_reasons_of_a_certificate_are_shown() -> None:
 
 
 def test_every_exception_is_shown_with_what_else_it_is() -> None:
-    rows = takewhile(lambda row: row[0] != "reason", table(REFERENCE / "exceptions.md", "Exceptions"))
-    shown = {code(row[0])[0]: code(row[1]) for row in rows}
+    shown = {name: code(row[1]) for row in table(PYTHON, "Exceptions") for name in code(row[0])}
     expected = {
         name: [kind.__name__ for kind in found.__bases__ if kind is not exceptions.TenantFairError]
         for name, found in vars(exceptions).items()
@@ -300,7 +305,7 @@ def test_every_exception_is_shown_with_what_else_it_is() -> None:
 
 def test_every_reason_of_a_refused_claim_is_shown() -> None:
     results = set(metrics.FAMILIES[0].labels["result"]) - {"ok", "error"}
-    assert set(firsts(table(REFERENCE / "exceptions.md", "Reasons of a refused claim"))) == results
+    assert set(firsts(table(PYTHON, "Reasons of a refused claim"))) == results
 
 
 def test_every_signal_and_metric_is_shown() -> None:
@@ -333,19 +338,18 @@ def test_every_log_event_is_shown() -> None:
 
 
 def test_the_backends_options_states_and_context_are_shown() -> None:
-    page = REFERENCE / "backend.md"
-    assert firsts(table(page, "Options")) == [field.name for field in fields(backend.Options)]
-    statuses = {state: code(row[1])[0] for row in table(page, "States in results") for state in code(row[0])}
+    options = table(REFERENCE / "settings.md", "Options of the backend")
+    assert firsts(options) == [field.name for field in fields(backend.Options)]
+    statuses = {code(row[0])[0]: status for row in table(PYTHON, "States") for status in code(row[1])}
     ready = backend.TaskResultStatus.READY
     assert statuses == {state: backend._STATUS.get(state, ready).name for state in get_args(runs.State)}
-    members = {name.split("(")[0] for name in firsts(table(page, "The context"))}
+    members = {name.split("(")[0] for name in firsts(table(PYTHON, "The context"))}
     assert {name for name in vars(RunContext) if not name.startswith("_")} <= members
 
 
 def test_the_states_and_operations_of_runs_are_shown() -> None:
-    page = REFERENCE / "runs.md"
-    assert set(firsts(table(page, "States"))) == {*get_args(runs.State), *get_args(runs.states.Word)}
-    shown = {name.split("(")[0] for name in firsts(table(page, "Operations"))}
+    assert set(firsts(table(PYTHON, "States"))) == {*get_args(runs.State), *get_args(runs.states.Word)}
+    shown = {name.split("(")[0] for name in firsts(table(PYTHON, "Runs"))}
     assert shown == {
         "enqueue",
         "enqueue_many",
@@ -370,24 +374,36 @@ def test_the_states_and_operations_of_runs_are_shown() -> None:
 
 
 def test_the_functions_and_fields_of_policy_are_shown() -> None:
-    page = REFERENCE / "policy.md"
     functions = {name for name in policy.__all__ if isfunction(getattr(policy, name))}
-    shown = {name.split("(")[0] for name in firsts(table(page, "Policy")[: len(functions) - 1])}
-    assert shown == functions - {"restore_policy_row"}
+    shown = {name.split("(")[0] for name in firsts(table(PYTHON, "Limits"))}
+    assert shown == functions
     properties = {name for name, member in vars(Inspection).items() if isinstance(member, property)}
-    assert set(firsts(table(page, "Inspection"))) == {field.name for field in fields(Inspection)} | properties
+    members = {field.name for field in fields(Inspection)} | properties
+    assert set(firsts(table(PYTHON, "Inspection"))) == members
+
+
+def test_every_public_function_and_task_option_is_named() -> None:
+    prose = re.sub(r"(?s)```.*?```", "", PYTHON.read_text(encoding="utf-8"))
+    named = set(re.findall(r"\w+", " ".join(code(prose))))
+    functions = {
+        name
+        for module in map(import_module, MODULES)
+        for name in module.__all__
+        if isfunction(getattr(module, name))
+    }
+    assert functions | set(signature(backend.task_options).parameters) <= named
 
 
 # Database
 
 
 def test_the_tables_functions_and_indexes_are_shown() -> None:
-    page = REFERENCE / "sql.md"
+    page = INTERNALS / "sql.md"
     tables = {model._meta.db_table for model in apps.get_app_config("tenantfair").get_models()}
     assert set(firsts(table(page, "Tables"))) == tables | {f"tenantfair_{name}" for name in ALL_TABLES}
     entry_points = {name for name, found in manifest.functions().items() if "SET search_path" in found.header}
     assert entry_points <= set(firsts(table(page, "Functions"))) <= set(schema.FUNCTIONS)
-    indexes = firsts(table(DOCS / "explanation/storage.md", "The run table"))
+    indexes = firsts(table(INTERNALS / "storage.md", "The run table"))
     assert set(indexes) == {index.name for index in Run._meta.indexes}
 
 

@@ -102,7 +102,7 @@ MANUAL = sorted(DOCS.rglob("*.md"))
 
 
 def test_the_manual_stays_short() -> None:
-    assert len(MANUAL) <= 26
+    assert len(MANUAL) <= 25
     assert sum(len(page.read_text(encoding="utf-8").split()) for page in MANUAL) <= 37_500
 
 

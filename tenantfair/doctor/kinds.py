@@ -95,7 +95,7 @@ KINDS: Final = {
             "ring_position_wrong",
             Severity.GRAVE,
             "Scopes share a ring position, or have one that was never assigned.",
-            'See "Ring positions" in the runbook.',
+            'See "The order of turns" in the runbook.',
         ),
         Kind(
             "partition_shape",
@@ -113,7 +113,7 @@ KINDS: Final = {
             "identity_missing",
             Severity.GRAVE,
             "A table no longer numbers its rows by itself.",
-            'Restore the identity of the column: see "Ring positions" in the runbook.',
+            'Restore the identity of the column: see "The order of turns" in the runbook.',
         ),
         Kind(
             "unreadable_time",

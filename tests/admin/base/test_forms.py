@@ -174,5 +174,5 @@ def test_a_runs_page_has_seconds_a_duration_and_a_link_to_its_tenant(operator: C
 
     page = page_of(operator.get(run_url(run.pk)))
 
-    assert {"2019-12-31 23:58:37+00:00", "1 min 23 s"} <= set(page.words)
+    assert "2019-12-31 23:58:37+00:00 · 1 min 23 s" in page.text
     assert partition_url("acme") in page.links

@@ -70,8 +70,9 @@ def test_every_private_name_of_another_package_is_listed():
             elif isinstance(node, ast.Attribute):
                 (ours if getattr(node.value, "id", "") in ("self", "cls") else used).add(node.attr)
     private = {name for name in used - ours if re.match(r"_(?!_|tenantfair)", name)}
+    listed = " ".join(path.read_text() for path in SOURCE.parents[1].rglob("internals.py"))
 
-    assert private - DOCUMENTED - set(re.findall(r"\w+", SOURCE.read_text())) == set()
+    assert private - DOCUMENTED - set(re.findall(r"\w+", listed)) == set()
 
 
 @pytest.mark.parametrize(

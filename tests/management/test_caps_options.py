@@ -107,7 +107,7 @@ def test_names_that_look_mistyped_get_a_warning():
     assert "starts a new group" in run("configure acme --parent holding")[1]
     assert 'Did you mean "holding"?' in run("configure --tenantless --parent holdnig")[1]
     assert run("pause holding")[1] == ""
-    assert "still holds this scope back" in run("resume acme")[1]
+    assert "still holds this tenant back" in run("resume acme")[1]
     assert "not in the QUEUES" in run("pause --queue defualt")[1]
     assert run("pause --queue default")[1] == ""
 

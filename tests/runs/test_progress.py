@@ -43,7 +43,7 @@ def test_a_count_is_an_integer_that_can_be_stored(number):
 
 
 def test_a_total_may_be_an_estimate():
-    assert checked(11, 10, "") == (11, 10, "")
+    assert checked(11, 10, "")[:3] == (11, 10, "")
 
 
 def test_a_message_is_mended_and_never_shown_in_an_error():

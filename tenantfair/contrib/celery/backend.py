@@ -14,7 +14,7 @@ from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostErr
 from celery.result import ResultSet, result_from_tuple
 from kombu.exceptions import EncodeError
 
-from tenantfair.contrib.celery import canvas, chords, current, replacing, results, waiting
+from tenantfair.contrib.celery import canvas, chords, current, internals, replacing, results, waiting
 from tenantfair.contrib.celery.transport import outside_event_loop
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
@@ -130,7 +130,8 @@ class Backend(BaseBackend):  # type: ignore[misc]
             if on_message is not None:
                 on_message(meta)
             if found.is_ready:
-                yield result.id, result._maybe_set_cache(meta)
+                internals.cache(result, meta)
+                yield result.id, meta
 
     def mark_as_failure(
         self, task_id: str, exc: BaseException, traceback: Any = None, request: Any = None, **options: Any
@@ -218,15 +219,15 @@ class _ReadsInPages:
             return
         for first in range(0, len(self.results), waiting.PER_POLL):
             page = self.results[first : first + waiting.PER_POLL]
-            unread = [each for each in page if not isinstance(each, ResultSet) and each._cache is None]
+            unread = [each for each in page if not (isinstance(each, ResultSet) or internals.is_cached(each))]
             found = outside_event_loop(partial(results.read, [each.id for each in unread])) if unread else {}
             for member in unread:
                 if found[member.id].is_ready:
-                    member._maybe_set_cache(self.backend.meta_of(member.id, found[member.id]))
+                    internals.cache(member, self.backend.meta_of(member.id, found[member.id]))
             for member in page:
-                if isinstance(member, ResultSet) or member._cache is not None:
+                if isinstance(member, ResultSet) or internals.is_cached(member):
                     member.maybe_throw(propagate=propagate)
-            if any(member._cache is None for member in unread):
+            if not all(map(internals.is_cached, unread)):
                 return
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from celery import Celery, signals
 
-from tenantfair.contrib.celery.tasks import without_django_fixup
+from tenantfair.contrib.celery.internals import without_django_fixup
 from tenantfair.contrib.celery.tracer import hostname
 
 _entering: Final = threading.RLock()

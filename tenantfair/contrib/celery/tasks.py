@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from types import SimpleNamespace
 from typing import Any, Final
 from weakref import WeakSet
 
 from celery import Celery
-from celery.fixups.django import DjangoFixup
 
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, task_backends
+from tenantfair.contrib.celery.internals import without_django_fixup
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.options import get_app
 from tenantfair.core.task_options import MAX_RETRY_LIMIT
@@ -33,18 +31,6 @@ def loaded_app() -> Celery:
             app.finalize()
             _loaded.add(app)
     return app
-
-
-@contextmanager
-def without_django_fixup(app: Celery) -> Iterator[None]:
-    """Keep Celery from setting Django up again, and from closing its connections around every task."""
-    inert = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
-    with ExitStack() as stack:
-        for fixup in app._fixups:
-            if isinstance(fixup, DjangoFixup):
-                stack.callback(setattr, fixup, "worker_fixup", fixup._worker_fixup)
-                fixup.worker_fixup = inert
-        yield
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

@@ -68,6 +68,8 @@ def _find(
     among: tuple[Kind, ...], kinds: Collection[str] | None, figures: Figures, thresholds: Thresholds
 ) -> list[Problem]:
     known = PROBLEM_KINDS + WARNING_KINDS
+    if kinds is not None and (isinstance(kinds, str) or not isinstance(kinds, Collection)):
+        raise InvalidOption("kinds", f"kinds is a list of names, not {shown(kinds)}")
     for kind in kinds or ():
         if kind not in known:
             raise InvalidOption("kinds", f"a kind is one of {', '.join(known)}, not {shown(kind)}")

@@ -175,7 +175,7 @@ def test_a_database_that_is_down_is_named_and_breaks_no_other_page(admin_client)
     policy.pause_domain(using=EAST)
     text = page_of(admin_client.get(url("dashboard_changelist"))).text
     assert f"{EAST}: All tenants are paused" in text
-    assert f"default up 1 0 1 0 0 1 {EAST} up 1 0 1 0 0 " in text
+    assert f"default up 1 0 1 0 0 0 1 {EAST} up 1 0 1 0 0 0 1 " in text
 
     with down(EAST):
         text = page_of(admin_client.get(url("dashboard_changelist"))).text
@@ -183,7 +183,7 @@ def test_a_database_that_is_down_is_named_and_breaks_no_other_page(admin_client)
         own = admin_client.get(runs_url(ON_EAST))
 
     assert f"{EAST}: This database does not answer." in text
-    assert f"{EAST} down - - - - - 1" in text
+    assert f"{EAST} down - - - - - - 1" in text
     assert messages_of(searched) == [f"The database {EAST} does not answer, and was not searched."]
     assert (own.status_code, database_shown(own)) == (503, EAST)
     assert runs_url("?database=default") in Page(own.content.decode()).links

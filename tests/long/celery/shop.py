@@ -20,3 +20,13 @@ def book(customer, number, gate=None):
         with open(gate, "rb", buffering=0) as fifo:
             fifo.read(1)
     ledger.append({"event": "end", "tenant": customer, "number": number})
+
+
+@app.task(name="shop.echo")
+def echo(customer, number):
+    return number
+
+
+@app.task(name="shop.total")
+def total(numbers):
+    return sum(numbers)

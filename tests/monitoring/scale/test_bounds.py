@@ -15,7 +15,9 @@ from django.db import connection, transaction
 from django.db.models.signals import post_delete, pre_delete
 
 from tenantfair import doctor, policy, runs
+from tenantfair.admin.runs import listing
 from tenantfair.models import Run
+from tenantfair.monitoring import retries
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tests.support.admin_pages import (
     EVERYTHING,
@@ -41,6 +43,13 @@ FROM pg_class
 WHERE oid = ANY(%(tables)s::regclass[])
     OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = ANY(%(tables)s::regclass[]))
 """
+
+
+@pytest.fixture(autouse=True)
+def small_windows(monkeypatch):
+    """Lower the number of rows that are examined in each state, so that these backlogs far exceed it."""
+    for module in (listing, retries):
+        monkeypatch.setattr(module, "WINDOW", 200)
 
 
 def add(number: int, state: str, tenant: str = "acme") -> None:

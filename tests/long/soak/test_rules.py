@@ -204,7 +204,7 @@ CASES = [
     ),
     *(
         ("a_pause_holds", GROUP + ran("a", 3, 4), [], edit("pause", True, 1, subject=subject))
-        for subject in ("default-group", "default", "the domain")
+        for subject in ("default-group", "default", "work", "the domain")
     ),
     (
         "the_urgent_go_first",

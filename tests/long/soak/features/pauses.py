@@ -1,9 +1,12 @@
-"""Tenants, groups, a queue and the domains are paused for a while."""
+"""Tenants, groups, a queue, tasks and the domains are paused for a while."""
 
 import time
 
 from tenantfair import policy
+from tests.long.soak.features import batches, debounce, delivery, long_tasks, retries
 from tests.long.soak.tenants import PARENTS, QUIET
+
+TASKS = (delivery.work, batches.staged, debounce.debounced, long_tasks.export, retries.flaky)
 
 
 def pause(soak, rng, subject, begin, end, *args):
@@ -25,9 +28,14 @@ def act_pause_domains(soak, rng):
             pause(soak, rng, subject, policy.pause_domain, policy.resume_domain)
 
 
+def act_pause_tasks(soak, rng):
+    for task in soak.rounds(rng, TASKS, pause=1):
+        pause(soak, rng, task.name, policy.pause_task, policy.resume_task, task)
+
+
 def rule_a_pause_holds(history):
     for one in history.executions:
         parents = history.values("parent", one.tenant, one.claimed, one.started)
-        for subject in (one.tenant, one.queue, "the domain", *(parents if len(parents) == 1 else ())):
+        for subject in (one.tenant, one.queue, one.task, "the domain", *(parents if len(parents) == 1 else ())):
             if history.values("pause", subject, one.claimed, one.started, False) == {True}:
                 yield f"{one}: {subject} was paused"

@@ -19,18 +19,23 @@ from typing import Any
 import django
 import pytest
 from django.conf import settings
+from django.contrib import admin
 from django.core.management import call_command, get_commands, load_command_class
 from django.db import connection
-from django.test import override_settings
+from django.test import Client, override_settings
+from django.urls import reverse
 from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, policy, runs
 from tenantfair.checks import check_settings
 from tenantfair.compat import task_backends
 from tenantfair.exceptions import RunNotFound
+from tenantfair.models import Batch, Partition, PeriodicTask, Run
 from tenantfair.monitoring import prometheus, read
+from tenantfair.periodic.by_hand import fire_row
 from tenantfair.testing import drain
 from tests.support.docs_pages import DOCS, ROOT, TUTORIAL, Block, blocks, pages
+from tests.support.factories import worker_status
 from tests.support.tasks import add
 
 pytestmark = pytest.mark.slow
@@ -75,7 +80,10 @@ class Page:
         elif block.file[0].endswith("settings.py"):
             self.settings(code)
         else:
-            exec(code, vars(self.module(block.file[0].removesuffix(".py").replace("/", "."))))
+            module = self.module(block.file[0].removesuffix(".py").replace("/", "."))
+            if block.file[0].endswith("urls.py"):
+                vars(module)["urlpatterns"] = []
+            exec(code, vars(module))
 
     def settings(self, code: Any) -> None:
         """Put a page's settings in force for the rest of it."""
@@ -156,7 +164,8 @@ def beside(text: str) -> str:
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("page", EXAMPLES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_the_examples_of_a_page_work(page: Path) -> None:
+def test_the_examples_of_a_page_work(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("METRICS_TOKEN", "a secret")
     policy.synchronize()
     with ExitStack() as stack:
         running = Page(page, stack)
@@ -190,6 +199,7 @@ def test_the_grants_are_enough_for_each_role() -> None:
         policy.put_override("acme", 2)
         policy.configure("acme", weight=2, parent="holding")
         policy.pause_queue("imports")
+        policy.pause_task(add)
         call_command("tenantfair_inspect", "--scope", "acme")
         call_command("tenantfair_health", "--min-workers=0")
         call_command("tenantfair_prune", "--older-than", "0s")
@@ -198,4 +208,37 @@ def test_the_grants_are_enough_for_each_role() -> None:
         cursor.execute("SET ROLE shop_web")
         with pytest.raises(RunNotFound):
             runs.get(run_id)
+        cursor.execute("RESET ROLE")
+
+
+@pytest.mark.django_db
+def test_the_grants_are_enough_for_the_admin(admin_client: Client) -> None:
+    """The role that serves the admin has the rights of two roles. Neither needs those for moves."""
+    policy.synchronize()
+    policy.put_override("acme", 2)
+    worker_status(queues=["default"])  # an explanation then reads the cursor of those queues
+    run_id = runs.enqueue(add, args=[1], tenant_id="acme")
+    runs.enqueue_batch([runs.NewRun(task=add, args=[1])], tenant_id="globex")
+    row = PeriodicTask.objects.create(tenant="acme", name="a", task=add.module_path, args=[1], cron="@daily")
+    urls = [
+        reverse(f"admin:tenantfair_{model._meta.model_name}_changelist")
+        for model in admin.site._registry
+        if model._meta.app_label == "tenantfair"
+    ]
+    urls += [
+        reverse(f"admin:tenantfair_{model._meta.model_name}_change", args=[model.objects.earliest("pk").pk])
+        for model in (Run, Batch, Partition, PeriodicTask)
+    ]
+    with connection.cursor() as cursor:
+        for block in blocks(DOCS / "running/postgresql.md"):
+            if block.language == "sql" and "GRANT" in block.text and "shop_worker" not in block.text:
+                cursor.execute(block.text, None)
+        cursor.execute("GRANT SELECT ON auth_user, django_session, django_content_type TO shop_web")
+        cursor.execute("GRANT shop_admin TO shop_web")
+        cursor.execute("SELECT tenantfair_fold(); SET ROLE shop_admin")
+        assert runs.explain(run_id).max_other_starts is not None
+
+        cursor.execute("SET ROLE shop_web")
+        assert {admin_client.get(url, follow=True).status_code for url in urls} == {200}
+        assert fire_row(row, using="default") == {"new": 1}
         cursor.execute("RESET ROLE")

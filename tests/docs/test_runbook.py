@@ -135,6 +135,7 @@ def test_one_tenant_floods(steps):
     add_runs("acme", 1_200)
     (running,) = claim(1).leases
     wanted = runs.enqueue(tasks.echo, tenant_id="acme")
+    add_runs("acme", 1, "scheduled", task_path=SEND)
     add_runs("globex", 2)
 
     assert "1200" in steps.run().split()
@@ -146,9 +147,19 @@ def test_one_tenant_floods(steps):
     steps.run()
     drain()
 
-    assert states(tenant_id="acme") == ["cancelled"] * 1_199 + ["claimed", "completed"]
+    assert states(tenant_id="acme") == ["cancelled"] * 1_199 + ["claimed", "completed", "scheduled"]
     assert states(run_id=running.run_id) == ["claimed"]
     assert states(tenant_id="globex") == ["completed"] * 2
+
+
+def test_a_flood_of_a_paused_task_is_scheduled():
+    policy.synchronize()
+    add_runs("acme", 3)
+    policy.pause_task(SEND)
+    flood = ("tenantfair_cancel", "--tenant", "acme", "--task", SEND, "--noinput", "--state", "due")
+
+    assert "cancelled 0 of" in manage(*flood)[1]
+    assert "cancelled 3 of" in manage(*flood, "--state", "scheduled")[1]
 
 
 def test_a_tenant_waits(steps):

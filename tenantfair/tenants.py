@@ -63,7 +63,7 @@ def validate_tenant(tenant_id: object) -> str:
     """Return a valid `tenant_id` as a plain string; `InvalidTenant` says what is wrong with another."""
     tenant_id = tenant_text(tenant_id)
     if tenant_id == "":
-        raise InvalidTenant("a tenant id is not empty; runs.TENANTLESS asks for the tenantless scope")
+        raise InvalidTenant("a tenant id is not empty; runs.TENANTLESS asks for a run without one")
     try:
         size = len(tenant_id.encode())
     except UnicodeEncodeError as error:
@@ -99,7 +99,7 @@ def tenant_text(key: object) -> str:
             raise InvalidTenant(f"a tenant id has at most {MAX_BYTES} digits") from error
     hint = ""
     if key is None:
-        hint = "; runs.TENANTLESS asks for the tenantless scope"
+        hint = "; runs.TENANTLESS asks for a run without one"
     elif hasattr(kind, "pk"):
         hint = "; pass its pk"
     raise InvalidTenant(f"a tenant id is a string, an integer or a UUID, not {kind.__name__}{hint}")

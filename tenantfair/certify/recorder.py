@@ -176,7 +176,7 @@ def _snapshot(database: Database) -> Iterator[str]:
         database.execute("set_read_only_snapshot")
         snapshot = database.value("certify_snapshot")
         if snapshot is None:
-            raise RecordingFailed("only a domain in mode tenant_fair has a bound; start a worker first")
+            raise RecordingFailed("only a database in mode tenant_fair has a bound; start a worker first")
         yield snapshot
 
 

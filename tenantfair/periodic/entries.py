@@ -163,7 +163,7 @@ def read_tenant(raw: Mapping[str, Any]) -> str | Tenantless:
                 "tenant", f"and 'tenants' must be left out, because TENANT_MODE is {settings.tenant_mode!r}"
             )
     elif ("tenant" in raw) == ("tenants" in raw):
-        hint = "'tenant': None asks for the tenantless scope"
+        hint = "'tenant': None asks for runs without a tenant"
         raise InvalidEntry("tenant", f"or 'tenants' must be given, and not both; {hint}")
     try:
         return validate_tenant(tenant) if is_named else TENANTLESS

@@ -235,7 +235,7 @@ class Preparation:
                 raise InvalidTenant(f"TENANT_MODE is {self._settings.tenant_mode!r}: runs have no tenant")
             return None
         if wanted is None:
-            raise InvalidTenant("a run needs a tenant id; runs.TENANTLESS asks for the tenantless scope")
+            raise InvalidTenant("a run needs a tenant id; runs.TENANTLESS asks for a run without one")
         if type(wanted) is str and wanted in self._tenants:
             return wanted
         tenant = validate_tenant(wanted)

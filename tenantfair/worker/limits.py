@@ -46,10 +46,10 @@ class Limits:
         elif found in ("older", "newer"):
             adopt_settings(self._alias, self._settings)
             self._has_warned = False
-            self._log.info("settings_restored", "The domain's limits follow this worker's settings again")
+            self._log.info("settings_restored", "The database's limits follow this worker's settings again")
 
     def _warn(self) -> None:
         if not self._has_warned:
             self._has_warned = True
-            message = "Another worker has newer settings for the domain. They hold until no worker has them"
+            message = "Another worker has newer settings for the database. They hold until no worker has them"
             self._log.warning("settings_superseded", message)

@@ -114,7 +114,7 @@ def test_scopes_can_be_hidden_and_left_out(backlogged_domain: ClaimDomain) -> No
     printed = beside(backlogged_domain, "--anonymous", "--limit=1")
     assert "hot" not in printed
     assert "target" not in printed
-    assert "and 1 more scopes, each further from its bound" in printed
+    assert "and 1 more tenants, each further from its bound" in printed
 
 
 def test_a_domain_without_turns_exits_2() -> None:

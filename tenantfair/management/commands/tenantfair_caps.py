@@ -279,7 +279,7 @@ def _require_partition(tenant_id: str | None, alias: str, *, tenantless: str) ->
     if Partition.objects.using(alias).filter(scope_key=tenant_id or "").exists():
         return
     if tenant_id is None:
-        raise CommandError(f"the tenantless scope {tenantless}")
+        raise CommandError(f"--tenantless {tenantless}")
     raise CommandError(f"there is no tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}")
 
 

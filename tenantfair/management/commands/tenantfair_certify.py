@@ -78,10 +78,10 @@ class Command(DomainCommand):
             type=row_limit,
             default=10,
             metavar="N",
-            help="show at most so many scopes (default: 10)",
+            help="show at most so many tenants (default: 10)",
         )
         parser.add_argument(
-            "--anonymous", action="store_true", help="show numbers, new ones each time, instead of scopes"
+            "--anonymous", action="store_true", help="show numbers, new ones each time, instead of tenants"
         )
         parser.add_argument(
             "--clean", action="store_true", help="only remove a recording that was left behind, or end one"
@@ -155,7 +155,7 @@ def _lines(certificate: Certificate, label: Callable[[str], str], limit: int) ->
     if worst:
         yield as_table(_HEADER, [_cells(window, number, label) for window, number in worst[:limit]])
     if len(worst) > limit:
-        yield f"and {len(worst) - limit} more scopes, each further from its bound"
+        yield f"and {len(worst) - limit} more tenants, each further from its bound"
     alone = len(certificate.windows) - len(certificate.contended)
     if alone:
         yield f"judged and not shown: {alone} waits of a tenant alone on the walk"

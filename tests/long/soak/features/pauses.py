@@ -36,6 +36,7 @@ def act_pause_tasks(soak, rng):
 def rule_a_pause_holds(history):
     for one in history.executions:
         parents = history.values("parent", one.tenant, one.claimed, one.started)
-        for subject in (one.tenant, one.queue, one.task, "the domain", *(parents if len(parents) == 1 else ())):
+        group = parents if len(parents) == 1 else ()
+        for subject in (one.tenant, one.queue, one.task, "the domain", *group):
             if history.values("pause", subject, one.claimed, one.started, False) == {True}:
                 yield f"{one}: {subject} was paused"

@@ -196,7 +196,8 @@ def _next_tick(schedule: Schedule | None, start: datetime | None, last: datetime
 
 
 def _run_ids(row: Mapping[str, Any]) -> list[UUID]:
-    return list(map(UUID, json.loads(row.get("last_runs") or "[]")))
+    # A run is stored again for each tick that its unique key has absorbed.
+    return list(dict.fromkeys(map(UUID, json.loads(row.get("last_runs") or "[]"))))
 
 
 def _last_runs(database: Database, rows: Sequence[Mapping[str, Any]]) -> dict[UUID, LastRun]:

@@ -11,6 +11,7 @@ from tenantfair.models import Partition, PeriodicTask, PeriodicTick, Run, Worker
 from tenantfair.periodic import by_hand, fire_due
 from tenantfair.testing import drain
 from tests.support import tasks
+from tests.support.factories import run_in
 from tests.support.monitoring.figures import add_runs, ago
 from tests.support.monitoring.worker_rows import report_worker
 
@@ -122,6 +123,15 @@ def test_a_daily_row_whose_run_failed_is_a_problem_until_a_run_completes():
     drain()
 
     assert not found()
+
+
+def test_a_run_that_has_absorbed_several_ticks_counts_once():
+    earlier, latest = run_in("completed", tick=ago(600)), run_in("scheduled", failures=1, tick=ago(300))
+    row(last_runs=[str(run.run_id) for run in (latest, latest, latest, earlier)])
+    assert not found()
+
+    Run.objects.filter(pk=earlier.pk).update(status="failed")
+    assert found().keys() == {"schedule_failing"}
 
 
 def test_a_role_that_may_not_read_them_is_told_so():

@@ -1,6 +1,7 @@
 """Counts the retrying runs among a bounded number of due and scheduled ones.
 
-They have no index of their own, because every write of a run would pay for it.
+They have no index of their own, because every write of a run would pay for it. Only the repeating runs have
+one: those that were given back, or have failed more often than the default limit allows.
 """
 
 from __future__ import annotations
@@ -8,17 +9,21 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from django.db.models import Case, F, Q, QuerySet, Value, When
 
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run
+from tenantfair.models.runs import IS_REPEATING
 from tenantfair.monitoring.loads import Count
 from tenantfair.runs.states import GROUPS, IS_NOT_IMPORTABLE, IS_RETRYING, SLICES
 
 # How many due runs are examined, and how many scheduled ones. The earliest come first.
 WINDOW: Final = 5_000
+# How many repeating runs are examined.
+REPEATING_PER_PAGE: Final = 500
+_REPEATING_PAGES: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,33 +41,54 @@ class Retries:
 
 
 def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
-    """Return the retrying runs among `runs`, of one tenant or of all, with one statement."""
+    """Return the retrying runs among `runs`, of one tenant or of all."""
 
     def only(condition: Q, column: str) -> Case:
         return Case(When(condition, then=column))
 
-    columns = (only(IS_RETRYING, "task_path"), only(IS_RETRYING, "scope_key"))
-    attempts = F("failures") + F("claim_attempts") + F("claim_abandons")
+    columns = {
+        "task": only(IS_RETRYING, "task_path"),
+        "missing": only(IS_NOT_IMPORTABLE, "task_path"),
+        "attempts": F("failures") + F("claim_attempts") + F("claim_abandons"),
+    }
     first, *others = (
         SLICES[state]
         .of(runs, scope_key)
-        .values_list(Value(state), *columns, only(IS_NOT_IMPORTABLE, "task_path"), attempts, "pk")[
-            : WINDOW + 1
-        ]
+        .values("pk", "scope_key", part=Value(state), **columns)[: WINDOW + 1]
         for state in GROUPS["retrying"]
     )
     with index_scans_only(runs.db):
-        rows = list(first.union(*others, all=True))
-    is_exact = all(seen <= WINDOW for seen in Counter(row[0] for row in rows).values())
-    found = [row[1:] for row in rows if row[1] is not None]
+        rows: list[Any] = list(first.union(*others, all=True))
+        is_exact = all(seen <= WINDOW for seen in Counter(row["part"] for row in rows).values())
+        if not is_exact:
+            # The findings name these runs, so no backlog may hide them from the count.
+            own = runs if scope_key is None else runs.filter(scope_key__range=(scope_key, scope_key))
+            rows += read_repeating(own.values("pk", "scope_key", **columns))[0]
+    found = {row["pk"]: row for row in rows if row["task"] is not None}.values()
     failed = Counter[str]()
-    for task, _, _, number, _ in found:
-        failed[task] += number
+    for row in found:
+        failed[row["task"]] += row["attempts"]
     return Retries(
         Count(len(found), "exact" if is_exact else "at_least"),
-        by_task=Counter(task for task, *_ in found),
-        by_tenant=Counter(tenant for _, tenant, *_ in found),
-        not_importable=Counter(task for _, _, task, *_ in found if task),
+        by_task=Counter(row["task"] for row in found),
+        by_tenant=Counter(row["scope_key"] for row in found),
+        not_importable=Counter(row["missing"] for row in found if row["missing"]),
         attempts=failed,
-        examples={task: pk for task, *_, pk in found},
+        examples={row["task"]: row["pk"] for row in found},
     )
+
+
+def read_repeating(values: QuerySet[Run, Any]) -> tuple[list[dict[str, Any]], bool]:
+    """Return the repeating runs among `values`, which include `scope_key`, and whether there may be more.
+
+    Each page begins with a new tenant, so that the runs of one cannot hide those of all later ones.
+    """
+    rest = ordered = values.filter(IS_REPEATING).order_by("scope_key", "id")
+    rows: list[dict[str, Any]] = []
+    for _ in range(_REPEATING_PAGES):
+        page = list(rest[:REPEATING_PER_PAGE])
+        rows += page
+        if len(page) < REPEATING_PER_PAGE:
+            break
+        rest = ordered.filter(scope_key__gt=page[-1]["scope_key"])
+    return rows, len(rows) >= REPEATING_PER_PAGE

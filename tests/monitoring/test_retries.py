@@ -62,3 +62,15 @@ def test_behind_a_long_backlog_the_count_is_a_lower_bound(monkeypatch):
         run_in("queued", failures=failures)
 
     assert read_retries(Run.objects.all()).count == Count(1, "at_least")
+
+
+def test_the_runs_that_the_banner_names_are_counted_behind_any_backlog(monkeypatch):
+    monkeypatch.setattr(retries, "WINDOW", 2)
+    run_in("scheduled", failures=4)
+    run_in("claimed", failures=4)
+    for failures in (0, 0, 0, 4):
+        run_in("queued", failures=failures)
+    run_in("queued", claim_abandons=1, tenant_id="globex")
+
+    assert read_retries(Run.objects.all()).by_tenant == {"acme": 2, "globex": 1}
+    assert read_retries(Run.objects.all(), "acme").count == Count(2, "at_least")

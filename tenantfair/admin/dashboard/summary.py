@@ -128,8 +128,10 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
 
 def _retrying(figures: Figures, links: Links) -> Tile:
     count = figures.retries.count
-    detail = [_("among the due and scheduled")] if count else []
-    return Tile(_("retrying"), number(count), links.runs(state="retrying"), detail, is_bad=bool(count))
+    value, detail = number(count), [_("among the due and scheduled")] if count else []
+    if not count and not count.is_exact:
+        value, detail = _("none seen"), [_("among the runs that are due first")]
+    return Tile(_("retrying"), value, links.runs(state="retrying"), detail, is_bad=bool(count))
 
 
 def _failed(count: Count, links: Links, details: list[str]) -> Tile:

@@ -1,26 +1,34 @@
 """The rules about runs that fail, for good or again and again.
 
-They read the runs themselves, so a finding ends when its runs are retried or cancelled.
+They read the runs themselves, so a finding ends when its runs are retried or cancelled. The workers' counts
+stand in for runs that have been pruned.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any, Final
 
-from django.db.models import F, Func, IntegerField, QuerySet
+from django.db.models import BooleanField, Case, F, Func, Q, QuerySet, When
+from django.db.models.expressions import Combinable
 
+from tenantfair.conf import get_settings
 from tenantfair.models import Run
-from tenantfair.models.runs import FAILED_AT, HAS_FAILED, IS_REPEATING
+from tenantfair.models.runs import FAILED_AT, HAS_FAILED
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
-from tenantfair.runs.states import SLICES
+from tenantfair.monitoring.retries import read_repeating
+from tenantfair.runs.states import IS_CLAIMED, SLICES
 
 # How many runs a rule examines.
 EXAMINED: Final = 200
+# Among some tenants, so many with the most failures are judged.
+_JUDGED_TENANTS: Final = 10
 # Fewer failures are no problem, whatever their share.
 _FEWEST_FAILURES: Final = 5
 # A smaller fraction of the finished runs is never "rising".
@@ -28,6 +36,8 @@ _SMALLEST_FRACTION: Final = 0.05
 _RECENT: Final = timedelta(minutes=RECENT_MINUTES)
 _OLDEST_FAILURE: Final = timedelta(hours=1)
 _LONGEST_NAME: Final = 300
+# A run keeps this many errors.
+_KEPT_ERRORS: Final = 10
 
 Row = dict[str, Any]
 
@@ -71,22 +81,69 @@ def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find too high a share of failures, or a task whose runs all fail, for as long as runs go on failing."""
     if (percent := thresholds.max_failure_percent) is None:
         return
-    failed, scope_key = _recent_failures(figures), None
-    if figures.among is not None and failed:
-        # Only an index by tenant bounds the count of completed runs, so the worst tenant is judged.
-        failed = _with_commonest("scope_key", failed)
-        scope_key = failed[0]["scope_key"]
-    if len(failed) < _FEWEST_FAILURES:
-        return
-    since = failed[-1]["at"] if len(failed) == EXAMINED else min(failed[-1]["at"], figures.now - _RECENT)
+    failed = _recent_failures(figures)
+    cut_at = failed[-1]["at"] if len(failed) == EXAMINED else None
+    # Only an index by tenant bounds the count of completed runs, so some tenants are judged one by one.
+    tenants = Counter(row["scope_key"] for row in failed).most_common(_JUDGED_TENANTS)
+    for scope_key in [None] if figures.among is None else [key for key, _ in tenants]:
+        own = [row for row in failed if scope_key in (None, row["scope_key"])]
+        if len(own) >= _FEWEST_FAILURES and (problem := _of_stored(figures, own, scope_key, cut_at, percent)):
+            yield problem
+            return
+    if figures.among is None and _is_pruned("failed", _RECENT) and _has_activity(figures):
+        yield from _of_counted(figures, percent)
+
+
+def _of_stored(
+    figures: Figures, failed: Sequence[Row], scope_key: str | None, cut_at: datetime | None, percent: int
+) -> Problem | None:
+    """Judge the recent failures of one tenant or of all. Those before `cut_at` were not read."""
+    since, is_cut = cut_at or min(failed[-1]["at"], figures.now - _RECENT), cut_at is not None
     enough = len(failed) * 100 // percent if percent else 0
-    finished = len(failed) + _completed(figures, scope_key, since, enough)
+    completed = _stored_completed(figures, scope_key, since, enough)
+    is_pruned = _is_pruned("completed", max(figures.now - since, _RECENT))
+    # Workers count for all tenants together, so for one tenant this is too many, and only a last resort.
+    if _has_activity(figures) and (scope_key is None or is_pruned):
+        points = activity.series("hour", using=figures.using)
+        completed = max(completed, sum(point.completed for point in points if point.start >= since))
+        if is_cut and is_pruned:
+            # The failures that were read may span less than one point, so the recent proportion is used.
+            counted, ended = _outcomes(points[-RECENT_MINUTES:])
+            completed = max(completed, (ended - counted) * len(failed) // max(counted, len(failed)))
+    finished = len(failed) + completed
     if 100 * len(failed) > percent * finished:
-        text = f"Failed lately: {len(failed)} of {finished} finished runs, more than {percent} %."
-        yield _about("runs_failing", failed, text, figures, threshold=percent * finished // 100, since=since)
-    elif scope_key is None and (of_task := _of_broken_task(figures, failed, since)):
+        text, most = _share(len(failed), finished, percent), percent * finished // 100
+        return _about("runs_failing", failed, text, figures, threshold=most, since=since, is_cut=is_cut)
+    if scope_key is None and (of_task := _of_broken_task(figures, failed, since)):
         text = f"Failed lately: {len(of_task)} runs of a task, and none of its runs completed."
-        yield _about("runs_failing", of_task, text, figures, since=since)
+        return _about("runs_failing", of_task, text, figures, since=since, is_cut=is_cut)
+    return None
+
+
+def _of_counted(figures: Figures, percent: int) -> Iterator[Problem]:
+    """Judge the failures that workers have counted, for runs that are pruned before they can be examined."""
+    recent = activity.series("hour", using=figures.using)[-RECENT_MINUTES:]
+    (failed, finished), since = _outcomes(recent), recent[0].start
+    if failed >= _FEWEST_FAILURES and 100 * failed > percent * finished:
+        text = _share(failed, finished, percent)
+        problem = Problem("runs_failing", failed, percent * finished // 100, text, since=since)
+        may_name = "tenantfair_failurebucket" in figures.readable
+        groups = activity.failure_groups("hour", using=figures.using) if may_name else []
+        group = next((each for each in groups if each.last_at >= since and not each.is_other), None)
+        yield _naming(problem, group.task_path, group.error_class) if group else problem
+
+
+def _share(failed: int, finished: int, percent: int) -> str:
+    return f"Failed lately: {failed} of {finished} finished runs, more than {percent} %."
+
+
+def _is_pruned(state: str, age: timedelta) -> bool:
+    """Return whether workers delete the runs of a state before they have this age."""
+    return get_settings().retention.get(state, math.inf) < age.total_seconds()
+
+
+def _has_activity(figures: Figures) -> bool:
+    return "tenantfair_activitybucket" in figures.readable
 
 
 def _of_broken_task(figures: Figures, failed: Sequence[Row], since: datetime) -> list[Row]:
@@ -123,44 +180,56 @@ def _stored_completed(figures: Figures, scope_key: str | None, since: datetime, 
     return sum(status == "completed" and at is not None and at >= since for status, at in latest)
 
 
-def _completed(figures: Figures, scope_key: str | None, since: datetime, enough: int) -> int:
-    stored = _stored_completed(figures, scope_key, since, enough)
-    if scope_key is not None or "tenantfair_activitybucket" not in figures.readable:
-        return stored
-    # Completed runs may be pruned much sooner than failed ones.
-    points = activity.series("hour", using=figures.using)
-    return max(stored, sum(point.completed for point in points if point.start >= since))
-
-
 def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find poisoned runs, which stay until someone retries or cancels them."""
     if rows := _first(SLICES["poisoned"].of(figures.runs, None)):
-        text = f"Runs that started too often without an outcome: {_counted(rows)}."
-        yield _about("runs_poisoned", rows, text, figures)
+        is_cut = len(rows) == EXAMINED
+        text = f"Runs that started too often without an outcome: {_counted(rows, is_cut)}."
+        yield _about("runs_poisoned", rows, text, figures, is_cut=is_cut)
 
 
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find unfinished runs that workers give back, or that fail more often than the default limit allows."""
-    runs = figures.runs.filter(IS_REPEATING).order_by("scope_key", "id")
-    starts = Func(F("worker_ids"), function="jsonb_array_length", output_field=IntegerField())
-    rows = _first(runs.annotate(starts=starts), "claim_abandons", "claimed_by", "failures", "starts")
-    is_cut = len(rows) == EXAMINED
+    runs = figures.runs.annotate(is_looping=Case(When(_is_looping(), then=True), default=False))
+    rows, is_cut = read_repeating(
+        runs.values("pk", "task_path", "scope_key", "claim_abandons", "claimed_by", "is_looping")
+    )
     # A worker that holds such a run has its task.
     if given_back := [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]:
         text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
         yield _about("task_not_runnable", given_back, text, figures, is_cut=is_cut)
-    # A run that yields or snoozes keeps its old failures, but most of its starts go well.
-    if looping := [row for row in rows if not row["claim_abandons"] and 2 * row["failures"] > row["starts"]]:
+    if looping := [row for row in rows if not row["claim_abandons"] and row["is_looping"]]:
         text = f"Runs that fail again and again: {_counted(looping, is_cut)}."
         yield _about("retry_loop", looping, text, figures, is_cut=is_cut)
+
+
+def _is_looping() -> Q:
+    """Return the condition that a run with several failures shows no sign of having got past them."""
+    # A failure frees the slot. A yield keeps it, and like a checkpoint resets the count of starts.
+    has_advanced = Q(claim_attempts=0) & (Q(tenant_admitted_at__isnull=False) | IS_CLAIMED)
+    has_resumed = Q(claim_attempts=1, tenant_admitted_at__lt=F("last_attempted_at"))
+    # A snooze leaves only a start, so half of the starts must have gone well. More errors than failures mean
+    # that an operator's retry has reset the failures but not the starts, and a full list may hide that.
+    mostly_snoozes = (
+        Q(failures__lt=_KEPT_ERRORS)
+        & _has_item("worker_ids", 2 * F("failures") - 1)
+        & ~_has_item("errors", F("failures"))
+    )
+    return ~(has_advanced | has_resumed | mostly_snoozes)
+
+
+def _has_item(column: str, index: Combinable) -> Q:
+    """Return the condition that a JSON list reaches to `index`, counted from 0."""
+    template = "((%(expressions)s) IS NOT NULL)"
+    return Q(Func(F(column), index, template=template, arg_joiner=" -> ", output_field=BooleanField()))
 
 
 def _first(runs: QuerySet[Run], *columns: str) -> list[Row]:
     return list(runs.values("pk", "task_path", "scope_key", *columns)[:EXAMINED])
 
 
-def _counted(rows: Sequence[Row], is_cut: bool = False) -> str:
-    return f"{len(rows)}+" if is_cut or len(rows) == EXAMINED else str(len(rows))
+def _counted(rows: Sequence[Row], is_cut: bool) -> str:
+    return f"{len(rows)}{'+' * is_cut}"
 
 
 def _with_commonest(column: str, rows: Sequence[Row]) -> list[Row]:
@@ -180,20 +249,16 @@ def _about(
 ) -> Problem:
     """Return a finding about `rows` that names their commonest task, with the error of its first run."""
     first = _with_commonest("task_path", rows)[0]
-    task_path, error = first["task_path"], last_error(figures, pk=first["pk"])
-    is_cut = is_cut or len(rows) == EXAMINED
-    has_one_tenant = len({row["scope_key"] for row in rows}) == 1
-    return Problem(
-        kind,
-        len(rows),
-        threshold,
-        f"{text} Most often {task_path[:_LONGEST_NAME]}{error and ', with '}{error}.",
-        is_lower_bound=is_cut,
-        task_path=task_path,
-        error=error,
-        scope_key=first["scope_key"] if has_one_tenant else None,
-        since=since,
+    scope_key = first["scope_key"] if len({row["scope_key"] for row in rows}) == 1 else None
+    problem = Problem(
+        kind, len(rows), threshold, text, is_lower_bound=is_cut, scope_key=scope_key, since=since
     )
+    return _naming(problem, first["task_path"], last_error(figures, pk=first["pk"]))
+
+
+def _naming(problem: Problem, task_path: str, error: str) -> Problem:
+    message = f"{problem.message} Most often {task_path[:_LONGEST_NAME]}{error and ', with '}{error}."
+    return replace(problem, message=message, task_path=task_path, error=error)
 
 
 def last_error(figures: Figures, **key: object) -> str:

@@ -10,7 +10,7 @@ from django.core.management import CommandError, call_command
 
 from tenantfair import audit, monitoring, policy
 from tenantfair.models import AuditEntry, PeriodicTask
-from tenantfair.monitoring import prometheus
+from tenantfair.monitoring import prometheus, retries
 from tests.support.admin_pages import DASHBOARD_URL, page_of, person
 from tests.support.factories import policy_in_force, worker_status
 from tests.support.monitoring.figures import add_runs, ago
@@ -137,3 +137,17 @@ def test_of_several_pauses_the_oldest_is_shown(admin_client):
 
     for kind in ("queues_paused", "tenants_paused"):
         assert re.fullmatch(r"The oldest pause: .* by ann\.", alerts(admin_client)[kind].detail)
+
+
+def test_behind_a_backlog_the_tile_says_which_runs_it_has_examined(admin_client, monkeypatch):
+    monkeypatch.setattr(retries, "WINDOW", 2)
+    add_runs("acme", 4)
+    assert (
+        "Retrying none seen among the runs that are due first"
+        in page_of(admin_client.get(DASHBOARD_URL)).text
+    )
+
+    add_runs("globex", 1, failures=4)
+    text = page_of(admin_client.get(DASHBOARD_URL)).text
+    assert "1 unfinished run has failed four times" in text
+    assert "Retrying 1+" in text

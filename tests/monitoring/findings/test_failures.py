@@ -7,9 +7,10 @@ import pytest
 
 from tenantfair import monitoring, policy, runs
 from tenantfair.models import Partition, Run
-from tenantfair.monitoring import Thresholds, activity
+from tenantfair.monitoring import Thresholds, activity, retries
 from tenantfair.monitoring.findings import failures
 from tenantfair.testing import drain
+from tests.support.factories import claim
 from tests.support.monitoring.figures import add_runs, ago
 from tests.support.monitoring.worker_rows import report_worker
 
@@ -138,8 +139,132 @@ def test_a_run_that_gets_nowhere_is_a_problem_until_it_ends(state, columns, kind
 
 
 def test_a_loop_is_found_behind_any_number_of_other_runs(monkeypatch):
-    monkeypatch.setattr(failures, "EXAMINED", 3)
+    monkeypatch.setattr(retries, "REPEATING_PER_PAGE", 3)
     add_runs("aaa", 10, "scheduled", failures=1)
     add_runs("zzz", 1, "scheduled", failures=4, wake_at=ago(-timedelta(days=9).total_seconds()))
 
     assert found()["retry_loop"].scope_key == "zzz"
+
+
+@pytest.mark.parametrize(
+    ("flood", "columns", "kind"),
+    [
+        ({"failures": 4}, {"claim_abandons": 1}, "task_not_runnable"),
+        ({"claim_abandons": 1}, {"failures": 4}, "retry_loop"),
+        ({"failures": 4, "worker_ids": ["w"] * 9}, {"failures": 4}, "retry_loop"),
+    ],
+)
+def test_one_tenants_repeating_runs_do_not_hide_anothers(flood, columns, kind):
+    add_runs("aaa", 600, "scheduled", **flood)
+    add_runs("zzz", 1, "scheduled", **columns)
+
+    assert found()[kind].scope_key == "zzz"
+
+
+def fails(lease):
+    return runs.Retry(lease, ERRORS[0], timedelta(0))
+
+
+def snoozes(lease):
+    return runs.Snoozed(lease, delay=timedelta(0))
+
+
+def attempt(outcome, times):
+    for _ in range(times):
+        runs.finish([outcome(claim().leases[0])])
+
+
+@pytest.mark.parametrize(
+    ("history", "is_loop"),
+    [
+        pytest.param([(snoozes, 40), (fails, 10)], True, id="snoozed often, and now fails"),
+        pytest.param([(fails, 4), (snoozes, 4)], False, id="failed, and now snoozes"),
+        pytest.param([(fails, 20), (runs.Yielded, 1)], False, id="failed often, and now yields"),
+        pytest.param([(fails, 4), (runs.Yielded, 1), (fails, 1)], True, id="yielded, and fails again"),
+    ],
+)
+def test_a_loop_is_told_from_a_run_that_goes_on(history, is_loop):
+    add_runs("acme", retry_limit=100)
+    for outcome, times in history:
+        attempt(outcome, times)
+    assert ("retry_loop" in found()) == is_loop
+
+    claim()
+    assert ("retry_loop" in found()) == is_loop
+
+
+def test_a_checkpoint_ends_a_loop_until_the_next_failure():
+    add_runs("acme", retry_limit=100)
+    attempt(fails, 4)
+    [lease] = claim().leases
+    assert found().keys() == {"retry_loop"}
+
+    saved = lease._replace(checkpoint_seq=runs.checkpoint(lease, {"page": 2}))
+    assert not found()
+
+    runs.finish([fails(saved)])
+    assert found().keys() == {"retry_loop"}
+
+
+def test_a_loop_that_goes_on_after_an_operators_retry_is_found_again():
+    add_runs("acme", retry_limit=100)
+    attempt(fails, 6)
+
+    runs.retry_many(state="retrying")
+    assert not found()
+
+    attempt(fails, 4)
+    assert found().keys() == {"retry_loop"}
+
+
+@pytest.fixture
+def keep(settings):
+    def set_retention(**ages):
+        settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": ages}
+
+    return set_retention
+
+
+def count(completed, failed, minutes_ago=0):
+    tally = activity.Tally(completed=completed, failures=Counter({("shop.sync", "builtins.OSError"): failed}))
+    activity.record(tally, age=timedelta(minutes=minutes_ago))
+
+
+def test_failures_that_are_pruned_at_once_are_still_a_problem(keep):
+    keep(failed="0s")
+    count(10, 10, minutes_ago=20)
+    assert not found()
+
+    count(10, 10)
+
+    assert found()["runs_failing"].message == (
+        "Failed lately: 10 of 20 finished runs, more than 5 %. Most often shop.sync, with builtins.OSError."
+    )
+    assert not of_tenant("acme")
+
+
+@pytest.mark.parametrize(("completed", "is_failing"), [(10_000, False), (1000, True)])
+def test_many_failures_are_compared_with_completed_runs_that_were_pruned(keep, completed, is_failing):
+    keep(completed="0s")
+    add_runs("acme", failures.EXAMINED, "failed", finished_at=ago(0))
+    count(completed, failures.EXAMINED, minutes_ago=1)
+
+    assert ("runs_failing" in found()) == ("runs_failing" in of_tenant("acme")) == is_failing
+
+
+def test_a_tenant_is_not_failing_because_its_completed_runs_were_pruned(keep):
+    keep(completed="0s")
+    fail([0] * 5)
+    assert of_tenant("acme").keys() == {"runs_failing"}
+
+    count(1000, 5)
+    assert not of_tenant("acme")
+
+
+def test_among_some_tenants_a_busy_one_does_not_hide_one_whose_runs_all_fail():
+    fail([0] * 6)
+    add_runs("acme", 200, "completed", finished_at=ago(0))
+    policy.put_override("globex", 10)
+    fail([0] * 5, tenant="globex")
+
+    assert found(figures=monitoring.read(among=Partition.objects.all()))["runs_failing"].scope_key == "globex"

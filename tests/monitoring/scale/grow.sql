@@ -3,7 +3,7 @@
 -- Claims are the exception: the workers' threads bound them, so only the first runs have one.
 INSERT INTO tenantfair_run (
     run_id, tenant_id, task_path, queue_name, status, wake_at, claim_token, claimed_at, claimed_by, tenant_admitted_at,
-    claim_attempts, poisoned_at, poison_reason, enqueued_at, last_attempted_at, finished_at, errors
+    claim_attempts, poisoned_at, poison_reason, enqueued_at, last_attempted_at, finished_at, errors, failures
 )
 SELECT
     lpad(to_hex(n), 32, '0')::uuid,
@@ -23,7 +23,8 @@ SELECT
     at,
     CASE WHEN state NOT IN ('queued', 'scheduled') THEN at END,
     CASE WHEN state IN ('completed', 'failed', 'cancelled') THEN at END,
-    CASE state WHEN 'failed' THEN '[{"exception_class_path": "builtins.OSError", "traceback": ""}]' ELSE '[]' END::jsonb
+    CASE state WHEN 'failed' THEN '[{"exception_class_path": "builtins.OSError", "traceback": ""}]' ELSE '[]' END::jsonb,
+    CASE state WHEN 'scheduled' THEN 4 ELSE 0 END
 FROM (
     SELECT
         n,

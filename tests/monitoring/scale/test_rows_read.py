@@ -31,6 +31,7 @@ def bounds(monkeypatch):
         monkeypatch.setattr(counts, "DEPTH", 100)
         for module in (listing, retries, breakdown):
             monkeypatch.setattr(module, "WINDOW", 200)
+        monkeypatch.setattr(retries, "REPEATING_PER_PAGE", 50)
         monkeypatch.setattr(breakdown, "_LANE_ROWS", 20)
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
         for module in (activity, tables):

@@ -116,7 +116,8 @@ class Explanation:
         return " ".join([_("No worker serves the queue %s.") % _queue(self), str(advice)])
 
     def __str__(self) -> str:
-        return f"{self.sentence} {self.advice}".rstrip()
+        advice = self.advice_for_reason if self.missing_worker else self.advice
+        return f"{self.missing_worker} {self.sentence} {advice}".strip()
 
 
 def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
@@ -420,6 +421,9 @@ def _reason(why: Explanation) -> Iterator[str]:
 def _cap(why: Explanation) -> Iterator[str]:
     if why.running is None or why.cap is None:
         yield _("The tenant's group is at its cap.")
+        return
+    if why.running < why.cap:
+        yield _("The tenant is at its cap of %s, and its next run is starting.") % _number(why.cap)
         return
     text = str(WORDING["at_cap"].sentences[str(why.limited_by)])
     yield text % {"running": _number(why.running), "cap": _number(why.cap), "queue": _queue(why)}

@@ -1,6 +1,7 @@
 """`manage.py tenantfair_explain`."""
 
 import json
+from datetime import timedelta
 from io import StringIO
 from uuid import UUID, uuid4
 
@@ -8,8 +9,12 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db.models.functions import Now
 
-from tenantfair import runs
+from tenantfair import policy, runs
+from tenantfair.models import Partition
+from tenantfair.monitoring import loads
 from tests.support.factories import policy_in_force, run_in
+from tests.support.monitoring.figures import ago
+from tests.support.monitoring.worker_rows import report_worker
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -29,9 +34,35 @@ def held():
 
 
 def test_the_sentence_comes_first_and_then_the_numbers(held):
+    report_worker()
     sentence, _, *table = explain(str(held.run_id))[0].splitlines()
     assert sentence.startswith("The tenant is at its cap: 1 of 1 running. Raise the tenant's cap")
     assert {"reason at_cap", "limited by tenant", "cap 1"} <= {" ".join(line.split()) for line in table}
+
+
+def test_a_missing_worker_is_named_before_the_cap(held):
+    sentence = explain(str(held.run_id))[0].splitlines()[0]
+    assert sentence.startswith('No worker serves the queue "default". Start a worker')
+    assert sentence.endswith("Raise the tenant's cap, or wait for its runs to end.")
+
+
+@pytest.mark.parametrize("owner", ["acme", "holding"])
+def test_a_tenant_whose_token_has_just_come_is_still_rate_limited(owner, monkeypatch):
+    monkeypatch.setattr(loads, "_BETWEEN_RUNS", timedelta(hours=1))
+    policy_in_force()
+    report_worker(seen_at=ago(-3600))
+    policy.configure("acme", parent="holding")
+    policy.configure(owner, rate="1/m")
+    Partition.objects.filter(pk=owner).update(bucket_empty_at=ago(61))
+    run_in("queued")
+    assert runs.explain_tenant("acme").reason == "awaiting_turn"
+
+    found = json.loads(explain("--tenant", "acme", "--format", "json")[0])
+
+    assert (found["reason"], found["limited_by"]) == (
+        "rate_limited",
+        "tenant" if owner == "acme" else "parent",
+    )
 
 
 def test_json_has_the_fields_and_the_words(held):

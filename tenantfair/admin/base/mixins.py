@@ -45,6 +45,7 @@ from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
 from tenantfair.models import Batch, Partition, Run
+from tenantfair.monitoring import pacing
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
 
@@ -280,7 +281,7 @@ def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | 
         elif isinstance(obj, Batch):
             explanation = runs.explain(obj.batch_id, using=access.using)
         else:
-            explanation = runs.explain_tenant(obj.scope_key or None, using=access.using)
+            explanation = pacing.explain_tenant(obj.scope_key or None, using=access.using)
     return None if explanation is None else _visible_part(access, explanation)
 
 

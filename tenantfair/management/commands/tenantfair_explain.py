@@ -26,6 +26,7 @@ from tenantfair.management.base import (
     unknown_tenant_warning,
 )
 from tenantfair.management.output import json_fields
+from tenantfair.monitoring import pacing
 from tenantfair.runs.searching import ids_ending_in, short_id_in
 from tenantfair.tenants import TENANTLESS_SCOPE
 
@@ -83,7 +84,7 @@ class Command(DomainCommand):
 
     def _explain_tenant(self, tenant_id: str | None, alias: str) -> Answer:
         self.warn(unknown_tenant_warning(tenant_id, checked_alias(alias)))
-        return _answer(runs.explain_tenant(tenant_id, using=alias))
+        return _answer(pacing.explain_tenant(tenant_id, using=alias))
 
 
 def _answer(explanation: runs.Explanation) -> Answer:

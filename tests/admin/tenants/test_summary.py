@@ -6,6 +6,7 @@ from tenantfair import policy, runs
 from tests.support.admin_pages import page_of, partition_url, person
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.monitoring.figures import ago
+from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -54,3 +55,16 @@ def test_a_missing_worker_is_named_before_the_cap():
 
     assert text.index('No worker serves the queue "default". Start a worker') < text.index("is at its cap")
     assert "Also start" not in text
+
+
+def test_between_two_runs_a_capped_tenant_is_still_at_its_cap():
+    policy.put_override("acme", 1)
+    report_worker(seen_at=ago(-3600))
+    run_in("queued")
+    staff = person("view_partition")
+    assert "waits for its turn" in page_of(staff.get(ACME)).text
+
+    # In the future, so that it has only just ended however long the test takes.
+    run_in("completed", finished_at=ago(-3600))
+
+    assert "is at its cap of 1, and its next run is starting. Raise" in page_of(staff.get(ACME)).text

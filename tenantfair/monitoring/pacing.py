@@ -1,0 +1,29 @@
+"""Gives a tenant's explanation the cause that the dashboard shows, which is steady between two runs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tenantfair import policy, runs
+from tenantfair.db import Database
+from tenantfair.db.plans import index_scans_only
+from tenantfair.monitoring.loads import measure
+from tenantfair.runs.capacity import read_capacity
+from tenantfair.tenants import TENANTLESS_SCOPE
+
+
+def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
+    """Return `runs.explain_tenant()`, with the cap or rate that has only just let the tenant go."""
+    why, scope_key = runs.explain_tenant(tenant_id, using=using), tenant_id or TENANTLESS_SCOPE
+    if why.reason not in {"workers_full", "awaiting_turn"}:
+        return why
+    with index_scans_only(using):
+        loads = measure(Database(using), [scope_key], read_capacity(using))
+    wait = next((wait for load in loads for wait in load.waits if wait.queue in (None, why.queue)), None)
+    if wait is None or not wait.is_between_runs:
+        return why
+    own = policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key]
+    why = replace(why, reason=wait.cause, limited_by="tenant", max_other_starts=None)
+    if wait.cause == "at_cap":
+        return replace(why, running=own.admitted_claimed, cap=own.cap)
+    return why if own.rate else replace(why, limited_by="parent", parent=own.parent)

@@ -41,6 +41,7 @@ FUNCTIONS: Final = {
 # The triggers by table and name, each with its timing.
 TRIGGERS: Final = {
     "tenantfair_absorbed.tenantfair_debounce": "deferred",
+    "tenantfair_partition.tenantfair_drop_pause_end": "",
     "tenantfair_partition.tenantfair_partition_audit": "",
     "tenantfair_partition.tenantfair_partition_audit_insert": "",
     "tenantfair_partition.tenantfair_partition_changed": "",

@@ -31,7 +31,7 @@ from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
-from tenantfair.policy import aside
+from tenantfair.policy import aside, pause_ends
 from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, expiring, follow_ups
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
@@ -67,7 +67,8 @@ def drain(
 
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
     many starts as it would until `now`. Runs of a tenant that has moved are forwarded, as by a worker.
-    Runs that have not started before their expiry are cancelled, and have no outcome.
+    Runs that have not started before their expiry are cancelled, and have no outcome. A tenant whose pause
+    has reached its end is resumed.
 
     Tasks share the test's thread, database sessions and cache backends; unlike a worker, it does not reset
     them between tasks. Under django-tenants the test's schema is restored after each task.
@@ -176,7 +177,7 @@ def _backed_off(outcome: Outcome) -> Outcome:
 def _batches(
     database: Database, queues: list[str] | None, until: datetime | None
 ) -> Iterator[Sequence[Lease]]:
-    """Claim at present, and then at each time up to `until` at which a run or a rate's token is due."""
+    """Claim at present, and then at each time up to `until` at which a run, a token or a resume is due."""
     if until is None:
         yield from _batches_at(database, queues, None)
         return
@@ -185,11 +186,12 @@ def _batches(
         next_in = yield from _batches_at(database, queues, moment)
         if moment >= until:
             return
+        resume_in = pause_ends.seconds_to_next(database, moment)
         moment = max(moment, database.now())
-        if next_in is not None and 0 < next_in < (until - moment).total_seconds():
-            moment += timedelta(seconds=next_in)
-        else:
-            moment = until
+        steps = [
+            step for step in (next_in, resume_in) if step and 0 < step < (until - moment).total_seconds()
+        ]
+        moment = moment + timedelta(seconds=min(steps)) if steps else until
 
 
 def _batches_at(
@@ -203,6 +205,7 @@ def _batches_at(
             database.execute("fold_counts")
         # Never before the real clock, by which the runs that tasks enqueue are due.
         now = moment if moment is not None and moment > database.now() else None
+        pause_ends.resume_all(database, now)
         follow_ups.create_all(database)
         if expiring.expire_all(database, now):
             continue  # it may have freed a key

@@ -73,7 +73,10 @@ def counted(number: int, noun: str = "run") -> str:
 
 def option_cells(options: TenantOptions | Inspection) -> list[object]:
     """Return the cells under `OPTION_HEADER`; None for an option that is not set."""
-    return [_option_cell(option, getattr(options, option.name)) for option in _COLUMNS]
+    cells = {option.name: _option_cell(option, getattr(options, option.name)) for option in _COLUMNS}
+    if options.paused_until is not None:
+        cells["paused"] = f"until {options.paused_until.isoformat(timespec='seconds')}"
+    return list(cells.values())
 
 
 def _option_cell(option: Option, value: Any) -> object:

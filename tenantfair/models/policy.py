@@ -111,6 +111,8 @@ class Partition(models.Model):
     burst = models.IntegerField(_("burst"), null=True)
     max_backlog = models.IntegerField(_("backlog quota"), null=True)
     paused = models.BooleanField(_("paused"), db_default=False)
+    # When a worker ends the operator's pause. A trigger clears it at the next pause or resume.
+    paused_until = models.DateTimeField(_("paused until"), null=True)
     # The parent's scope key; a parent has its own, and a tenant outside any group has none.
     group_key = models.TextField(_("group"), null=True, db_collation="C")  # noqa: DJ001
     # Written by claims: the token bucket and the last loan.
@@ -146,6 +148,11 @@ class Partition(models.Model):
                 condition=Q(max_active__isnull=False),
             ),
             models.Index(name="tenantfair_partition_paused", fields=["scope_key"], condition=Q(paused=True)),
+            models.Index(
+                name="tenantfair_partition_pause_end",
+                fields=["paused_until"],
+                condition=Q(paused_until__isnull=False),
+            ),
             models.Index(
                 name="tenantfair_partition_members",
                 fields=["group_key", "member_turn", "scope_key"],

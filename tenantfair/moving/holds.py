@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from django.db.models import DateTimeField, F, TextField, Value
-from django.db.models.functions import Cast, Greatest, Now
+from django.db.models.functions import Cast, Greatest
 
 from tenantfair import audit, databases
 from tenantfair.db import wakeups
@@ -16,9 +16,10 @@ from tenantfair.models import Partition
 from tenantfair.moving.route import UNDER_WAY, Route, listed, state_of, transaction_on
 from tenantfair.policy.domain import announce
 from tenantfair.policy.options import NO_LIMITS
+from tenantfair.policy.tenants import end_text, write_columns
 
 # The values of a tenant that has no limits of its own.
-_NO_LIMITS: Final[dict[str, Any]] = NO_LIMITS | {"own_pause": False}
+_NO_LIMITS: Final[dict[str, Any]] = NO_LIMITS | {"own_pause": False, "paused_until": None}
 
 
 def check(route: Route, source: Partition | None, target: Partition | None) -> None:
@@ -115,6 +116,12 @@ def _hold(route: Route, source: Partition, target: Partition, *, has_limits: boo
     changed = {name: value for name, value in limits.items() if value != earlier[name]}
     if "rate" in changed:
         changed["rate_micros"] = limits["rate_micros"]
+    # A pause and its end are one value. A hold drops the end unless it is written, so a tenant that has left
+    # the target has none there.
+    if changed.keys() & {"own_pause", "paused_until"} or (target.moved_to and limits["paused_until"]):
+        changed |= {name: limits[name] for name in ("own_pause", "paused_until")}
+    else:
+        changed["paused_until"] = _limits(target)["paused_until"]
     # A task that has harmed the source's workers would harm the target's.
     state = _bucket(route) | ({"isolation": source.isolation} if source.isolation else {})
     _set_hold(route, target, moving_from=route.source, moved_to=None, **changed, **state)
@@ -142,7 +149,8 @@ def _last_copied(route: Route, source: Partition, target: Partition) -> dict[str
 
 def _limits(row: Partition) -> dict[str, Any]:
     own_pause = row.own_pause if row.is_held else row.paused
-    return {name: getattr(row, name) for name in _NO_LIMITS} | {"own_pause": bool(own_pause)}
+    pause = {"own_pause": bool(own_pause), "paused_until": row.paused_until and end_text(row.paused_until)}
+    return {name: getattr(row, name) for name in _NO_LIMITS} | pause
 
 
 def _bucket(route: Route) -> dict[str, Any]:
@@ -161,8 +169,7 @@ def _set_hold(route: Route, row: Partition, **columns: Any) -> None:
 
 
 def _write(route: Route, row: Partition, **columns: Any) -> None:
-    partition = route.partition(str(row._state.db))
-    partition.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
+    write_columns(route.partition(str(row._state.db)), **columns)
 
 
 def _record(route: Route, action: str, alias: str, **counts: int | None) -> None:

@@ -42,7 +42,8 @@ class Inspection:
     the domain's; `held_until` is when a rate next lets a run start. `parked` says that the scope has
     unfinished runs and none can start now. For a parent, these three describe the whole group.
 
-    `max_backlog` is the quota in force for `unfinished`, or None if there is none.
+    `max_backlog` is the quota in force for `unfinished`, or None if there is none. `paused_until` is the
+    end of its own pause, if that has one.
     """
 
     scope_key: str
@@ -70,6 +71,7 @@ class Inspection:
     held_until: datetime | None = None
     parked: bool = False
     max_backlog: int | None = None
+    paused_until: datetime | None = None
 
     @property
     def is_full(self) -> bool:

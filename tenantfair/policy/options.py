@@ -7,6 +7,7 @@ internals/architecture.md lists what else a new option needs.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from functools import reduce
 from operator import or_
 from typing import TYPE_CHECKING, Any, Final, Literal
@@ -161,6 +162,7 @@ class TenantOptions:
     parent: str | None
     paused: bool
     max_backlog: int | None = None
+    paused_until: datetime | None = None
 
 
 def options_of(partition: Partition) -> TenantOptions:
@@ -168,7 +170,12 @@ def options_of(partition: Partition) -> TenantOptions:
     values = {option.name: getattr(partition, option.column) for option in OPTIONS}
     if partition.group_key == partition.scope_key:  # A parent stores its own key.
         values["parent"] = None
-    return TenantOptions(scope_key=partition.scope_key, version=partition.partition_version, **values)
+    return TenantOptions(
+        scope_key=partition.scope_key,
+        version=partition.partition_version,
+        paused_until=partition.paused_until,
+        **values,
+    )
 
 
 def validate_cap(cap: int) -> None:

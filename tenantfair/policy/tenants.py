@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from enum import Enum
 from typing import Any, Final
 
@@ -12,8 +13,9 @@ from django.db.models import BigIntegerField, F, Func, QuerySet, Value
 from django.db.models.functions import Now
 
 from tenantfair import audit, databases, placement
+from tenantfair.core import values
 from tenantfair.db import Database, wakeups
-from tenantfair.exceptions import InvalidOption, StaleVersion, TenantMoved
+from tenantfair.exceptions import InvalidOption, InvalidRun, StaleVersion, TenantMoved
 from tenantfair.models import Partition
 from tenantfair.policy.domain import announce, require_initialized, require_scheduler, validate_version
 from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap
@@ -129,13 +131,41 @@ def configure(
 
 
 def pause(
-    tenant_id: TenantKey | None, *, expected_version: int | None = None, using: str | None = None
+    tenant_id: TenantKey | None,
+    *,
+    until: datetime | timedelta | str | None = None,
+    expected_version: int | None = None,
+    using: str | None = None,
 ) -> TenantOptions:
     """Start no more runs of this tenant, or of its group if it is a parent. Running runs end as usual.
 
-    Enqueues are still accepted. Raises the errors of `configure()`.
+    Enqueues are still accepted. A worker resumes the tenant at `until`, a future time or a duration such as
+    "2h". Without it the pause lasts until `resume()`, even if an earlier one had an end.
+
+    Raises the errors of `configure()`.
     """
-    return _write_options(validate_scope(tenant_id), {"paused": True}, UNCHANGED, expected_version, using)
+    scope_key = validate_scope(tenant_id)
+    columns: dict[str, Any] = {"paused": True}
+    if until is not None:
+        columns["paused_until"] = _pause_end(until, Database(placement.locate(scope_key, using)).now())
+    return _write_options(scope_key, columns, UNCHANGED, expected_version, using)
+
+
+def _pause_end(until: object, now: datetime) -> str:
+    """Return the end of a pause as `end_text()` does. Raises `InvalidOption` unless it is after `now`."""
+    try:
+        moment, delay = values.due(until, what="until")
+    except InvalidRun as error:
+        raise InvalidOption("until", str(error)) from None
+    end = moment or now + (delay or timedelta(0))
+    if not now < end <= now + values.MAX_DELAY:
+        raise InvalidOption("until", f"a pause ends within the next 100 years, not at {end.isoformat()}")
+    return end_text(end)
+
+
+def end_text(end: datetime) -> str:
+    """Return the end of a pause as text in UTC, which both its column and a move's JSON take."""
+    return values.moment(end, what="until").isoformat()
 
 
 def resume(
@@ -151,6 +181,15 @@ def leave_group(scope_key: str, *, using: str) -> None:
         with suppress(_Regrouped), audit.attributed(using):
             _lock_and_update(Partition.objects.using(using), scope_key, {}, None, None)
             return
+
+
+def write_columns(partitions: QuerySet[Partition], **columns: Any) -> int:
+    """Write these columns and raise the version. Return the number of tenants."""
+    written = partitions.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
+    if end := columns.get("paused_until"):
+        # The trigger cannot tell an end that is given again from one that is left over, and drops both.
+        partitions.filter(paused_until=None).update(paused_until=end)
+    return written
 
 
 def _write_options(
@@ -196,13 +235,15 @@ def _editing(scope_key: str, columns: dict[str, Any], alias: str, source: str | 
             return
         with audit.attributed(source):
             working = Partition.objects.using(source).filter(scope_key=scope_key, moved_to=None)
-            if not working.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns):
+            if not write_columns(working, **columns):
                 return
             wakeups.request(source)
         # Both sides have these values now, so the move must copy any later change on the source.
         held = Partition.objects.using(alias).filter(scope_key=scope_key, move_state__has_key="copied")
         if state := held.values_list("move_state", flat=True).first():
             state["copied"] |= {"own_pause" if name == "paused" else name: columns[name] for name in columns}
+            if "paused" in columns:
+                state["copied"]["paused_until"] = columns.get("paused_until")
             held.update(move_state=state)
 
 
@@ -231,7 +272,7 @@ def _lock_and_update(
         if tenant.group_key not in {None, *locked}:
             raise _Regrouped
         _regroup(partitions, tenant, None if parent is None else locked[parent])
-    own.update(partition_version=F("partition_version") + 1, updated_at=Now(), **columns)
+    write_columns(own, **columns)
     return options_of(own.get())
 
 

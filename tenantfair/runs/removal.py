@@ -263,6 +263,7 @@ class _Removal:
         with self.database.short_transaction():
             self.periodic.filter(enabled=True).update(enabled=False)
             self._drop_handover()
+            self.partition.exclude(paused_until=None).update(paused_until=None)
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():

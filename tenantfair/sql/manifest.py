@@ -95,6 +95,7 @@ INSTALLED_BY: Final = {
         "tenantfair_take_key.v1",
         "tenantfair_debounce.v1",
         "tenantfair_aside.v1",
+        "tenantfair_pause_end.v1",
     ),
 }
 

@@ -88,6 +88,7 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "paused": False,
         "held_by": None,
         "held_until": None,
+        "paused_until": None,
         "parked": False,
         "max_backlog": None,
     }

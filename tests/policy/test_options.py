@@ -14,7 +14,11 @@ pytestmark = pytest.mark.django_db
 
 def test_the_public_records_and_configure_have_every_option():
     names = {option.name for option in OPTIONS}
-    assert {field.name for field in fields(policy.TenantOptions)} == names | {"scope_key", "version"}
+    assert {field.name for field in fields(policy.TenantOptions)} == names | {
+        "scope_key",
+        "version",
+        "paused_until",
+    }
     assert names <= {field.name for field in fields(policy.Inspection)}
     arguments = set(inspect.signature(policy.configure).parameters)
     assert arguments - {"tenant_id", "expected_version", "using"} == {option.name for option in CONFIGURABLE}

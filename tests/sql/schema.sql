@@ -145,6 +145,7 @@ CREATE TABLE tenantfair_partition (
     move_state jsonb,
     max_backlog integer,
     isolation jsonb,
+    paused_until timestamp with time zone,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
     CONSTRAINT tenantfair_partition_parent FOREIGN KEY (group_key, group_key) REFERENCES tenantfair_partition(scope_key, group_key) DEFERRABLE INITIALLY DEFERRED,
@@ -155,10 +156,12 @@ CREATE INDEX tenantfair_partition_isolated ON tenantfair_partition USING btree (
 CREATE INDEX tenantfair_partition_members ON tenantfair_partition USING btree (group_key, member_turn, scope_key) WHERE (group_key IS NOT NULL);
 CREATE INDEX tenantfair_partition_moved ON tenantfair_partition USING btree (scope_key) WHERE (moved_to IS NOT NULL);
 CREATE INDEX tenantfair_partition_override ON tenantfair_partition USING btree (scope_key) WHERE (max_active IS NOT NULL);
+CREATE INDEX tenantfair_partition_pause_end ON tenantfair_partition USING btree (paused_until) WHERE (paused_until IS NOT NULL);
 CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (scope_key) WHERE paused;
 CREATE INDEX tenantfair_partition_turns ON tenantfair_partition USING btree (group_key, jsonb_path_query_first(queue_turns, '$.*?(!(@ < $.*))'::jsonpath)) WHERE (queue_turns IS NOT NULL);
-CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'own_pause', 'group_key', 'max_backlog');
-CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'group_key', 'max_backlog');
+CREATE TRIGGER tenantfair_drop_pause_end BEFORE UPDATE OF paused, moved_to ON tenantfair_partition FOR EACH ROW WHEN (((new.paused_until = old.paused_until) AND (NOT ((old.moving_from IS NOT NULL) AND (num_nonnulls(new.moving_from, new.moved_to) = 0))))) EXECUTE FUNCTION tenantfair_drop_pause_end();
+CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog');
+CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog');
 CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
 CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
@@ -638,6 +641,12 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 ff9eb14e9ecedfab4532f529708b126a
 
+-- FUNCTION tenantfair_drop_pause_end()
+--     RETURNS trigger
+--     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET search_path=<schema>, pg_temp
+--     body md5 b9ab1e35132bf021792a25bcb45a0fdd
+
 -- FUNCTION tenantfair_drop_timers(p_now timestamp with time zone)
 --     RETURNS void
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
@@ -969,6 +978,13 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS bigint
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 eca29461abef9d116bedda315095dd07
+
+-- FUNCTION tenantfair_next_pause_end()
+--     RETURNS timestamp with time zone
+--     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
+--     SET enable_seqscan=off
+--     SET search_path=<schema>, pg_temp
+--     body md5 33e402da0e5d0116f5395179b612fee6
 
 -- FUNCTION tenantfair_next_place(p_parent text, p_queues text[], p_has_room boolean, p_turn bigint, p_scope text)
 --     RETURNS TABLE(turn bigint, scope_key text)

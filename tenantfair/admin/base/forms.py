@@ -6,6 +6,7 @@ import re
 import unicodedata
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import timedelta
 from typing import Any
 
 from django import forms
@@ -17,10 +18,11 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base.theme import checkbox, text_area, text_input
 from tenantfair.core.display import printable
+from tenantfair.core.values import MAX_DELAY
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
 from tenantfair.policy.domain import MAX_VERSION, require_scheduler
 from tenantfair.policy.options import CAP, UNLIMITED, UNLIMITED_TEXT
-from tenantfair.quantities import parse_duration, parse_rate
+from tenantfair.quantities import parse_duration, parse_rate, read_seconds
 from tenantfair.tenants import MAX_BYTES, validate_tenant
 
 
@@ -78,6 +80,23 @@ class SecondsField(WholeNumberField):
             if (seconds := parse_duration(str(value), unit_required=True)).is_integer():
                 return int(seconds)
         return super().to_python(value)
+
+
+class PauseLengthField(forms.CharField):
+    """How long a pause lasts, cleaned to a timedelta; None if it is empty. A bare number is refused."""
+
+    def __init__(self) -> None:
+        text = gettext_lazy("Such as 30m or 2h, from now. The tenant is then resumed.")
+        super().__init__(widget=text_input(), required=False, label=gettext_lazy("Pause for"), help_text=text)
+
+    def clean(self, value: Any) -> timedelta | None:
+        if not (text := super().clean(value)):
+            return None
+        try:
+            return timedelta(seconds=read_seconds(text, 1, MAX_DELAY.total_seconds(), unit_required=True))
+        except ValueError as error:
+            message = _("Enter the length of the pause with a unit, such as 30m, 2h or 7d.")
+            raise ValidationError(message, code="invalid") from error
 
 
 class TenantField(forms.CharField):

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Final
 
 from django.utils.text import Truncator
 from django.utils.timezone import now
 from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
 from tenantfair import audit, policy
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.markup import duration
+from tenantfair.admin.base.markup import duration, exact_time
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import AuditEntry, Partition, Run
@@ -46,6 +48,14 @@ def origin_text(access: Access, origin: Origin | None, *, is_of_tenant: bool) ->
     return _("Paused %(span)s ago by %(actor)s.") % facts + reason
 
 
+def with_end(origin: str, until: datetime | None, count: int = 1) -> str:
+    """Return `origin`, after a sentence on when the last of `count` pauses ends if `until` is given."""
+    if until is None:
+        return origin
+    text = ngettext("The pause ends at %s.", "The last pause ends at %s.", count) % exact_time(until)
+    return f"{text} {origin}".rstrip()
+
+
 def all_paused() -> str:
     """Return the sentence for the pause of a whole database."""
     return _("All tenants are paused: no run starts.") if has_tenants() else _("All runs are paused.")
@@ -70,7 +80,7 @@ def pause_notes(access: Access, scope_key: str | None = None) -> list[tuple[str,
             notes.append((text, ""))
         elif paused is not None:
             text = _("This tenant is paused: none of its runs starts.")
-            notes.append((text, pause_origin(access, scope_key)))
+            notes.append((text, with_end(pause_origin(access, scope_key), paused.paused_until)))
         elif partitions.filter(pk__in=own.values("group_key"), paused=True).exists():
             notes.append((_("The parent of this tenant is paused: none of its runs starts."), ""))
     return notes

@@ -19,7 +19,7 @@ from tenantfair import monitoring
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
-from tenantfair.admin.base.pauses import all_paused, origin_text
+from tenantfair.admin.base.pauses import all_paused, origin_text, with_end
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
 from tenantfair.monitoring import Figures, Problem
@@ -264,7 +264,8 @@ def _tenants_paused(problem: Problem, links: Links) -> Alert:
         text = ngettext("%s tenant is paused.", "%s tenants are paused.", int(problem.value))
         headline = text % _count(problem)
         remedy, url = _("Show paused tenants"), links.page(Partition, query="load=paused")
-    return _alert(problem, headline, _origin(problem, links), remedy, url)
+    detail = with_end(_origin(problem, links), problem.until, int(problem.value))
+    return _alert(problem, headline, detail, remedy, url)
 
 
 def _origin(problem: Problem, links: Links) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from typing import Final
 
 from django.contrib import messages
@@ -17,7 +18,7 @@ from django.utils.translation import ngettext, ngettext_lazy
 from tenantfair import policy
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.forms import require_option_support
+from tenantfair.admin.base.forms import PauseLengthField, require_option_support
 from tenantfair.admin.base.links import quoted_id, to_object_id
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed
@@ -87,14 +88,15 @@ def _write_pauses(
     """Change each tenant that is not in that state yet, and report how many were changed."""
     try:
         require_option_support(current_alias())
+        until = PauseLengthField().clean(request.POST.get("length")) if paused else None
     except ValidationError as error:
         page.message_user(request, error.messages[0], messages.ERROR)
         return
     # While a move holds a tenant, `paused` is always set, and its pause may be that of the source.
-    unchanged = Q(paused=paused, moved_to=None, moving_from=None)
-    write = policy.pause if paused else policy.resume
+    unchanged = Q(paused=paused, paused_until=None, moved_to=None, moving_from=None)
+    write = partial(policy.pause, until=until) if paused else policy.resume
     changed = moved = 0
-    for partition in queryset.exclude(unchanged).order_by("scope_key"):
+    for partition in (queryset if until else queryset.exclude(unchanged)).order_by("scope_key"):
         try:
             written = write(to_tenant(partition.scope_key), using=current_alias())
         except TenantMoved:
@@ -103,7 +105,9 @@ def _write_pauses(
         changed += 1
         if paused:
             record_reason(partition.scope_key, request.POST.get("reason", ""))
-        page.log_change(request, partition, f"Paused: {not paused} -> {paused} (version {written.version})")
+        before = not paused if partition.is_held else partition.paused
+        after = f"until {written.paused_until}" if until else paused
+        page.log_change(request, partition, f"Paused: {before} -> {after} (version {written.version})")
     if moved:
         page.message_user(
             request, _("Tenants that have moved to another database were left alone."), messages.WARNING

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from django import forms
@@ -15,6 +16,7 @@ from django.utils.translation import gettext_lazy
 from tenantfair import policy
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import (
+    PauseLengthField,
     QuotaField,
     RateField,
     TenantField,
@@ -88,6 +90,7 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         gettext_lazy("Leave it empty to inherit the default cap."),
         required=False,
     )
+    pause_for = PauseLengthField()
     expected_version = version_field()
 
     class Meta:
@@ -97,6 +100,7 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.initial["expected_version"] = self.instance.partition_version
+        self.initial["pause_for"] = None
         stored = options_of(self.instance)
         for option in SCHEDULING:
             self.initial[option.name] = getattr(stored, option.name)
@@ -107,7 +111,8 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
     @property
     def changed_options(self) -> list[str]:
         """The names of the scheduling options that the user has changed."""
-        return [option.name for option in SCHEDULING if option.name in self.changed_data]
+        names = [*(option.name for option in SCHEDULING), "pause_for"]
+        return [name for name in names if name in self.changed_data]
 
     def clean_parent(self) -> str | None:
         parent: str | None = self.cleaned_data["parent"] or None
@@ -141,6 +146,8 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         for option in SCHEDULING:
             if option.name in cleaned and cleaned[option.name] is None:
                 cleaned[option.name] = option.default
+        if cleaned.get("pause_for") and not cleaned.get("paused"):
+            self.add_error("pause_for", _("Tick “Paused” too, or leave this empty."))
         _require_initialized()
         _require_not_moved(self.instance)
         if self.changed_options:
@@ -165,15 +172,15 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         """Write the changed options if `version` is the stored one, and return the new version."""
         tenant = to_tenant(self.instance.scope_key)
         changes = {name: self.cleaned_data[name] for name in self.changed_options}
-        paused = changes.pop("paused", None)
+        paused, until = changes.pop("paused", None), changes.pop("pause_for", None)
         if changes:
             version = policy.configure(
                 tenant, expected_version=version, using=current_alias(), **changes
             ).version
         if changes.get("parent") and not self.visible.filter(pk=changes["parent"]).exists():
             raise PermissionDenied
-        if paused is not None:
-            write = policy.pause if paused else policy.resume
+        if paused is not None or until:
+            write = partial(policy.pause, until=until) if paused or until else policy.resume
             version = write(tenant, expected_version=version, using=current_alias()).version
         return version
 

@@ -162,6 +162,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             for option in SCHEDULING
             if editable and (option.kind != "tenant" or sees_group(self, request, obj))
         ]
+        options += ["pause_for"] if editable else []
         return [
             (None, {"fields": ("scope", "cap", *editable)}),
             (_("Scheduling"), {"fields": (*options, "scheduling", "held_by")}),

@@ -34,8 +34,15 @@ from tenantfair.management.base import (
     typed_tenant,
     unknown_tenant_warning,
 )
-from tenantfair.management.output import OPTION_HEADER, as_table, domain_lines, option_cells, table_of_used
-from tenantfair.management.values import integer
+from tenantfair.management.output import (
+    OPTION_HEADER,
+    as_table,
+    domain_lines,
+    json_fields,
+    option_cells,
+    table_of_used,
+)
+from tenantfair.management.values import age, integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override, TenantOptions
 from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, UNLIMITED, UNLIMITED_TEXT, options_of
@@ -92,7 +99,7 @@ class Command(DomainCommand):
                 for row in partitions.filter(max_active__isnull=False)[:limit]
             ],
             "domain": _domain_document(default),
-            "options": [asdict(entry) for entry in entries],
+            "options": [json_fields(entry) for entry in entries],
         }
         return Answer("\n".join([table, *domain_lines(default)]), document)
 
@@ -153,7 +160,12 @@ class Command(DomainCommand):
         tenant_id = _tenant(options["values"], options)
         with _initialized(alias):
             warning = unknown_tenant_warning(tenant_id, alias)
-            entry = policy.pause(tenant_id, expected_version=options["expected_version"], using=alias)
+            entry = policy.pause(
+                tenant_id,
+                until=options["duration"],
+                expected_version=options["expected_version"],
+                using=alias,
+            )
         self.warn(warning)
         return _options_answer(entry)
 
@@ -258,6 +270,10 @@ def _names_no_scope(options: dict[str, Any]) -> bool:
             "name one TENANT, --tenantless, one --queue NAME, one --task PATH, or --domain",
             returncode=EXIT_USAGE,
         )
+    if not scopes and options.get("duration") is not None:
+        raise CommandError(
+            "--for works only for a tenant; other pauses last until `resume`", returncode=EXIT_USAGE
+        )
     return not scopes
 
 
@@ -294,7 +310,7 @@ def _override_answer(entry: Override) -> Answer:
 def _options_answer(entry: TenantOptions) -> Answer:
     row = [*_override_row(entry), *option_cells(entry)]
     return Answer(
-        table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), [row], always=len(row) - 1), asdict(entry)
+        table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), [row], always=len(row) - 1), json_fields(entry)
     )
 
 
@@ -373,6 +389,13 @@ def _add_actions(parser: CommandParser) -> None:
                 usage="%(prog)s (TENANT | --tenantless | --queue NAME | --task PATH | --domain) [options]",
             )
         )
+    actions.choices["pause"].add_argument(
+        "--for",
+        dest="duration",
+        type=age,
+        metavar="DURATION",
+        help="resume the tenant after this time, such as 2h",
+    )
 
     for action in actions.choices.values():
         _add_django_arguments(action)

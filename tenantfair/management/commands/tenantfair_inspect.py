@@ -114,6 +114,7 @@ def _document(default: DefaultPolicy, inspections: list[Inspection]) -> dict[str
                 **asdict(inspection),
                 "oldest_due_wait": _seconds(inspection.oldest_due_wait),
                 "held_until": json_value(inspection.held_until),
+                "paused_until": json_value(inspection.paused_until),
             }
             for inspection in inspections
         ],

@@ -37,12 +37,18 @@ def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find paused tenants."""
     tenants = (Partition.objects if figures.among is None else figures.among).using(figures.using)
-    paused = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to")[:MOST_TENANTS]
+    rows = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to", "paused_until")
+    paused = rows[:MOST_TENANTS]
     # A tenant that has moved to another database stays paused here for good.
-    if keys := [key for key, moved_to in paused if moved_to is None]:
+    if keys := [key for key, moved_to, _ in paused if moved_to is None]:
         is_cut = len(paused) == MOST_TENANTS
         text = f"Paused tenants: {len(keys)}{'+' * is_cut}"
         found = _paused("tenants_paused", text, len(keys), partial(origins.of_tenants, keys), figures)
+        ends = [end for _, moved_to, end in paused if moved_to is None and end is not None]
+        if len(ends) == len(keys) and not is_cut:
+            until = max(ends)
+            message = f"{found.message} Ends by {until.isoformat(timespec='seconds')}."
+            found = replace(found, until=until, message=message)
         yield replace(found, is_lower_bound=is_cut, scope_key=keys[0] if len(keys) == 1 else None)
 
 

@@ -116,3 +116,5 @@ class Problem:
     since: datetime | None = None
     # The beginning of the pause, if the history has it.
     origin: Origin | None = None
+    # When the last of the tenants' pauses ends, if each has an end.
+    until: datetime | None = None

@@ -33,6 +33,7 @@ scopes AS (
         part.admission_epoch,
         part.created_at,
         part.updated_at,
+        part.paused_until,
         places.scope_key IS NOT NULL AS has_place,
         places.ring_position,
         places.unfinished_count,
@@ -111,8 +112,8 @@ broken AS (
             (
                 'unreadable_time',
                 0,
-                least(scopes.created_at, scopes.updated_at) < '0001-01-01 00:00:00+00'
-                OR greatest(scopes.created_at, scopes.updated_at) > '9999-12-31 23:59:59.999999+00',
+                least(scopes.created_at, scopes.updated_at, scopes.paused_until) < '0001-01-01 00:00:00+00'
+                OR greatest(scopes.created_at, scopes.updated_at, scopes.paused_until) > '9999-12-31 23:59:59.999999+00',
                 'partition ' || scopes.label
             )
     ) AS rule (kind, rank, is_broken, example)

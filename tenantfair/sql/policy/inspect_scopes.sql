@@ -36,6 +36,7 @@ SELECT
     nullif(partition.group_key, partition.scope_key) AS parent,
     (partition.group_key = partition.scope_key) IS TRUE AS is_parent,
     partition.paused IS TRUE AS paused,
+    partition.paused_until,
     partition.max_backlog,
     CASE WHEN first_work.is_held THEN first_work.reason END AS held_by,
     CASE WHEN first_work.is_held THEN nullif(first_work.ready_at, 'infinity') END AS held_until,

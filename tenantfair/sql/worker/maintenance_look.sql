@@ -7,6 +7,7 @@ SELECT
         SELECT min(wake_at) < '9001-01-01 00:00+00' FROM tenantfair_run
         WHERE status = 'running' AND wake_at > '9000-01-01 00:00+00'
     ) IS TRUE AS has_aside,
+    (tenantfair_next_pause_end() <= clock_timestamp()) IS TRUE AS has_due_pause,
     next_row.clock,
     next_row.check_at
 FROM ({next_row}) AS next_row

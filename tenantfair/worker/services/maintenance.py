@@ -1,4 +1,4 @@
-"""Fires periodic tasks, creates follow-ups, expires, forwards and prunes runs, and surveys the tenants."""
+"""Fires periodic tasks, ends pauses, creates follow-ups, expires, forwards and prunes runs, and surveys."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
-from tenantfair.policy import aside
+from tenantfair.policy import aside, pause_ends
 from tenantfair.runs import expiring, follow_ups, pruning
 from tenantfair.sql import statement
 from tenantfair.worker.availability import read_only_error
@@ -87,7 +87,7 @@ class Maintenance(Service):
     """Runs each job in turn. A job that fails delays no other, and affects neither claims nor health.
 
     In a worker that ends when idle, it does what is due at the start. After that it only creates follow-ups,
-    and expires and forwards runs, each time it is woken.
+    ends pauses, and expires and forwards runs, each time it is woken.
     """
 
     name = "maintenance"
@@ -112,6 +112,7 @@ class Maintenance(Service):
         lanes = context.state.paused_lanes
         set_aside = Pass(lambda: aside.set_aside_behind(context.database, lanes))
         put_back = Pass(lambda: aside.put_back(context.database))
+        resume = Pass(lambda: pause_ends.resume_in_batches(context.database))
         self._jobs = [
             self._entries_job,
             self._rows_job,
@@ -119,6 +120,7 @@ class Maintenance(Service):
             Job("Expiring runs", lambda: expire.step(has_work=self._has_late)),
             Job("Pausing tasks", lambda: set_aside.step(has_work=bool(lanes))),
             Job("Resuming tasks", lambda: put_back.step(has_work=self._has_aside)),
+            Job("Resuming tenants", lambda: resume.step(has_work=self._has_due_pause)),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
             Job("Surveying the tenants", self._survey),
@@ -129,7 +131,7 @@ class Maintenance(Service):
         # What the last look has found. Without one, expiry waits, and each other job asks for itself.
         self._is_read_only = False
         self._may_have_absorbed = True
-        self._has_late = self._has_aside = False
+        self._has_late = self._has_aside = self._has_due_pause = False
         self._rows_due_at = 0.0
         self._has_caught_up = False
         # In a worker that ends when idle, the database's time at the start. No later tick fires.
@@ -189,6 +191,7 @@ class Maintenance(Service):
         self._attempt(Job("Expiring runs", self._expire_all))
         self._attempt(Job("Creating follow-ups", self._follow_up_all))
         self._attempt(Job("Resuming tasks", lambda: aside.finish(aside.put_back(self.context.database))))
+        self._attempt(Job("Resuming tenants", lambda: pause_ends.resume_all(self.context.database)))
         if self._has_caught_up:
             self._forward_all()
         else:
@@ -240,13 +243,14 @@ class Maintenance(Service):
         It fails on a read-only connection, and on a deaf one sooner than the long deadline of a job would.
         """
         self._is_read_only, self._may_have_absorbed, self._rows_due_at = False, True, 0.0
-        self._has_late = self._has_aside = False
+        self._has_late = self._has_aside = self._has_due_pause = False
         with self.context.connections.deadline("maintenance thread"):
             if (found := self._read_look()) is None:
                 self._is_read_only, _ = self.context.database.one("read_only")
             else:
                 self._is_read_only, self._may_have_absorbed = found["is_read_only"], found["has_absorbed"]
                 self._has_late, self._has_aside = found["has_late"], found["has_aside"]
+                self._has_due_pause = found["has_due_pause"]
         if self._is_read_only:
             raise read_only_error()
         if found is not None and self._may_fire_rows:

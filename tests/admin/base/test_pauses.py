@@ -1,10 +1,22 @@
 """A page names a pause once, with its age, and for readers of the history with its author and reason."""
 
+from datetime import timedelta
+
 import pytest
+from django.utils import timezone
 
 from tenantfair import policy
+from tenantfair.admin.base.markup import exact_time
 from tenantfair.models import AuditEntry
-from tests.support.admin_pages import POLICY_URL, page_of, partition_url, partitions_url, person, run_url
+from tests.support.admin_pages import (
+    POLICY_URL,
+    messages_of,
+    page_of,
+    partition_url,
+    partitions_url,
+    person,
+    run_url,
+)
 from tests.support.db.many_databases import EAST
 from tests.support.factories import policy_in_force, run_in
 
@@ -41,6 +53,62 @@ def test_the_reason_of_an_earlier_pause_is_not_shown(ada):
     ada.post(partitions_url(), PAUSE)
 
     assert "ago by ada. Resume the tenant." in page_of(ada.get(run_url(run.pk))).text
+
+
+def hours_left():
+    end = policy.inspect("acme").paused_until
+    return end and round((end - timezone.now()) / timedelta(hours=1))
+
+
+def test_the_action_takes_a_length_and_the_pages_show_the_end(ada, admin_client):
+    run_in("queued")
+    for address in (partition_url("acme"), partitions_url()):
+        assert "length" in page_of(ada.get(address)).fields
+
+    for length, hours in [("", None), ("2h", 2), ("", None), ("1h", 1), ("3h", 3)]:
+        ada.post(partitions_url(), {**PAUSE, "length": length})
+        assert (policy.inspect("acme").paused, hours_left()) == (True, hours)
+
+    sentence = f"The pause ends at {exact_time(policy.inspect('acme').paused_until)}. Paused"
+    for address in (partition_url("acme"), "/admin/tenantfair/dashboard/"):
+        assert sentence in page_of(admin_client.get(address)).text
+
+
+def test_the_banner_names_an_end_only_if_every_pause_has_one(ada, admin_client):
+    policy.pause("acme", until="1h")
+    last = policy.pause("globex", until="2h").paused_until
+    assert (
+        f"last pause ends at {exact_time(last)}"
+        in page_of(admin_client.get("/admin/tenantfair/dashboard/")).text
+    )
+
+    policy.pause("acme")
+
+    assert "pause ends" not in page_of(admin_client.get("/admin/tenantfair/dashboard/")).text
+
+
+@pytest.mark.parametrize("length", ["2", "soon", "0s", "\0"])
+def test_an_unreadable_length_pauses_nothing(ada, length):
+    run_in("queued")
+
+    answered = ada.post(partitions_url(), {**PAUSE, "length": length}, follow=True)
+
+    assert messages_of(answered)
+    assert not policy.inspect("acme").paused
+
+
+def test_the_form_sets_an_end_and_keeps_it_through_other_edits(ada):
+    run_in("queued")
+
+    def save(**fields):
+        version = policy.inspect("acme").override_version
+        return ada.post(partition_url("acme"), {"weight": 1, "expected_version": version, **fields})
+
+    assert "Tick “Paused” too" in page_of(save(pause_for="2h")).text
+    assert not policy.inspect("acme").paused
+    for fields, hours in [({"pause_for": "2h"}, 2), ({"weight": 2}, 2), ({"pause_for": "5h"}, 5)]:
+        assert save(paused="on", **fields).status_code == 302
+        assert hours_left() == hours
 
 
 def test_a_pause_of_all_tenants_has_its_reason_too(ada):

@@ -137,7 +137,7 @@ def require_default_cap(settings: Settings) -> int:
     """Return the configured default cap, or raise `ConfigurationError` with the line to add."""
     if settings.default_max_active_runs is None:
         raise ConfigurationError(
-            f'no default cap is configured. Add to settings: {SETTING} ='
+            f"no default cap is configured. Add to settings: {SETTING} ="
             ' {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"},'
             ' or {"TENANT_MODE": "single"} in a project without tenants'
         )

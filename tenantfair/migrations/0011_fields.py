@@ -71,6 +71,7 @@ class Migration(migrations.Migration):
             "run", "debounce_key", models.TextField(db_collation="C", null=True, verbose_name="debounce key")
         ),
         migrations.AddField("run", "paused_due_at", models.DateTimeField(null=True)),
+        migrations.AddField("run", "past_failures", models.IntegerField(null=True)),
         migrations.AddField(
             "policy",
             "paused_tasks",

@@ -1,6 +1,7 @@
 """Adds indexes without blocking enqueues. It can be run again if it is interrupted."""
 
 from django.db import migrations, models
+from django.db.models.functions import Coalesce
 
 from tenantfair.migrations._operations import ReplaceIndexConcurrently
 
@@ -93,7 +94,9 @@ class Migration(migrations.Migration):
             index=models.Index(
                 name="tenantfair_run_repeating",
                 fields=["scope_key", "id"],
-                condition=(models.Q(failures__gt=3) | models.Q(claim_abandons__gt=0))
+                condition=(
+                    models.Q(failures__gt=Coalesce("past_failures", 0) + 3) | models.Q(claim_abandons__gt=0)
+                )
                 & models.Q(status="running", poisoned_at=None),
             ),
         ),

@@ -19,9 +19,12 @@ FAILED_AT: Final = Coalesce("finished_at", "poisoned_at")
 # A task path has no maximum length, but an index entry has.
 TASK_PREFIX_LENGTH: Final = 255
 TASK_PREFIX: Final = Left("task_path", TASK_PREFIX_LENGTH)
-# The rows of the index of runs in a loop: a worker gave them back, or they have failed more often than the
-# default retry limit allows. A healthy database has none, so no write adds an entry.
-IS_REPEATING: Final = (Q(failures__gt=3) | Q(claim_abandons__gt=0)) & Q(status="running", poisoned_at=None)
+PAST_FAILURES: Final = Coalesce("past_failures", 0)
+# The rows of the index of runs in a loop: a worker gave them back, or they have failed more often in a row
+# than the default retry limit allows. A healthy database has none, so no write adds an entry.
+IS_REPEATING: Final = (Q(failures__gt=PAST_FAILURES + 3) | Q(claim_abandons__gt=0)) & Q(
+    status="running", poisoned_at=None
+)
 
 
 def in_utc(moment: F | Value) -> Func:
@@ -73,6 +76,8 @@ class Run(models.Model):
     expires_at = models.DateTimeField(_("expires at"), null=True)
     # The due time of a run that the pause of its task has set aside (decision 0052).
     paused_due_at = models.DateTimeField(null=True)
+    # The failures that it had when it last yielded, snoozed or waited. Any more have come in a row.
+    past_failures = models.IntegerField(null=True)
     # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
     # The batch's `on_failure` run has none.
     batch_id = models.UUIDField(_("batch"), null=True)

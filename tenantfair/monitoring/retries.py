@@ -1,7 +1,7 @@
 """Counts the retrying runs among a bounded number of due and scheduled ones.
 
 They have no index of their own, because every write of a run would pay for it. Only the repeating runs have
-one: those that were given back, or have failed more often than the default limit allows.
+one: those that were given back, or have failed four times in a row.
 """
 
 from __future__ import annotations

@@ -22,6 +22,7 @@ from django.db.models.lookups import In
 from tenantfair import databases
 from tenantfair.db import Database, plans
 from tenantfair.models import Run
+from tenantfair.models.runs import PAST_FAILURES
 
 State = Literal[
     "queued", "ready", "claimed", "scheduled", "waiting", "poisoned", "completed", "failed", "cancelled"
@@ -51,8 +52,10 @@ IS_FINISHED: Final = Q(finished_at__isnull=False)
 INDEXED_BY_TENANT: Final = (IS_FINISHED, IS_UNADMITTED, IS_ADMITTED, IS_CLAIMED, IS_WAITING, IS_POISONED)
 
 IS_UNCLAIMED: Final = Q(claim_token__isnull=True)
-# An attempt raised, lost its process or could not be started, and another will follow. Each frees the slot.
-IS_RETRYING: Final = IS_UNADMITTED & (Q(failures__gt=0) | Q(claim_attempts__gt=0) | Q(claim_abandons__gt=0))
+# The last attempt raised, lost its process or could not be started, and another follows. Each frees the slot.
+IS_RETRYING: Final = IS_UNADMITTED & (
+    Q(failures__gt=PAST_FAILURES) | Q(claim_attempts__gt=0) | Q(claim_abandons__gt=0)
+)
 IS_NOT_IMPORTABLE: Final = IS_UNADMITTED & Q(
     claim_abandons__gt=0, **{"errors__-1__exception_class_path": "builtins.ImportError"}
 )

@@ -338,6 +338,7 @@ CREATE TABLE tenantfair_run (
     batch_stage integer,
     debounce_key text COLLATE "C",
     paused_due_at timestamp with time zone,
+    past_failures integer,
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
@@ -360,7 +361,7 @@ CREATE INDEX tenantfair_run_poisoned ON tenantfair_run USING btree (scope_key, i
 CREATE INDEX tenantfair_run_prunable ON tenantfair_run USING btree (status, (finished_at AT TIME ZONE 'UTC'::text), id) WHERE ((batch_id IS NULL) AND (finished_at IS NOT NULL));
 CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wake_at, id) INCLUDE (claim_attempts) WHERE ((tenant_admitted_at IS NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
-CREATE INDEX tenantfair_run_repeating ON tenantfair_run USING btree (scope_key, id) WHERE (((failures > 3) OR (claim_abandons > 0)) AND (poisoned_at IS NULL) AND (status = 'running'::text));
+CREATE INDEX tenantfair_run_repeating ON tenantfair_run USING btree (scope_key, id) WHERE (((failures > (COALESCE(past_failures, 0) + 3)) OR (claim_abandons > 0)) AND (poisoned_at IS NULL) AND (status = 'running'::text));
 CREATE INDEX tenantfair_run_scope_failures ON tenantfair_run USING btree (scope_key, COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE INDEX tenantfair_run_task_failures ON tenantfair_run USING btree ("left"(task_path, 255), COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE UNIQUE INDEX tenantfair_run_unique_key ON tenantfair_run USING btree (unique_key, scope_key, task_path) WHERE ((finished_at IS NULL) AND (unique_key IS NOT NULL));

@@ -13,8 +13,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any, Final
 
-from django.db.models import BooleanField, Case, F, Func, Q, QuerySet, When
-from django.db.models.expressions import Combinable
+from django.db.models import QuerySet
 
 from tenantfair.conf import get_settings
 from tenantfair.models import Run
@@ -23,7 +22,7 @@ from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating
-from tenantfair.runs.states import IS_CLAIMED, SLICES
+from tenantfair.runs.states import SLICES
 
 # How many runs a rule examines.
 EXAMINED: Final = 200
@@ -36,8 +35,6 @@ _SMALLEST_FRACTION: Final = 0.05
 _RECENT: Final = timedelta(minutes=RECENT_MINUTES)
 _OLDEST_FAILURE: Final = timedelta(hours=1)
 _LONGEST_NAME: Final = 300
-# A run keeps this many errors.
-_KEPT_ERRORS: Final = 10
 
 Row = dict[str, Any]
 
@@ -189,39 +186,19 @@ def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find unfinished runs that workers give back, or that fail more often than the default limit allows."""
-    runs = figures.runs.annotate(is_looping=Case(When(_is_looping(), then=True), default=False))
+    """Find unfinished runs that workers give back, or that have failed four times in a row."""
     rows, is_cut = read_repeating(
-        runs.values("pk", "task_path", "scope_key", "claim_abandons", "claimed_by", "is_looping")
+        figures.runs.values("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
     )
     # A worker that holds such a run has its task.
     if given_back := [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]:
         text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
         yield _about("task_not_runnable", given_back, text, figures, is_cut=is_cut)
-    if looping := [row for row in rows if not row["claim_abandons"] and row["is_looping"]]:
+    # A checkpoint resets the count of starts, and shows that the running attempt gets further.
+    stuck = [row for row in rows if row["claimed_by"] is None or row["claim_attempts"]]
+    if looping := [row for row in stuck if not row["claim_abandons"]]:
         text = f"Runs that fail again and again: {_counted(looping, is_cut)}."
         yield _about("retry_loop", looping, text, figures, is_cut=is_cut)
-
-
-def _is_looping() -> Q:
-    """Return the condition that a run with several failures shows no sign of having got past them."""
-    # A failure frees the slot. A yield keeps it, and like a checkpoint resets the count of starts.
-    has_advanced = Q(claim_attempts=0) & (Q(tenant_admitted_at__isnull=False) | IS_CLAIMED)
-    has_resumed = Q(claim_attempts=1, tenant_admitted_at__lt=F("last_attempted_at"))
-    # A snooze leaves only a start, so half of the starts must have gone well. More errors than failures mean
-    # that an operator's retry has reset the failures but not the starts, and a full list may hide that.
-    mostly_snoozes = (
-        Q(failures__lt=_KEPT_ERRORS)
-        & _has_item("worker_ids", 2 * F("failures") - 1)
-        & ~_has_item("errors", F("failures"))
-    )
-    return ~(has_advanced | has_resumed | mostly_snoozes)
-
-
-def _has_item(column: str, index: Combinable) -> Q:
-    """Return the condition that a JSON list reaches to `index`, counted from 0."""
-    template = "((%(expressions)s) IS NOT NULL)"
-    return Q(Func(F(column), index, template=template, arg_joiner=" -> ", output_field=BooleanField()))
 
 
 def _first(runs: QuerySet[Run], *columns: str) -> list[Row]:

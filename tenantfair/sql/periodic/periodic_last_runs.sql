@@ -6,7 +6,7 @@ SELECT
         WHEN run.status IS NULL THEN 'gone'
         WHEN run.poisoned_at IS NOT NULL THEN 'failed'
         WHEN run.finished_at IS NOT NULL THEN run.status
-        WHEN run.failures > 0 THEN 'retrying'
+        WHEN run.failures > coalesce(run.past_failures, 0) THEN 'retrying'
         ELSE 'open'
     END AS outcome
 FROM unnest(%(run_ids)s::uuid[]) AS wanted (run_id)

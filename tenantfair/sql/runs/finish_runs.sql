@@ -102,6 +102,12 @@ accepted AS (
             ELSE 0
         END,
         failures = run.failures + CASE WHEN held.kind IN ('retry', 'failed') THEN 1 ELSE 0 END,
+        past_failures = CASE
+            -- At the highest retry limit, a task of another framework snoozes in order to retry.
+            WHEN held.kind IN ('yielded', 'snoozed', 'waiting') AND run.failures < 32767 THEN nullif(run.failures, 0)
+            -- Otherwise an operator's retry has reset the failures.
+            WHEN run.past_failures <= run.failures THEN run.past_failures
+        END,
         checkpoint_seq = run.checkpoint_seq + CASE WHEN held.saved_state IS NULL THEN 0 ELSE 1 END,
         state = CASE
             WHEN held.saved_state IS NULL THEN run.state

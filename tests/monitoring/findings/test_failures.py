@@ -113,12 +113,12 @@ def test_a_retry_that_completes_ends_the_problem_at_once():
     [
         ("scheduled", {"failures": 4}, "retry_loop"),
         ("claimed", {"failures": 4, "claimed_at": LIVE}, "retry_loop"),
-        ("scheduled", {"failures": 700, "worker_ids": ["w"] * 32}, "retry_loop"),
+        ("scheduled", {"failures": 700}, "retry_loop"),
         ("scheduled", {"claim_abandons": 1}, "task_not_runnable"),
         ("scheduled", {"claim_abandons": 1, "failures": 4}, "task_not_runnable"),
         ("poisoned", {"failures": 4}, "runs_poisoned"),
         ("scheduled", {"failures": 3}, None),
-        ("scheduled", {"failures": 4, "worker_ids": ["w"] * 9}, None),
+        ("scheduled", {"failures": 4, "past_failures": 1}, None),
         ("claimed", {"claim_abandons": 1, "claimed_at": LIVE}, None),
         ("waiting", {"failures": 4}, None),
         ("completed", {"failures": 4}, None),
@@ -151,7 +151,7 @@ def test_a_loop_is_found_behind_any_number_of_other_runs(monkeypatch):
     [
         ({"failures": 4}, {"claim_abandons": 1}, "task_not_runnable"),
         ({"claim_abandons": 1}, {"failures": 4}, "retry_loop"),
-        ({"failures": 4, "worker_ids": ["w"] * 9}, {"failures": 4}, "retry_loop"),
+        ({"failures": 4, "past_failures": 4}, {"failures": 4}, "retry_loop"),
     ],
 )
 def test_one_tenants_repeating_runs_do_not_hide_anothers(flood, columns, kind):
@@ -177,10 +177,11 @@ def attempt(outcome, times):
 @pytest.mark.parametrize(
     ("history", "is_loop"),
     [
-        pytest.param([(snoozes, 40), (fails, 10)], True, id="snoozed often, and now fails"),
-        pytest.param([(fails, 4), (snoozes, 4)], False, id="failed, and now snoozes"),
+        pytest.param([(snoozes, 40), (fails, 4)], True, id="snoozed often, and now fails"),
+        pytest.param([(fails, 20), (snoozes, 1)], False, id="failed, and now snoozes"),
         pytest.param([(fails, 20), (runs.Yielded, 1)], False, id="failed often, and now yields"),
-        pytest.param([(fails, 4), (runs.Yielded, 1), (fails, 1)], True, id="yielded, and fails again"),
+        pytest.param([(fails, 4), (runs.Yielded, 1), (fails, 3)], False, id="yielded, and fails again"),
+        pytest.param([(fails, 4), (runs.Yielded, 1), (fails, 4)], True, id="yielded, and loops again"),
     ],
 )
 def test_a_loop_is_told_from_a_run_that_goes_on(history, is_loop):
@@ -209,6 +210,9 @@ def test_a_checkpoint_ends_a_loop_until_the_next_failure():
 def test_a_loop_that_goes_on_after_an_operators_retry_is_found_again():
     add_runs("acme", retry_limit=100)
     attempt(fails, 6)
+    attempt(snoozes, 1)
+    assert runs.retry_many(state="retrying").matched == 0
+    attempt(fails, 4)
 
     runs.retry_many(state="retrying")
     assert not found()

@@ -209,6 +209,10 @@ def _schedule_failing(problem: Problem, links: Links) -> Alert:
     return _of_schedule(problem, links, _("The runs of a periodic task all fail."), detail)
 
 
+def _schedule_skipping(problem: Problem, links: Links) -> Alert:
+    return _of_schedule(problem, links, _("A periodic task missed its last tick."), "")
+
+
 def _schedule_unknown(problem: Problem, links: Links) -> Alert:
     detail = _("Restart them with these settings.")
     return _of_schedule(problem, links, _("Some workers lack a periodic task."), detail)
@@ -293,6 +297,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "workers_behind": _workers_behind,
     "long_at_cap": _long_at_cap,
     "listener_down": _listener_down,
+    "schedule_skipping": _schedule_skipping,
     "schedule_unknown": _schedule_unknown,
     "schedules_unchecked": _schedules_unchecked,
 }

@@ -14,13 +14,15 @@ from tenantfair.periodic.status import Status
 
 
 def broken(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find periodic tasks that do not fire, and those whose last runs have all failed."""
+    """Find periodic tasks that do not fire, that skipped their last tick, or whose last runs all failed."""
     schedules = _schedules(figures)
     # Without a worker every tick is overdue, and the missing worker is the cause.
     stuck = [each for each in schedules if each.is_stuck or (each.is_overdue and figures.capacity.workers)]
     if stuck:
         first = max(stuck, key=lambda each: bool(each.error))
         yield _about("schedule_not_firing", first, stuck, "does not fire", first.error)
+    if skipping := [each for each in schedules if each.error and not each.is_stuck]:
+        yield _about("schedule_skipping", skipping[0], skipping, "missed its last tick", skipping[0].error)
     if failing := [each for each in schedules if each.is_failing]:
         run = next(run for run in failing[0].last_runs if run.outcome in ("failed", "retrying"))
         error = last_error(figures, run_id=run.run_id)

@@ -8,6 +8,7 @@ from django.utils import timezone
 
 from tenantfair import monitoring, runs
 from tenantfair.models import Partition, PeriodicTask, PeriodicTick, Run, WorkerStatus
+from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS
 from tenantfair.periodic import by_hand, fire_due
 from tenantfair.testing import drain
 from tests.support import tasks
@@ -43,7 +44,7 @@ def row(**columns):
 
 def found(find=monitoring.problems, tenant=None):
     among = tenant and Partition.objects.filter(pk=tenant)
-    kinds = ["schedule_not_firing", "schedule_failing", "schedule_unknown", "schedules_unchecked"]
+    kinds = [kind for kind in PROBLEM_KINDS + WARNING_KINDS if kind.startswith("schedule")]
     return {each.kind: each for each in find(figures=monitoring.read(among=among), kinds=kinds)}
 
 
@@ -106,10 +107,11 @@ def test_an_overdue_tick_is_a_problem_unless_no_worker_is_alive():
     assert not found()
 
 
-def test_a_tick_that_a_quota_kept_out_is_no_lasting_problem():
+def test_a_tick_that_a_quota_kept_out_is_a_warning():
     row(last_error="the tick was skipped, because the tenant's backlog was full")
 
     assert not found()
+    assert "backlog was full" in found(monitoring.warnings)["schedule_skipping"].message
 
 
 def test_a_daily_row_whose_run_failed_is_a_problem_until_a_run_completes():

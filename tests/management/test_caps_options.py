@@ -29,7 +29,7 @@ def test_configure_sets_and_resets_options_before_the_first_worker():
     run("configure acme --weight 3 --rate 100/min --burst 5 --parent org")
     out, _ = run("configure acme --reset rate --reset burst --expected-version 1 --format json")
     assert json.loads(out) == {
-        **{"scope_key": "acme", "cap": None, "version": 2, "paused": False},
+        **{"scope_key": "acme", "cap": None, "version": 2, "paused": False, "paused_until": None},
         **{"weight": 3, "rate": None, "burst": None, "parent": "org", "max_backlog": None},
     }
 

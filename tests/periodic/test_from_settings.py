@@ -267,7 +267,7 @@ def test_the_repeated_hour_fires_in_the_zone_of_the_project(settings, use_tz):
         (daily(task=f"{HERE}.not_a_task"), "not a Task"),
         (daily(tenant=""), "'tenant'"),
         (daily(tenants=f"{HERE}.three") | {"tenant": "acme"}, "not both"),
-        ({"task": f"{HERE}.report", "every": 5}, "tenantless"),
+        ({"task": f"{HERE}.report", "every": 5}, "without a tenant"),
         (daily(tenants=f"{HERE}.REPORT"), "callable"),
         (daily(args="ab"), "'args'"),
         (daily(args=[1, 2]), "too many"),

@@ -73,6 +73,9 @@ class Migration(migrations.Migration):
         migrations.AddField("run", "paused_due_at", models.DateTimeField(null=True)),
         migrations.AddField("run", "past_failures", models.IntegerField(null=True)),
         migrations.AddField(
+            "partition", "paused_until", models.DateTimeField(null=True, verbose_name="paused until")
+        ),
+        migrations.AddField(
             "policy",
             "paused_tasks",
             models.JSONField(

@@ -101,6 +101,14 @@ class Migration(migrations.Migration):
             ),
         ),
         ReplaceIndexConcurrently(
+            model_name="partition",
+            index=models.Index(
+                name="tenantfair_partition_pause_end",
+                fields=["paused_until"],
+                condition=models.Q(paused_until__isnull=False),
+            ),
+        ),
+        ReplaceIndexConcurrently(
             model_name="periodictask",
             index=models.Index(
                 name="tenantfair_periodic_turn",

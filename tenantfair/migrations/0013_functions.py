@@ -1,6 +1,6 @@
-"""Installs the functions that are new or have changed since 0010, and adds the end of a pause."""
+"""Installs the functions that are new or have changed since 0010."""
 
-from django.db import migrations, models
+from django.db import migrations
 
 from tenantfair.sql import install, load, manifest, pinned
 
@@ -18,23 +18,9 @@ class Migration(migrations.Migration):
     operations = [
         migrations.RunSQL(
             # The roster is filled from the runs, and must see those that commit while the locks are awaited.
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;" + load("lock_beside_workers"),
-            migrations.RunSQL.noop,
-        ),
-        migrations.AddField(
-            "partition", "paused_until", models.DateTimeField(null=True, verbose_name="paused until")
-        ),
-        # The index is empty, so building it costs one scan of the tenants, as record_arrivals does.
-        migrations.AddIndex(
-            "partition",
-            models.Index(
-                name="tenantfair_partition_pause_end",
-                fields=["paused_until"],
-                condition=models.Q(paused_until__isnull=False),
-            ),
-        ),
-        migrations.RunSQL(
-            "".join(map(install, FILES))
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;"
+            + load("lock_beside_workers")
+            + "".join(map(install, FILES))
             + pinned(f"DROP FUNCTION {', '.join(REMOVED)};")
             + load("enlist_all")
             + pinned(load("record_arrivals")),

@@ -113,7 +113,7 @@ def test_a_move_that_knows_no_end_drops_the_one_on_the_target():
 def test_the_way_back_keeps_the_pause_without_its_end():
     move()
 
-    migrate(EAST, "0012")
+    migrate(EAST, "0010")
     migrate(EAST)
 
     assert pause_on(EAST) == (True, None)

@@ -249,9 +249,6 @@ def test_every_reverse_file_takes_back_the_file_it_is_named_for() -> None:
 
 def test_every_statement_of_a_migration_can_be_taken_back() -> None:
     leave_no_object = [sql.load(name) for name in ("lock_domain", "lock_beside_workers", "park_all")]
-    leave_no_object.append(
-        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;" + sql.load("lock_beside_workers")
-    )
     # Storage options and grants go with their table.
     leave_no_object += [sql.install(f"tenantfair_{name}_table.v1") for name in ("batch", "progress")]
     leave_no_object.append(sql.install("grant_new_tables"))

@@ -165,7 +165,7 @@ def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
     try:
         if reader.failure is not None:
             raise reader.failure
-        _send_body(signature, values, reader.last_id)
+        _send_body(task, signature, values, reader.last_id)
     except ChordError as error:
         # It has a result if it has failed before, and the error callbacks were called then.
         if not state.get("result"):
@@ -173,13 +173,17 @@ def join(task: Task, members: list[Any], unsent: list[str], body: Any) -> None:
         raise
 
 
-def _send_body(signature: Any, values: list[Any], parent_id: str | None) -> None:
+def _send_body(task: Task, signature: Any, values: list[Any], parent_id: str | None) -> None:
+    # Celery takes the parent from the current request. In 5.6 a chain ignores one that is passed.
+    task.push_request(vars(task.request), id=parent_id)
     try:
-        signature.apply_async([values], parent_id=parent_id)
+        signature.apply_async([values])
     except Exception as error:
         if current.get().context.running.is_excused(error):
             raise
         raise ChordError(f"Callback error: {error!r}") from error
+    finally:
+        task.pop_request()
 
 
 def _snooze(ended: int, state: dict[str, Any]) -> None:

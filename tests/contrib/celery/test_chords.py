@@ -2,6 +2,7 @@
 
 from contextvars import Context
 from datetime import timedelta
+from uuid import uuid4
 
 import pytest
 from celery import chain, chord, group
@@ -41,6 +42,13 @@ def test_the_members_are_one_batch_of_the_tenant_and_are_joined_once_at_a_cap_of
     assert result.get() == [0, 1, 2, 3, 4]
     assert {tenant for tenant, _ in calls} == {"acme"}
     assert f'"parent_id": "{result.parent[4].id}"' in runs.get(result.id).args[0]["headers"]
+
+
+def test_a_member_is_the_parent_of_a_body_that_is_a_chain():
+    last, first = str(uuid4()), str(uuid4())
+    chord([echo.s(1), echo.s(2).set(task_id=last)], echo.s().set(task_id=first) | total.s())()
+    drain()
+    assert f'"parent_id": "{last}"' in runs.get(first).args[0]["headers"]
 
 
 def test_a_large_chord_takes_no_more_statements_to_send_than_a_small_one():

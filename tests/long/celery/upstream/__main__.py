@@ -28,7 +28,9 @@ def fetch(version: str) -> Path:
         subprocess.run(
             [*pip, "download", "--no-deps", "--no-binary=celery", "-d", folder, celery], check=True
         )
-        subprocess.run([*pip, "install", "--target", folder / "packages", celery, *PACKAGES], check=True)
+        # The extra brings a Redis client that this version's tests work with.
+        packages = [f"celery[redis]=={version}", *PACKAGES]
+        subprocess.run([*pip, "install", "--target", folder / "packages", *packages], check=True)
         with tarfile.open(folder / f"celery-{version}.tar.gz") as archive:
             archive.extractall(folder, filter="data")
         (folder / "ready").touch()

@@ -130,7 +130,7 @@ def _retrying(figures: Figures, links: Links) -> Tile:
     count = figures.retries.count
     value, detail = number(count), [_("among the due and scheduled")] if count else []
     if not count and not count.is_exact:
-        value, detail = _("none seen"), [_("among the runs that are due first")]
+        value, detail = "0", [_("among the runs that are due first")]
     return Tile(_("retrying"), value, links.runs(state="retrying"), detail, is_bad=bool(count))
 
 

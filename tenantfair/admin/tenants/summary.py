@@ -62,7 +62,7 @@ def summary(access: Access, tenant: Partition) -> dict[str, Any]:
     if access.may_view(Run):
         retries, failed = read_retries(access.runs, key), count_failures(access, key)
         cut = [] if retries.count.is_exact else [_("among the runs that are due first")]
-        tiles.append(tile("retrying", retries.count, *cut, is_bad=bool(retries.count)))
+        tiles.append(tile("retrying", retries.count or Count(0), *cut, is_bad=bool(retries.count)))
         tiles.append(tile("failed", failed, is_bad=bool(failed)))
         not_importable = [
             (link(code(task), links.runs(tenant=key, state="retrying", task=task)), runs)

@@ -7,6 +7,7 @@ from io import StringIO
 
 import pytest
 from django.core.management import CommandError, call_command
+from django.urls import reverse
 
 from tenantfair import audit, monitoring, policy
 from tenantfair.models import AuditEntry, PeriodicTask
@@ -142,12 +143,16 @@ def test_of_several_pauses_the_oldest_is_shown(admin_client):
 def test_behind_a_backlog_the_tile_says_which_runs_it_has_examined(admin_client, monkeypatch):
     monkeypatch.setattr(retries, "WINDOW", 2)
     add_runs("acme", 4)
-    assert (
-        "Retrying none seen among the runs that are due first"
-        in page_of(admin_client.get(DASHBOARD_URL)).text
-    )
+    assert "Retrying 0 among the runs that are due first" in page_of(admin_client.get(DASHBOARD_URL)).text
 
     add_runs("globex", 1, failures=4)
     text = page_of(admin_client.get(DASHBOARD_URL)).text
     assert "1 unfinished run has failed four times" in text
     assert "Retrying 1+" in text
+
+
+def test_behind_a_backlog_the_tenants_page_says_the_same(admin_client, monkeypatch):
+    monkeypatch.setattr(retries, "WINDOW", 2)
+    add_runs("acme", 4)
+    page = page_of(admin_client.get(reverse("admin:tenantfair_partition_change", args=["acme"])))
+    assert "Retrying 0 among the runs that are due first" in page.text

@@ -8,10 +8,10 @@ The public modules:
 - Workers: `worker`, `claim`.
 - Operations: `admin`, `audit`, `leases`, `moving`, `doctor`, `certify`.
 - Monitoring: `metrics`, `monitoring`, `monitoring.prometheus`.
-- Integrations: `contrib.django_tenants`, `contrib.sentry`.
+- Integrations: `contrib.celery`, `contrib.django_tenants`, `contrib.sentry`, `frameworks`.
 
 Import them by name (`from tenantfair import runs`). They are not imported here, because Django imports this
 package before its app registry is ready.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

@@ -20,6 +20,8 @@ from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.conf import SETTING, get_settings, installed_frameworks
 from tenantfair.exceptions import ConfigurationError
 
+__all__ = ["Framework"]
+
 
 class Framework:
     """What tenantfair asks of another framework. Only `find_task()` has no default."""

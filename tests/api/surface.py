@@ -40,6 +40,7 @@ MODULES = [
         *("immediate", "runs", "policy", "models", "worker", "claim"),
         *("admin", "audit", "leases", "moving", "doctor", "certify"),
         *("metrics", "monitoring", "monitoring.prometheus", "contrib.django_tenants", "contrib.sentry"),
+        "frameworks",
     )
 ]
 OTHER_NAMES = ("apps.TenantFairConfig", "compat.task", "conf.get_settings")
@@ -61,16 +62,23 @@ STORED_PATHS = (
 # Members and optional parameters of public names that only the package uses. No page describes them.
 _INTERNAL = {
     "Call": {"was_blocked"},
-    "Figures": {"__init__", "among", "using"},
+    "ClaimBatch": {"set_aside"},
+    "Explanation": {"advice_for_reason", "missing_worker"},
+    "Figures": {"__init__", "among", "among_runs", "using"},
     "Lease": {"waited"},
-    "LeaseMonitor": {"backoff", "control", "excuses"},
-    "Retry": {"backoff", "wait"},
-    "Snoozed": {"unless_signalled"},
+    "LeaseMonitor": {"backoff", "control", "excuses", "expects_other_code", "meter"},
+    "Legacy": {"decode", "plan"},
+    "PartlyEnqueued": {"like"},
+    "Retry": {"backoff", "route", "wait"},
+    "Snoozed": {"route", "unless_signalled"},
+    "TenantFair": {"decode", "plan"},
     "TenantLoad": {"__init__", "counts"},
+    "UnknownTask": {"from_error"},
     "Wait": {"unexplained"},
     "Worker": {
         *("is_asked_to_stop", "is_healthy", "is_incomplete", "owns_process", "pass_on_signals", "plan"),
         *("retire", "supervisor_pid", "tasks_left", "wants_successor"),
+        *("began_at", "is_retiring", "isolate_with", "stop_requests", "stop_serving_metrics"),
     },
     "execute": {"caches"},
 }
@@ -97,6 +105,7 @@ def describe() -> dict[str, list[Fact]]:
         "Other names": _importable(OTHER_NAMES),
         "Stored paths": _importable(STORED_PATHS),
         "Settings": _settings(),
+        "Celery": _celery(),
         "Commands": _commands(),
         "Metrics": _metrics(),
         "Checks, findings and logs": _identifiers(),
@@ -227,6 +236,16 @@ def _settings() -> Iterator[tuple]:
         yield field.name.upper(), "exists", ()
         if field.default is not dataclasses.MISSING:
             yield field.name.upper(), "default", [repr(field.default)]
+
+
+def _celery() -> Iterator[tuple]:
+    from tenantfair.contrib.celery import exceptions, messages, options
+
+    yield "broker and result URL", "value", [options.URL]
+    yield "CELERY", "members", options._KEYS
+    yield "start of the bridge's task paths", "value", [f"{options.NAME}:{messages.OWN_TASKS}"]
+    for error in (exceptions.NotSupported, exceptions.ResultLost):
+        yield from _class(f"{error.__module__}.{error.__name__}", error)
 
 
 def _commands() -> Iterator[tuple]:

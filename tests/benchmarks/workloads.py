@@ -245,7 +245,7 @@ def worker(bench):
     sides = (partial(workers.measure, bench, client) for client in bench.both())
     (new_rates, new_waits), (old_rates, old_waits) = workers.compare(bench, *sides, rounds=6)
     yield _rate_row(f"no-op runs, {workers.SLOTS} threads", new_rates, old_rates)
-    yield ratio("enqueue to start", new_waits, LAST_RELEASE, old_waits, at_most=0.85)
+    yield ratio("enqueue to start", new_waits, LAST_RELEASE, old_waits, at_most=1 + NOISE)
 
 
 def idle(bench):

@@ -10,6 +10,7 @@ import pytest
 
 from tenantfair.db import wakeups
 from tests.support.claims import ClaimDomain, open_claim_domain
+from tests.support.db.emptying import deleting_instead_of_flushing
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 
 pytest.register_assert_rewrite("tests.support.randomized.model_check")
@@ -30,6 +31,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if collection_path.match("test_*.py") and SLOW_MODULE.search(collection_path.read_text("utf-8")):
         return True
     return True if collection_path in SLOW_FOLDERS else None
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _fast_teardown() -> Iterator[None]:
+    with deleting_instead_of_flushing():
+        yield
 
 
 @pytest.fixture(autouse=True)

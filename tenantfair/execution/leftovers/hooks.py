@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial, wraps
 from multiprocessing.process import BaseProcess
+from types import MethodType
 from typing import Any, Final
 
 from django.db.backends.signals import connection_created
@@ -32,12 +33,13 @@ _ENV_POSITION: Final = 10
 def _start_thread(start: Callable[..., None], thread: threading.Thread) -> None:
     owner = owners.current()
     if owner is not None and thread.ident is None and not thread.name.startswith("tenantfair-"):
-        vars(thread)["run"] = partial(_run_thread, owner, with_current_meter(thread.run))
+        # It must remain a method: Sentry takes its function, and calls that with the thread.
+        vars(thread)["run"] = MethodType(partial(_run_thread, owner, with_current_meter(thread.run)), thread)
     start(thread)
 
 
-def _run_thread(owner: Owner, run: Callable[[], None]) -> None:
-    thread, ident = threading.current_thread(), threading.get_ident()
+def _run_thread(owner: Owner, run: Callable[[], None], thread: threading.Thread) -> None:
+    ident = threading.get_ident()
     vars(thread).pop("run", None)
     owners.helpers[ident] = Helper(owner, thread)
     try:

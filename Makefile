@@ -9,7 +9,7 @@ PEERS := .peers
 ARGS ?=
 # Each test process starts its own PostgreSQL. They cannot share the one that DATABASE_URL names.
 JOBS ?= $(if $(DATABASE_URL),0,auto)
-PYTEST := $(PY) -m pytest --numprocesses=$(JOBS) --maxprocesses=8
+PYTEST := $(PY) -m pytest --numprocesses=$(JOBS) --maxprocesses=8 $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_NO_INPUT := 1
@@ -17,6 +17,8 @@ export PIP_REQUIRE_VIRTUALENV := 0
 export PIP_USER := 0
 export NO_MKDOCS_2_WARNING := 1
 unexport PYTHONHOME PYTHONPATH
+# Container images often set this. Each process that a test starts would then compile the package again.
+unexport PYTHONDONTWRITEBYTECODE
 
 # The newest Python that really runs (a version manager's stand-in may exist and fail), better one that can make a
 # virtual environment by itself. Set PYTHON to choose another.
@@ -40,7 +42,7 @@ endif
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects)
+test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects; SHUFFLE=seed)
 	@$(PYTEST) --dist=worksteal -m 'not slow' $(ARGS)
 
 test-long: $(VENV)/.browser ## Run the slow tests: processes, faults, interleavings, docs, browser

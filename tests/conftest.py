@@ -1,11 +1,13 @@
-"""Fixtures for all tests, and the division into fast and slow ones."""
+"""Fixtures for all tests, their order, and the division into fast and slow ones."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from hashlib import sha256
 from pathlib import Path
 
+import hypothesis
 import pytest
 
 from tenantfair.db import wakeups
@@ -17,6 +19,34 @@ pytest.register_assert_rewrite("tests.support.randomized.model_check")
 
 SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("long", "benchmarks")]
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--shuffle", type=int, metavar="SEED", help="shuffle the modules, and the tests of each")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Make Hypothesis try the same examples in every run, however slow the machine is."""
+    hypothesis.settings.register_profile(
+        "seeded",
+        derandomize=config.getoption("hypothesis_seed") is None,
+        database=None,
+        deadline=None,
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+    )
+    hypothesis.settings.load_profile("seeded")
+
+
+@pytest.hookimpl(trylast=True)  # after pytest-django, which sorts the tests by their use of the database
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Shuffle by a hash of each name, so that a selection keeps the order that it has in the whole suite."""
+    if (seed := config.getoption("shuffle")) is None:
+        return
+
+    def position(name: str) -> bytes:
+        return sha256(f"{seed} {name}".encode()).digest()
+
+    items.sort(key=lambda item: (position(item.nodeid.partition("::")[0]), position(item.nodeid)))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from django.test import override_settings
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.conf import Settings, get_settings, require_default_cap
@@ -142,7 +142,6 @@ def test_a_mistake_gets_its_likely_remedy(values, message):
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.binary() | st.timedeltas()
 
 
-@seed(1)
 @given(
     key=st.sampled_from([field.name.upper() for field in fields(Settings)]) | st.text(),
     value=SCALARS | st.lists(SCALARS, max_size=2) | st.dictionaries(st.text(), SCALARS, max_size=2),

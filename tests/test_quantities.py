@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 import pytest
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.exceptions import InvalidOption
@@ -12,7 +12,6 @@ from tenantfair.quantities import DAY, MAX_COUNT, parse_rate, read_seconds
 MICROS = {"s": 10**6, "m": 60 * 10**6, "h": 3600 * 10**6, "d": 86_400 * 10**6}
 
 
-@seed(1)
 @given(st.integers(1, MAX_COUNT), st.sampled_from(list(MICROS)))
 def test_the_interval_is_the_shortest_that_keeps_the_rate(count, unit):
     text, micros = parse_rate(f"{count}/{unit}")
@@ -20,7 +19,6 @@ def test_the_interval_is_the_shortest_that_keeps_the_rate(count, unit):
     assert (micros - 1) * count < MICROS[unit] <= micros * count
 
 
-@seed(1)
 @given(st.text() | st.text("019/ smhd.-", max_size=6) | st.from_regex(r"\d{1,12} ?/ ?[a-z]", fullmatch=True))
 def test_any_text_is_refused_or_has_a_normal_form_that_reads_the_same(text):
     try:

@@ -1,7 +1,7 @@
 """Text that differs looks different."""
 
 import pytest
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.core.display import printable, scope_label, width
@@ -33,7 +33,6 @@ def test_scopes_that_look_alike_get_different_labels():
     assert [scope_label(key) for key in ("", "(tenantless)", "a")] == ["(tenantless)", '"(tenantless)"', "a"]
 
 
-@seed(1)
 @given(st.text())
 def test_every_label_is_printable_and_needs_no_further_escapes(text):
     label = scope_label(text)

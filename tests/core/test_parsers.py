@@ -6,7 +6,7 @@ The parsers of options, settings and the example's files have this property besi
 from contextlib import suppress
 
 from django.contrib.admin.utils import unquote
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.admin.base import links
@@ -21,14 +21,12 @@ from tenantfair.tenants import validate_tenant
 TEXT = st.text(st.characters()) | st.text(" ._/%3A\x00\u0301\u200b\u2028e")
 
 
-@seed(1)
 @given(TEXT)
 def test_a_tenant_id_is_kept_as_it_is_or_refused(text):
     with suppress(InvalidTenant):
         assert validate_tenant(text) == text
 
 
-@seed(1)
 @given(TEXT)
 def test_an_admin_object_id_names_no_scope_or_one_that_survives_a_url(text):
     scope_key = links.to_scope_key(text)
@@ -36,7 +34,6 @@ def test_an_admin_object_id_names_no_scope_or_one_that_survives_a_url(text):
     assert scope_key is None or links.to_scope_key(unquote(links.quoted_id(scope_key))) == scope_key
 
 
-@seed(1)
 @given(TEXT | st.uuids().map(str) | st.text("0af-_ {}", min_size=32, max_size=36))
 def test_a_run_id_is_read_or_refused(text):
     with suppress(InvalidRun):
@@ -44,14 +41,12 @@ def test_a_run_id_is_read_or_refused(text):
         assert values.run_id(str(found)) == found
 
 
-@seed(1)
 @given(TEXT)
 def test_a_label_is_kept_as_it_is_or_refused(text):
     with suppress(InvalidRun):
         assert values.label(text, what="queue") == text
 
 
-@seed(1)
 @given(TEXT)
 def test_a_payload_is_kept_as_it_is_or_refused(text):
     with suppress(InvalidPayload):
@@ -59,14 +54,12 @@ def test_a_payload_is_kept_as_it_is_or_refused(text):
 
 
 # Inside a package of the tests, so that no generated name imports some other module.
-@seed(1)
 @given(TEXT | st.sampled_from(["add", "add.func", "__name__"]))
 def test_a_task_path_gives_a_task_or_is_unknown(text):
     with suppress(UnknownTask):
         assert resolve(f"tests.support.tasks.{text}", "default") is not None
 
 
-@seed(1)
 @given(st.sampled_from(["database", "retry_limit"]) | TEXT, TEXT)
 def test_a_backend_option_is_read_or_refused(key, text):
     with suppress(InvalidTaskBackend):

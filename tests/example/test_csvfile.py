@@ -5,7 +5,7 @@ from datetime import date
 from decimal import Decimal
 
 import pytest
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from example_project.statements.csvfile import BadStatement, Line, read_statement
@@ -217,7 +217,6 @@ CELL = st.text() | st.text("0123456789.,-/ ()$+'T:", max_size=14)
 CONTENT = st.text() | st.builds(PLAIN.replace, st.sampled_from(["2026-03-02", "-34.90", ",", "\n"]), CELL)
 
 
-@seed(1)
 @given(st.binary() | CONTENT.map(str.encode))
 def test_any_file_gives_transactions_or_says_what_is_wrong(content):
     with suppress(BadStatement, BadEncoding):

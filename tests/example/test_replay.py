@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from django.core.management import CommandError, call_command
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from example_project.demo.management.commands.replay import Command
@@ -137,7 +137,6 @@ def test_line_ends_and_byte_order_marks_lose_no_job(tmp_path, encoding, end, pac
 FIELD = st.integers(-1, 9).map(str) | st.floats().map(str) | st.text(max_size=3)
 
 
-@seed(1)
 @given(st.text() | st.builds(GOOD.replace, st.sampled_from(GOOD.split()), FIELD))
 def test_any_line_gives_a_job_or_says_what_is_wrong(line):
     with suppress(BadLine):
@@ -145,7 +144,6 @@ def test_any_line_gives_a_job_or_says_what_is_wrong(line):
         assert min(job.submit, job.run) >= 0
 
 
-@seed(1)
 @given(start=st.sampled_from([b"", b"\x1f\x8b", b"\xff\xfe", f"{GOOD}\n".encode()]), rest=st.binary())
 def test_any_file_gives_jobs_or_is_unreadable(tmp_path_factory, start, rest):
     path = tmp_path_factory.getbasetemp() / "any.swf"

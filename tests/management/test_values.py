@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 from django.core.management import get_commands, load_command_class
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.management.values import duration, integer, size
@@ -79,7 +79,6 @@ def test_all_commands_take_the_same_spellings():
     assert {option.type(" 1_0 ") for option in numbers} == {10}
 
 
-@seed(1)
 @given(st.integers(0, 1000 * DAY))
 def test_a_spelled_duration_reads_back(seconds):
     assert read(spell_duration(seconds)) == seconds
@@ -88,7 +87,6 @@ def test_a_spelled_duration_reads_back(seconds):
 FRAGMENTS = st.sampled_from([*"0179.,:-_ PTDMHdmswe", "9" * 30, " days", "00:00", "inf"])
 
 
-@seed(1)
 @given(st.text() | st.lists(FRAGMENTS).map("".join))
 def test_any_text_gives_every_option_a_value_or_a_usage_error(text):
     for option in OPTIONS:

@@ -10,7 +10,7 @@ import pytest
 from django.core.exceptions import ValidationError
 from django.test import Client
 from django.utils import translation
-from hypothesis import given, seed
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair import policy
@@ -65,7 +65,6 @@ def test_a_number_is_read_as_meant_or_refused(language: str, text: str, number: 
             assert WholeNumberField().clean(text) == number
 
 
-@seed(1)
 @given(st.text() | st.text("0123456789,. +-"))
 def test_any_text_gives_a_value_or_a_form_error(text: str) -> None:
     with suppress(ValidationError):

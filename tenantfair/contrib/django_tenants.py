@@ -40,8 +40,11 @@ class DjangoTenantsBackend(TenantFairBackend):
     @contextmanager
     def attempt_context(self, tenant_id: str | None) -> Iterator[None]:
         """Enter the run's schema; `InvalidTenant` if no tenant has it."""
+        from tenantfair.execution import leftovers  # noqa: PLC0415 - it needs the models, unlike @task
+
         connection = _connection()
-        with schema_restored():
+        # A worker is always watching. With this, the schema reaches thread pools under `drain()` too.
+        with schema_restored(), leftovers.watching():
             connection.set_schema_to_public()
             if tenant_id is not None and tenant_id != public_schema():
                 # PostgreSQL skips a missing schema on the search path, so the task would work in public.

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 def public_schema() -> str:
@@ -42,6 +45,20 @@ def schema_restored() -> Iterator[Any]:
     connection = tenant_connection()
     with nullcontext() if connection is None else _restored(connection):
         yield connection
+
+
+def with_current_schema(function: Callable[P, T]) -> Callable[P, T]:
+    """Return a function that runs in the caller's present schema in whichever thread it is called."""
+    if (caller := tenant_connection()) is None:
+        return function
+    tenant, include_public = caller.tenant, caller.include_public_schema
+
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        with schema_restored() as connection:
+            connection.set_tenant(tenant, include_public)
+            return function(*args, **kwargs)
+
+    return call
 
 
 @contextmanager

@@ -21,10 +21,11 @@ from typing import Any, Final
 from django.db.backends.signals import connection_created
 
 from tenantfair import process_table
+from tenantfair.db.tenant_schemas import with_current_schema
 from tenantfair.execution import connections
 from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.runs.progress import with_current_meter
+from tenantfair.runs.progress import current_meter, with_current_meter
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10
@@ -52,6 +53,9 @@ def _run_thread(owner: Owner, run: Callable[[], None], thread: threading.Thread)
 def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, **kwargs: Any) -> Any:
     # Other interpreters, which a subclass may use, take only what can be pickled.
     if type(pool).__module__ != "concurrent.futures.interpreter":
+        # Not for a plain thread, which may outlive the attempt and then work for other tenants.
+        if current_meter() is not None:
+            job = with_current_schema(job)
         job = partial(_run_job, Helper(owners.current()), with_current_meter(job))
     return submit(pool, job, *args, **kwargs)
 

@@ -17,6 +17,8 @@ FILES = {
         INSTALLED_APPS = SHARED_APPS + TENANT_APPS
         TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
         TENANT_LIMIT_SET_CALLS = True
+        CACHES = {"default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"}}
+        CACHES["default"]["KEY_FUNCTION"] = "django_tenants.cache.make_key"
         TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
     """,
     "recipe_settings.py": """
@@ -138,6 +140,38 @@ FILES = {
         def fan_out_decorated():
             return enqueue_around()
     """,
+    "notes/threaded.py": """
+        import asyncio
+        from concurrent.futures import ThreadPoolExecutor
+        from asgiref.sync import sync_to_async
+        from django.core.cache import cache
+        from django_tenants.utils import schema_context
+        from notes.tasks import where
+        from tenantfair.compat import task
+
+        POOL = ThreadPoolExecutor(1)
+
+        def look(tenant):
+            return [where.call(), cache.get_or_set("token", tenant)]
+
+        @task
+        async def to_thread(tenant):
+            return await asyncio.to_thread(look, tenant)
+
+        @task
+        async def executor(tenant):
+            return await asyncio.get_running_loop().run_in_executor(POOL, look, tenant)
+
+        @task
+        async def insensitive(tenant):
+            return await sync_to_async(look, thread_sensitive=False)(tenant)
+
+        @task
+        def pool(tenant):
+            with schema_context("public"):
+                assert POOL.submit(where.call).result() == "public"
+            return POOL.submit(look, tenant).result()
+    """,
     "scenes.py": """
         from datetime import timedelta
         from django.conf import settings
@@ -147,7 +181,7 @@ FILES = {
         from django.utils import timezone
         from django_tenants.utils import schema_context
         from customers.models import Customer, Job
-        from notes import tasks
+        from notes import tasks, threaded
         from notes.models import Link, Note
         from tenantfair import claim, runs, schema as our_schema
         from tenantfair.compat import signals
@@ -200,6 +234,19 @@ FILES = {
             with schema_context("globex"):
                 found["drained"] = [drain()[0].result, connection.schema_name]
             return found | {"heard": sorted(heard)}
+
+        def in_other_threads():
+            found = {"acme": [], "globex": []}
+            for work in (Worker(until_idle=True).run, Worker(until_idle=True, event_loop=True).run, drain):
+                made = [
+                    (tenant, each.using(tenant=tenant).enqueue(tenant))
+                    for each in (threaded.to_thread, threaded.executor, threaded.insensitive, threaded.pool)
+                    for tenant in found
+                ]
+                work()
+                for tenant, result in made:
+                    found[tenant].append(runs.get(result.id).result)
+            return found | {"afterwards": threaded.POOL.submit(tasks.where.call).result()}
 
         def enqueue_in_acme():
             with schema_context("acme"):
@@ -322,6 +369,14 @@ def test_the_backend_runs_each_task_in_the_schema_it_was_enqueued_in(project):
         "gone where": "tenantfair.exceptions.InvalidTenant",
         "drained": [["of acme", "Customer"], "globex"],
         "heard": ["acme", "globex"],
+    }
+
+
+def test_the_schema_follows_a_task_into_the_jobs_of_a_thread_pool(project):
+    assert project.evaluate("in_other_threads") == {
+        "acme": [["acme", "acme"]] * 12,
+        "globex": [["globex", "globex"]] * 12,
+        "afterwards": "public",
     }
 
 

@@ -7,7 +7,6 @@ import math
 import os
 import secrets
 import socket
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -35,6 +34,7 @@ from tenantfair.worker.databases import Databases
 from tenantfair.worker.isolated.launcher import Launcher
 from tenantfair.worker.process.memory import resident_bytes
 from tenantfair.worker.process.metrics_server import MetricsServer, open_server
+from tenantfair.worker.process.shared_files import open_shared_file
 from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
@@ -153,7 +153,7 @@ class Worker:
         self._runtimes: list[Runtime] = []
         self._metrics_server: MetricsServer | None = None
         has_watchdogs = self.config.has_several and owns_process
-        self._ending_file = tempfile.TemporaryFile() if has_watchdogs else None  # noqa: SIM115 - see _finish()
+        self._ending_file = open_shared_file() if has_watchdogs else None
 
     @property
     def plan(self) -> WorkerConfig:

@@ -23,7 +23,6 @@ from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.config import logger as worker_logger
 from tenantfair.worker.isolated import launcher
-from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.exit import command_line, is_own_command_line, own_environment
 from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
@@ -56,7 +55,8 @@ A worker serves all of tenantfair's databases unless --database names some. They
 A worker serves all queues unless --queue names some. A tenant's cap holds across all queues.
 
 SIGTERM or SIGINT drains: nothing more is claimed, what has not begun is given back, running tasks may end or
-yield until --drain-timeout and are then given back. A second signal ends the process at once.
+yield until --drain-timeout and are then given back. A second signal ends the process at once, unless
+it is a SIGTERM within 2 s of the first, or a SIGINT within 0.5 s.
 
 A task that does not stop at its time limit or after a cancel is ended with its process, which is replaced.
 After that, or a crash, the runs of its tenant execute in child processes for a while.
@@ -122,7 +122,7 @@ class Command(BaseCommand):
             return
         if process.link is None and can_repeat:
             environment = own_environment() | process.inheritance
-            make_supervisor = partial(_supervisor, options, command_line(), environment, {})
+            make_supervisor = partial(_supervisor, options, command_line(), environment)
             options["max_tasks"] = process.allow_replacing(options["max_tasks"], make_supervisor)
         if not options["reload"]:
             process.leave(_run(process, _worker(process, options)), self.stderr.write)
@@ -200,9 +200,8 @@ def _supervise(process: WorkerProcess, options: dict[str, Any], *, repeat_comman
             raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
         command = [sys.executable, "-m", "django", "tenantfair_worker"]
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    measured = (options["processes"] or 1) if options["metrics_port"] else 0
-    with exit_codes(), project_metrics.socket_paths(measured) as sockets:
-        supervisor = _supervisor(options, command, environment, sockets)
+    with exit_codes():
+        supervisor = _supervisor(options, command, environment)
         if process.bequest is not None:
             supervisor.inherit(process.bequest)
         code = supervisor.run()
@@ -214,7 +213,6 @@ def _supervisor(
     options: dict[str, Any],
     command: list[str],
     environment: dict[str, str],
-    sockets: dict[int, str],
     tasks_left: int | None = None,
 ) -> Supervisor:
     """Return the supervisor of `--processes`, or else that of a lone worker's successor."""
@@ -228,7 +226,6 @@ def _supervisor(
         until_idle=options["batch"],
         health_file=options["health_file"],
         metrics_address=options["metrics_port"],
-        metrics_sockets=sockets,
         using=options["database"],
         concurrency=options["concurrency"] or settings.concurrency,
         tasks_left=tasks_left,

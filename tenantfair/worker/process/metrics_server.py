@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from prometheus_client import start_http_server
 from prometheus_client.registry import Collector
@@ -11,7 +11,7 @@ from prometheus_client.registry import Collector
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.monitoring.prometheus import DomainCollector
-from tenantfair.worker.process.project_metrics import ProjectCollector
+from tenantfair.worker.process.project_metrics import Children, ProjectCollector
 
 
 class MetricsServer:
@@ -41,11 +41,11 @@ def open_server(
     address: tuple[str, int] | None,
     local: Collector,
     using: str | Iterable[str] | None,
-    children: Mapping[int, str] | None = None,
+    children: Children | None = None,
 ) -> MetricsServer | None:
     """Return a server of the `local` metrics, the gauges of `using` and the project's metrics.
 
-    A supervisor passes the sockets of its `children`. Without an address there is no server.
+    A supervisor passes its `children`. Without an address there is no server.
     """
     if address is None:
         return None

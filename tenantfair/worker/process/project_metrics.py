@@ -1,6 +1,6 @@
 """Collects the project's own metrics, those of prometheus-client's default registry, for a worker's port.
 
-A supervisor asks its children at each scrape, through a Unix socket for each. Their series get the child's
+A supervisor asks its children at each scrape, through a socket pair for each. Their series get the child's
 number as a label and are not added up, because a sum means nothing for most gauges.
 """
 
@@ -10,11 +10,9 @@ import logging
 import os
 import pickle
 import socket
-import tempfile
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, Final
 
@@ -35,14 +33,17 @@ _LABEL: Final = "tenantfair_process"
 # With the 5 s of the gauges, this stays below the 10 s that Prometheus waits by default.
 _WAIT_SECONDS: Final = 3.0
 
+# By number, functions that return the socket of the child that has this number now, if it can answer.
+Children = Mapping[int, Callable[[], socket.socket | None]]
+
 
 class ProjectCollector(Collector):
-    """Collects from the `children`, given as sockets by number, or else from this process.
+    """Collects from the `children`, or else from this process.
 
     A process that does not answer in time is left out, so that the worker's own metrics are always served.
     """
 
-    def __init__(self, children: Mapping[int, str] | None = None) -> None:
+    def __init__(self, children: Children | None = None) -> None:
         self._children = {} if _is_multiprocess() else children or {}
         self._readings = Readings(self._read, "tenantfair-metrics")
 
@@ -56,7 +57,7 @@ class ProjectCollector(Collector):
         for number, reading in self._readings.take(self._children or [0], _WAIT_SECONDS).items():
             if not reading.done():
                 _report(f"no answer in {_WAIT_SECONDS:g} s")
-            elif reading.exception() is None:  # otherwise the child is starting or has ended
+            elif reading.exception() is None:  # otherwise the child has ended
                 label = {_LABEL: str(number)} if number else {}
                 for family in reading.result():
                     whole = merged.setdefault(family.name, _without_samples(family))
@@ -68,47 +69,36 @@ class ProjectCollector(Collector):
         return list(merged.values())
 
     def _read(self, number: int) -> list[Metric]:
-        return _ask(self._children[number]) if number else _collect_here()
+        return _ask(self._children[number]()) if number else _collect_here()
 
 
-@contextmanager
-def socket_paths(children: int) -> Iterator[dict[int, str]]:
-    """Yield a path for each of the children, by number, in a folder that only this user can enter."""
-    if not children:
-        yield {}
-        return
-    with tempfile.TemporaryDirectory(prefix="tenantfair-", ignore_cleanup_errors=True) as folder:
-        yield {number: f"{folder}/{number}" for number in range(1, children + 1)}
+def inherited_socket(descriptor: int) -> socket.socket:
+    """Return the socket with this descriptor, and keep it from the programs that this process starts."""
+    os.set_inheritable(descriptor, False)
+    return socket.socket(fileno=descriptor)
 
 
-def offer(path: str) -> None:
-    """Answer the supervisor's scrapes at `path` from now on, in place of any predecessor."""
-    listener = socket.socket(socket.AF_UNIX)
-    try:
-        Path(path).unlink(missing_ok=True)
-        listener.bind(path)
-        listener.listen()
-    except OSError as error:
-        listener.close()
-        _report(str(error))
-    else:
-        threading.Thread(target=_answer, args=[listener], name="tenantfair-metrics", daemon=True).start()
+def offer(supervisor: socket.socket) -> None:
+    """Answer each byte from the supervisor with this process's metrics, from a thread."""
+    threading.Thread(target=_answer, args=[supervisor], name="tenantfair-metrics", daemon=True).start()
 
 
-def _answer(listener: socket.socket) -> None:
-    # An error closes the listener, so that the supervisor is refused and does not wait.
-    with listener:
-        while True:
-            with suppress(ConnectionError, TimeoutError), listener.accept()[0] as asker:
-                asker.sendall(pickle.dumps(_collect_here()))
+def _answer(supervisor: socket.socket) -> None:
+    # An error closes the socket, so that the supervisor does not wait.
+    with supervisor, suppress(ConnectionError):
+        supervisor.settimeout(None)  # the project may have set a default
+        while supervisor.recv(1):
+            supervisor.sendall(pickle.dumps(_collect_here()))
 
 
-def _ask(path: str) -> list[Metric]:
-    with socket.socket(socket.AF_UNIX) as child:
-        child.connect(path)
-        with child.makefile("rb") as answer:
-            families: list[Metric] = pickle.load(answer)  # noqa: S301 - from our own child
-            return families
+def _ask(child: socket.socket | None) -> list[Metric]:
+    if child is None:
+        return []
+    child.settimeout(None)
+    with child.makefile("rb") as answer:
+        child.sendall(b"?")
+        families: list[Metric] = pickle.load(answer)  # noqa: S301 - from our own child
+        return families
 
 
 def _collect_here() -> list[Metric]:

@@ -15,12 +15,13 @@ import logging
 import math
 import os
 import signal
+import socket
 import subprocess
 import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
@@ -55,6 +56,9 @@ _FORCED_SECONDS: Final = 2.0
 _FATAL: Final = (2, EXIT_UNFIT)
 # The environment variable that gives a child the file descriptor of its connection to the supervisor.
 _LINK_VARIABLE: Final = "TENANTFAIR_SUPERVISOR"
+# The same for the socket of the project's metrics. They are too large for that connection: the supervisor
+# would hang if a child froze in the middle of a message.
+_METRICS_VARIABLE: Final = "TENANTFAIR_METRICS_SOCKET"
 _REPORT_SECONDS: Final = 0.5
 
 
@@ -74,8 +78,7 @@ class Report:
 class SupervisorLink:
     """A child's end of its connection: receives the options and the requests to stop, and sends reports.
 
-    The supervisor sends the options first. Then it sends the path at which to offer the project's metrics,
-    and the number of its signals so far whenever that changes.
+    The supervisor sends the options first, and then the number of its signals so far whenever that changes.
     """
 
     def __init__(self, connection: Connection[Any, Any]) -> None:
@@ -90,6 +93,8 @@ class SupervisorLink:
         if (number := os.environ.pop(_LINK_VARIABLE, None)) is None:
             return None
         os.set_inheritable(int(number), False)
+        if descriptor := os.environ.pop(_METRICS_VARIABLE, None):
+            project_metrics.offer(project_metrics.inherited_socket(int(descriptor)))
         try:
             return cls(Connection(int(number)))
         except (EOFError, OSError):
@@ -120,12 +125,10 @@ class SupervisorLink:
     def _serve(self, worker: Worker) -> None:
         try:
             while True:
+                self.report(worker)
                 match self._connection.recv() if self._connection.poll(_REPORT_SECONDS) else None:
                     case int(count):
                         worker.pass_on_signals(count)
-                    case str(path):
-                        project_metrics.offer(path)
-                self.report(worker)
         except (EOFError, OSError):
             worker.retire()
 
@@ -133,8 +136,12 @@ class SupervisorLink:
 class _Child:
     """One worker process and its last report."""
 
-    def __init__(self, pid: int, connection: Connection[Any, Any]) -> None:
+    def __init__(
+        self, pid: int, connection: Connection[Any, Any], metrics_socket: socket.socket | None
+    ) -> None:
         self.pid = pid
+        self.metrics_socket = metrics_socket
+        self.has_reported = False
         self._connection = connection
         self._code: int | None = None
         self.started_at = time.monotonic()
@@ -142,29 +149,36 @@ class _Child:
         self.report = Report({})
 
     @classmethod
-    def start(cls, command: Sequence[str], environment: Mapping[str, str]) -> Self:
+    def start(cls, command: Sequence[str], environment: Mapping[str, str], *, is_scraped: bool) -> Self:
         ours, theirs = Pipe()
-        with theirs:
+        with theirs, ExitStack() as stack:
+            passed, asking = {_LINK_VARIABLE: theirs.fileno()}, None
+            if is_scraped:
+                asking, answering = socket.socketpair()
+                passed[_METRICS_VARIABLE] = stack.enter_context(answering).fileno()
             process = subprocess.Popen(  # noqa: S603 - this command again
                 command,
-                env={**environment, _LINK_VARIABLE: str(theirs.fileno())},
+                env={**environment, **{name: str(descriptor) for name, descriptor in passed.items()}},
                 stdin=subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[*passed.values()],
                 start_new_session=True,
             )
         # The child is waited for by its id, as an inherited one must be. This keeps `Popen` from reaping it.
         process.returncode = 0
-        return cls(process.pid, ours)
+        return cls(process.pid, ours, asking)
 
     @classmethod
-    def inherit(cls, pid: int, descriptor: int) -> Self:
+    def inherit(cls, pid: int, descriptor: int, for_metrics: int | None = None) -> Self:
         os.set_inheritable(descriptor, False)
-        return cls(pid, Connection(descriptor))
+        asking = None if for_metrics is None else project_metrics.inherited_socket(for_metrics)
+        return cls(pid, Connection(descriptor), asking)
 
-    def bequeath(self) -> tuple[int, int]:
-        """Let the connection survive an `exec`, and return the arguments of `inherit()`."""
-        os.set_inheritable(self._connection.fileno(), True)
-        return self.pid, self._connection.fileno()
+    def bequeath(self) -> list[int]:
+        """Let the connections survive an `exec`, and return the arguments of `inherit()`."""
+        descriptors = [each.fileno() for each in (self._connection, self.metrics_socket) if each]
+        for descriptor in descriptors:
+            os.set_inheritable(descriptor, True)
+        return [self.pid, *descriptors]
 
     def exit_code(self, *, wait: bool = False) -> int | None:
         if self._code is None:
@@ -185,6 +199,7 @@ class _Child:
         with suppress(EOFError, OSError):
             while self._connection.poll():
                 self.report = self._connection.recv()
+                self.has_reported = True
         if self.report.is_retiring:
             self.retiring_since = min(self.retiring_since, time.monotonic())
         return self.report is not before
@@ -198,6 +213,10 @@ class _Child:
         self.kill()
         self.exit_code(wait=True)
         self._connection.close()
+        if self.metrics_socket:
+            # Wakes a waiting scrape, even if a task's fork still has the other end.
+            with self.metrics_socket, suppress(OSError):
+                self.metrics_socket.shutdown(socket.SHUT_RDWR)
 
 
 @dataclass(slots=True)
@@ -212,6 +231,10 @@ class _Slot:
     start_at: float = 0.0
     healthy_at: float = -math.inf
     is_done: bool = False
+
+    def metrics_socket(self) -> socket.socket | None:
+        child = self.child
+        return child.metrics_socket if child and child.has_reported else None
 
 
 class Supervisor:
@@ -233,7 +256,6 @@ class Supervisor:
         until_idle: bool,
         health_file: Path | None,
         metrics_address: tuple[str, int] | None,
-        metrics_sockets: Mapping[int, str],
         using: Sequence[str] | None,
         concurrency: int,
         tasks_left: int | None = None,
@@ -246,7 +268,6 @@ class Supervisor:
         self._until_idle = until_idle
         self._health_file = health_file
         self._metrics_address = metrics_address
-        self._metrics_sockets = metrics_sockets
         self._using = using
         self._concurrency = concurrency
         self._tasks_left = tasks_left
@@ -267,7 +288,7 @@ class Supervisor:
 
         Raises `ConfigurationError` when the metrics port cannot be opened.
         """
-        self.serve_metrics()
+        self.serve_metrics({slot.number: slot.metrics_socket for slot in self._slots})
         try:
             with self._requests:
                 release_signals()
@@ -285,10 +306,10 @@ class Supervisor:
         by_severity = (*_FATAL, EXIT_FORCED, EXIT_UNDRAINED)
         return next((code for code in by_severity if code in self._codes), EXIT_DRAINED)
 
-    def serve_metrics(self) -> None:
+    def serve_metrics(self, children: project_metrics.Children | None = None) -> None:
         """Open the metrics port, if there is one. Raises `ConfigurationError`."""
         totals = LocalCollector(lambda: self._totals)
-        self._server = open_server(self._metrics_address, totals, self._using, self._metrics_sockets)
+        self._server = open_server(self._metrics_address, totals, self._using, children)
 
     def check(self, signals: int = 0) -> bool:
         """Pass on signals, replace ended children, and return whether any is left to supervise.
@@ -329,7 +350,6 @@ class Supervisor:
         slot.predecessors = [_Child.inherit(*child) for child in state["predecessors"]]
         if state["child"]:
             slot.child = _Child.inherit(*state["child"])
-            slot.child.send(self._metrics_sockets.get(slot.number))
 
     def _children(self) -> list[_Child]:
         return [child for slot in self._slots for child in (slot.child, *slot.predecessors) if child]
@@ -405,13 +425,14 @@ class Supervisor:
         if slot.child is not None or slot.is_done or time.monotonic() < slot.start_at:
             return
         try:
-            slot.child = _Child.start(self._command, self._environment)
+            slot.child = _Child.start(
+                self._command, self._environment, is_scraped=bool(self._metrics_address)
+            )
         except OSError as error:
             self._back_off(slot, f"A worker process cannot be started: {error}")
         else:
             limit = {} if self._tasks_left is None else {"max_tasks": self._tasks_left}
             slot.child.send(self._options(slot.number) | limit)
-            slot.child.send(self._metrics_sockets.get(slot.number))
 
     def _back_off(self, slot: _Slot, reason: str) -> None:
         slot.failures += 1

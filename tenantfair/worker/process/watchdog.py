@@ -17,7 +17,6 @@ import mmap
 import os
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -30,6 +29,7 @@ from tenantfair.claim.records import Lease
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.process import watchdog_process
+from tenantfair.worker.process.shared_files import open_shared_file
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -79,7 +79,7 @@ class Watchdog:
         self._sent_params: dict[str, Any] = {}
         self._compare_at = 0.0
         size = watchdog_process.row_start(rows)
-        self._file = tempfile.TemporaryFile()  # noqa: SIM115 - closed by stop()
+        self._file = open_shared_file()
         self._file.truncate(size)
         self._table = mmap.mmap(self._file.fileno(), size)
         self.renewed(time.monotonic())

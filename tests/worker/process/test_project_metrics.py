@@ -1,5 +1,6 @@
 """A worker's port serves the project's own metrics, and they cannot spoil the worker's."""
 
+import socket
 import threading
 from contextlib import ExitStack
 
@@ -96,6 +97,17 @@ def test_a_collector_that_hangs_holds_one_thread_and_no_scrape(port, register, m
 
 
 def test_a_child_that_has_not_started_is_left_out(caplog):
-    with project_metrics.socket_paths(1) as paths:
-        assert project_metrics.ProjectCollector(paths).collect() == []
+    assert project_metrics.ProjectCollector({1: lambda: None}).collect() == []
     assert not caplog.records
+
+
+def test_a_child_answers_every_scrape_even_with_more_than_a_socket_holds(register):
+    register(mails := Counter("mails", "long " * 200_000, registry=None))
+    asking, answering = socket.socketpair()
+    project_metrics.offer(answering)
+    collector = project_metrics.ProjectCollector({1: lambda: asking})
+
+    with asking:
+        for sent in (1, 2):
+            mails.inc()
+            assert [each.samples[0].value for each in collector.collect() if each.name == "mails"] == [sent]

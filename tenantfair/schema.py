@@ -32,6 +32,11 @@ APP: Final = "tenantfair"
 MIN_SERVER_VERSION: Final = 150_000
 INSTALL_LATER_VERSION: Final = "Install the version of tenantfair that this database was migrated with."
 
+# Listed now, because an upgrade may replace or remove the files while this process runs.
+_MIGRATION_MODULES: Final = sorted(
+    module.name for module in pkgutil.iter_modules(import_module(f"{APP}.migrations").__path__)
+)
+
 # The argument types of each function, as schema_shape.sql prints them.
 FUNCTIONS: Final = {
     name: ", ".join(function.argument_types).replace("timestamptz", "timestamp with time zone")
@@ -264,8 +269,7 @@ def is_installed(using: str) -> bool:
 
 def shipped_migrations() -> list[str]:
     """Return the names of this version's migrations, in order."""
-    package = import_module(f"{APP}.migrations")
-    return sorted(module.name for module in pkgutil.iter_modules(package.__path__) if module.name[0] != "_")
+    return [name for name in _MIGRATION_MODULES if name[0] != "_"]
 
 
 def applied_migrations(alias: str) -> set[str] | None:

@@ -21,14 +21,21 @@ _UNPIN = """
 SELECT set_config('search_path', current_setting('tenantfair.caller_search_path'), true);
 """
 
+# Read now, because an upgrade may replace or remove the files while this process runs.
+_TEXTS = {
+    path.name.removesuffix(".sql"): path.read_text(encoding="utf-8")
+    for folder in files(__name__).iterdir()
+    if folder.is_dir()
+    for path in folder.iterdir()
+    if path.name.endswith(".sql") and not path.name.startswith(".")
+}
 
-@cache
+
 def load(name: str) -> str:
     """Return the text of `name`.sql, from whichever folder has it."""
-    for folder in files(__name__).iterdir():
-        if (path := folder.joinpath(f"{name}.sql")).is_file():
-            return path.read_text(encoding="utf-8")
-    raise FileNotFoundError(f"tenantfair has no SQL file {name}.sql")
+    if name not in _TEXTS:
+        raise FileNotFoundError(f"tenantfair has no SQL file {name}.sql")
+    return _TEXTS[name]
 
 
 @cache

@@ -16,7 +16,7 @@ from django.db.models.fields.json import KT
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle
+from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle, transport
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
@@ -30,7 +30,7 @@ class CeleryFramework(Framework):
     def ready(self) -> None:
         """Let kombu and Celery know the URL `tenantfair://`."""
         BACKEND_ALIASES["tenantfair"] = f"{backend.__name__}:Backend"
-        TRANSPORT_ALIASES["tenantfair"] = "tenantfair.contrib.celery.transport:Transport"
+        TRANSPORT_ALIASES["tenantfair"] = f"{transport.__name__}:Transport"
 
     def check(self) -> list[CheckMessage]:
         """Check the options, and what the app uses."""

@@ -40,6 +40,7 @@ from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs.selection import databases_with_runs, scope_key_of, select, state_names
 from tenantfair.runs.states import Transition, Word
 from tenantfair.tenants import tenant_text
+from tenantfair.worker.process.signals import LastStop
 
 R = TypeVar("R")
 
@@ -121,10 +122,10 @@ class ConfirmedCommand(DomainCommand):
 
 @contextmanager
 def _deferred_signals() -> Iterator[threading.Event]:
-    stop = threading.Event()
+    stop, last = threading.Event(), LastStop()
 
-    def handle(*_: object) -> None:
-        if stop.is_set():
+    def handle(number: int, _: object) -> None:
+        if last.record(number) and stop.is_set():
             raise KeyboardInterrupt
         stop.set()
 

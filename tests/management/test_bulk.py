@@ -112,9 +112,12 @@ def test_a_terminal_gets_a_bar_and_the_history_the_actor(command):
     assert AuditEntry.objects.get(action="cancel_many").actor == "ada"
 
 
-def test_ctrl_c_lets_the_batch_commit_and_reports_it(command, monkeypatch):
+@pytest.mark.parametrize("copies", [1, 2])
+def test_ctrl_c_lets_the_batch_commit_and_reports_it(command, monkeypatch, copies):
     monkeypatch.setattr(bulk, "BATCH_SIZE", 2)
-    monkeypatch.setattr(bulk.wakeups, "request", lambda _: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(
+        bulk.wakeups, "request", lambda _: [signal.raise_signal(signal.SIGINT) for _ in range(copies)]
+    )
     handler = signal.getsignal(signal.SIGINT)
 
     code, out, _ = command("cancel --state queued --noinput")

@@ -27,7 +27,7 @@ from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.pool import ThreadPool
 from tenantfair.worker.process import thawing
-from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.process.signals import StopRequests, on_next_stop
 from tenantfair.worker.process.watchdog_process import REPLACE_SIGNAL
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -78,8 +78,7 @@ def limit_exit(code: int, deadline: float) -> None:
 
     def begin() -> None:
         if os.getpid() == process:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                signal.signal(number, lambda *_: exit_now(code))
+            on_next_stop(lambda: exit_now(code))
             abort_if_frozen(seconds_left(deadline))
             exiting.set()
 

@@ -8,12 +8,15 @@ A child that a task forks is not a worker: SIGTERM ends it and SIGINT interrupts
 
 from __future__ import annotations
 
+import atexit
+import math
 import multiprocessing.connection
 import os
 import signal
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from time import monotonic
 from types import FrameType, TracebackType
 from typing import Any, Final, Self
 
@@ -22,6 +25,41 @@ _CHILD_HANDLERS: Final[Mapping[int, Any]] = {
     signal.SIGINT: signal.default_int_handler,
 }
 _SIGNALS = tuple(_CHILD_HANDLERS)
+# For how long after a stop each signal repeats it. A person who presses Ctrl-C again means it.
+_REPEAT_SECONDS: Final[Mapping[int, float]] = {signal.SIGTERM: 2.0, signal.SIGINT: 0.5}
+
+
+class LastStop:
+    """Tells a new stop from one that arrives again.
+
+    A process manager may signal every process, while a wrapper such as `uv run` forwards its own signal too.
+    """
+
+    def __init__(self) -> None:
+        self._at = -math.inf
+
+    def is_repeated_by(self, number: int) -> bool:
+        """Return whether this signal, arriving now, would belong to the last stop."""
+        return monotonic() - self._at < _REPEAT_SECONDS[number]
+
+    def record(self, number: int) -> bool:
+        """Record a signal, and return whether it is a new stop."""
+        if is_new := not self.is_repeated_by(number):
+            self._at = monotonic()
+        return is_new
+
+
+class _AfterStop:
+    """A signal handler that drops the repeats of `stop`, and then makes way for `handler`."""
+
+    def __init__(self, stop: LastStop, handler: Any) -> None:
+        self.stop = stop
+        self.handler = handler
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        if not self.stop.is_repeated_by(number):
+            signal.signal(number, self.handler)
+            signal.raise_signal(number)
 
 
 class StopRequests:
@@ -29,6 +67,7 @@ class StopRequests:
 
     def __init__(self) -> None:
         self.own = self._passed_on = 0
+        self._last = LastStop()
         self.reader, self._writer = os.pipe()
         os.set_blocking(self.reader, False)
         os.set_blocking(self._writer, False)
@@ -50,12 +89,15 @@ class StopRequests:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         for number, handler in self._previous.items():
-            signal.signal(number, handler)
+            # An idle worker may have drained before the repeat arrives.
+            may_repeat = self._last.is_repeated_by(number)
+            signal.signal(number, _AfterStop(self._last, handler) if may_repeat else handler)
         if self._previous_fd is not None:
             signal.set_wakeup_fd(self._previous_fd)
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
-        self.own += 1
+        if self._last.record(number):
+            self.own += 1
 
     def add(self) -> None:
         """Count one request and wake the waiter. Any thread may call it."""
@@ -87,6 +129,15 @@ class StopRequests:
         os.close(writer)
 
 
+def on_next_stop(action: Callable[[], object]) -> None:
+    """Call `action` at a signal that does not repeat the worker's stop."""
+    for number in _SIGNALS:
+        if isinstance(current := signal.getsignal(number), _AfterStop):
+            current.handler = lambda *_: action()
+        else:
+            signal.signal(number, lambda *_: action())
+
+
 def hold_signals() -> None:
     """Keep requests to stop pending in the main thread, also through an `exec`."""
     signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
@@ -115,6 +166,16 @@ def _restore_in_child() -> None:
         if isinstance(getattr(signal.getsignal(number), "__self__", None), StopRequests):
             signal.signal(number, handler)
             signal.set_wakeup_fd(-1)
+
+
+@atexit.register
+def _ignore_last_repeats() -> None:
+    """Keep the exit code: Python removes its handlers a while before the process ends."""
+    for number in _SIGNALS:
+        if isinstance(current := signal.getsignal(number), _AfterStop) and current.stop.is_repeated_by(
+            number
+        ):
+            signal.signal(number, signal.SIG_IGN)
 
 
 if hasattr(os, "register_at_fork"):

@@ -72,6 +72,10 @@ class WorkerProcess:
     def signal(self, number: signal.Signals) -> None:
         self.process.send_signal(number)
 
+    def force(self, number: signal.Signals) -> None:
+        """Send the signal until the process ends: one that closely follows the first does not count."""
+        until(lambda: self.signal(number) or self.process.poll() is not None, "a second signal ends it")
+
     def exit_code(self) -> int:
         try:
             return self.process.wait(timeout=LONGEST_WAIT_SECONDS)

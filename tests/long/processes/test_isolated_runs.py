@@ -162,7 +162,7 @@ def test_a_forced_stop_is_no_crash_of_an_isolated_run(stage):
     worker.signal(signal.SIGTERM)
     worker.until_said(" drains")
 
-    worker.signal(signal.SIGTERM)
+    worker.force(signal.SIGTERM)
 
     assert worker.exit_code() == 1
     until_gone(processes)

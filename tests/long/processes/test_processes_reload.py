@@ -53,7 +53,7 @@ def test_a_second_signal_ends_it_at_once(stage: Stage) -> None:
 
     worker.signal(signal.SIGINT)
     worker.until_said("drains")
-    worker.signal(signal.SIGINT)
+    worker.force(signal.SIGINT)
 
     assert worker.exit_code() == 1
 

@@ -65,6 +65,21 @@ def test_a_task_that_sees_the_drain_yields_and_goes_on_elsewhere(stage: Stage) -
     assert stage.run(run_id)["result"] == second.pid
 
 
+@pytest.mark.parametrize("mode", ["--no-reload", "--reload", "--processes=1"])
+def test_a_stop_that_arrives_twice_is_one_stop(stage: Stage, mode: str) -> None:
+    worker = stage.start_worker("--drain-timeout=2", mode)
+    (run_id,) = stage.enqueue("hold", str(stage.gate()))
+    (start,) = stage.until_started(run_id)
+
+    for _ in range(2):
+        for pid in {worker.pid, start["pid"]}:
+            os.kill(pid, signal.SIGTERM)
+        worker.until_said("drains")
+
+    assert worker.exit_code() == 75
+    assert stage.run(run_id)["claim_token"] is None
+
+
 def test_a_second_signal_ends_the_process_at_once(stage: Stage) -> None:
     worker = stage.start_worker("--drain-timeout=3600")
     (run_id,) = stage.enqueue("hold", str(stage.gate()))
@@ -72,7 +87,7 @@ def test_a_second_signal_ends_the_process_at_once(stage: Stage) -> None:
 
     worker.signal(signal.SIGTERM)
     worker.until_said("drains")
-    worker.signal(signal.SIGTERM)
+    worker.force(signal.SIGTERM)
 
     assert worker.exit_code() == 1
     assert stage.run(run_id)["claim_token"] is not None

@@ -62,7 +62,7 @@ def test_a_second_signal_is_passed_on_too(stage):
     worker.signal(signal.SIGINT)
     worker.until_said(" drains")
 
-    worker.signal(signal.SIGINT)
+    worker.force(signal.SIGINT)
 
     assert worker.exit_code() == 1
     assert not is_running(start["pid"])

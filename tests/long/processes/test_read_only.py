@@ -50,3 +50,15 @@ def test_the_watchdog_ends_a_frozen_task(make_stage):
 
     until(lambda: stage.run(frozen)["failures"] == 1, "the frozen task has failed")
     stage.until_completed(*stage.enqueue("measured_tasks.mail"))
+
+
+def test_several_databases_are_served(make_stage, monkeypatch):
+    settings, east = "tests.long.processes.two_databases", make_stage()
+    stage = make_stage(DATABASES=["default", "east"], DATABASE_FOR_TENANT=f"{settings}.database_for")
+    stage.settings = settings
+    monkeypatch.setenv("PROCESS_EAST", east.database)
+
+    stage.start_worker(launcher=READ_ONLY)
+
+    for each in (stage, east):
+        each.until_completed(*each.enqueue("measured_tasks.mail"))

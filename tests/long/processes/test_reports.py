@@ -40,7 +40,7 @@ def test_a_worker_that_is_forced_to_stop_leaves_its_row(stage):
 
     worker.signal(signal.SIGTERM)
     until(lambda: any(row["is_draining"] for row in rows(stage)), "the drain is reported")
-    worker.signal(signal.SIGTERM)
+    worker.force(signal.SIGTERM)
 
     assert worker.exit_code() == 1
     assert [row["run_ids"] for row in rows(stage)] == [[run_id]]

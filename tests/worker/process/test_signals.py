@@ -5,14 +5,19 @@ from __future__ import annotations
 import multiprocessing
 import os
 import signal
+import subprocess
+import sys
 import threading
 import time
 import warnings
 from collections.abc import Iterator
+from contextlib import closing
 from multiprocessing.connection import Connection
+from unittest.mock import Mock
 
 import pytest
 
+from tenantfair.worker.process import signals
 from tenantfair.worker.process.signals import StopRequests
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 
@@ -77,17 +82,81 @@ def test_a_child_that_a_task_forks_is_ended_by_signals_and_tells_the_worker_noth
         os.read(requests.reader, 1)
 
 
-def test_signals_are_counted_and_the_handlers_before_are_put_back() -> None:
-    before = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
-    stop_requests = StopRequests()
-    with stop_requests:
-        os.kill(os.getpid(), signal.SIGTERM)
-        os.kill(os.getpid(), signal.SIGINT)
-        stop_requests.wait(LONGEST_WAIT_SECONDS)
-        assert stop_requests.count == 2
-    stop_requests.close()
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    monkeypatch.setattr(signals, "monotonic", clock := Mock(return_value=0))
+    return clock
 
-    assert [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)] == before
+
+@pytest.fixture
+def host_handler() -> Iterator[Mock]:
+    handler = Mock()
+    before = {number: signal.signal(number, handler) for number in (signal.SIGTERM, signal.SIGINT)}
+    yield handler
+    for number, previous in before.items():
+        signal.signal(number, previous)
+
+
+@pytest.mark.parametrize(
+    ("number", "moments", "count"),
+    [
+        (signal.SIGTERM, [0, 0, 1.9], 1),
+        (signal.SIGTERM, [0, 1.9, 2], 2),
+        (signal.SIGINT, [0, 0.4], 1),
+        (signal.SIGINT, [0, 0.5, 0.6], 2),
+    ],
+)
+def test_signals_count_unless_they_repeat_a_stop_and_the_handlers_are_put_back(
+    clock: Mock, host_handler: Mock, number: int, moments: list[float], count: int
+) -> None:
+    with closing(StopRequests()) as requests, requests:
+        for moment in moments:
+            clock.return_value = moment
+            signal.raise_signal(number)
+        clock.return_value = 60
+
+    assert requests.count == count
+    assert signal.getsignal(number) is host_handler
+
+
+def test_after_the_drain_only_a_new_stop_reaches_the_host(clock: Mock, host_handler: Mock) -> None:
+    with closing(StopRequests()) as requests, requests:
+        signal.raise_signal(signal.SIGTERM)
+
+    signal.raise_signal(signal.SIGTERM)
+    assert host_handler.call_count == 0
+
+    clock.return_value = 2
+    signal.raise_signal(signal.SIGTERM)
+    assert host_handler.call_count == 1
+    assert signal.getsignal(signal.SIGTERM) is host_handler
+
+
+SIGNALLED_WHILE_IT_EXITS = """
+import atexit, functools, signal, sys, time
+import django
+
+django.setup()
+from tenantfair.worker.process import exit, signals
+
+stop = functools.partial(signal.raise_signal, signal.SIGTERM)
+signals.monotonic = lambda: 0
+with signals.StopRequests():
+    stop()
+signals.monotonic = lambda: int(sys.argv[1])
+exit.limit_exit(0, time.monotonic() + 60)
+atexit.register(print, "flushed")
+atexit.register(stop)
+sys.during_finalization = type("Stopper", (), {"__del__": staticmethod(stop)})()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("seconds", "said"), [("1", b"flushed\n"), ("3", b"")])
+def test_only_a_new_stop_cuts_off_the_exit_hooks(seconds: str, said: bytes) -> None:
+    command = [sys.executable, "-c", SIGNALLED_WHILE_IT_EXITS, seconds]
+
+    assert subprocess.check_output(command, timeout=60) == said
 
 
 def test_a_fork_where_no_worker_runs_leaves_the_hosts_handlers_alone() -> None:

@@ -14,6 +14,7 @@ from tenantfair.db import wakeups
 from tests.support.claims import ClaimDomain, open_claim_domain
 from tests.support.db.emptying import deleting_instead_of_flushing
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
+from tests.support.db.templates import drop_databases
 
 pytest.register_assert_rewrite("tests.support.randomized.model_check")
 
@@ -64,9 +65,10 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _fast_teardown() -> Iterator[None]:
+def _clean_databases() -> Iterator[None]:
     with deleting_instead_of_flushing():
         yield
+    drop_databases()
 
 
 @pytest.fixture(autouse=True)

@@ -18,6 +18,7 @@ from tenantfair.testing import drain
 from tests.support import tasks
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
+from tests.support.db.templates import cloned_domain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -25,7 +26,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture
 def alias() -> Iterator[str]:
     """A fresh install to damage."""
-    with scratch_domain("tf_shape") as found:
+    with cloned_domain("tf_shape") as found:
         yield found
 
 

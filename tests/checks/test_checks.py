@@ -13,7 +13,8 @@ from django.db import connection, connections, router
 from django.db.backends.postgresql import psycopg_any
 
 from tenantfair import checks, policy, schema
-from tests.support.db.domains import another_vendor, migrate, scratch_alias, scratch_domain
+from tests.support.db.domains import another_vendor, migrate, scratch_alias
+from tests.support.db.templates import cloned_domain
 
 database = pytest.mark.django_db(transaction=True)
 
@@ -45,7 +46,7 @@ def execute(alias: str, statement: str) -> None:
 @pytest.fixture
 def routed_alias(settings: Any) -> Iterator[str]:
     """A fresh install of its own, and settings that point there; its router follows."""
-    with scratch_domain("tf_check") as alias:
+    with cloned_domain("tf_check") as alias:
         settings.TENANTFAIR = {**FAIR, "DATABASE": alias}
         settings.DATABASE_ROUTERS = [Router(alias)]
         yield alias
@@ -303,7 +304,7 @@ class OnlyDefault(Router):
 
 @database
 def test_the_database_in_the_options_of_tasks_is_asked_too(settings: Any) -> None:
-    with scratch_domain("tf_check") as alias:
+    with cloned_domain("tf_check") as alias:
         beside(settings, alias)
         assert found([alias]) == {}
 

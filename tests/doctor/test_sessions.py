@@ -19,7 +19,6 @@ from tests.support.db.rows import (
 )
 from tests.support.doctor_damage import (
     BY_SESSIONS,
-    SCHEMA,
     alias,
     connect_there,
     ids,
@@ -33,10 +32,10 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 def test_who_holds_the_policy_row_or_an_old_snapshot_is_named(alias: str) -> None:
     limits = Limits(locked_after=0.0, snapshot_after=0.0)
-    with sessions() as another:
-        holder = another(options=f"-c search_path={SCHEMA}", application_name="holder")
+    with sessions(connect_there) as another:
+        holder = another(application_name="holder")
         script(holder, "BEGIN", "SELECT FROM tenantfair_policy FOR NO KEY UPDATE")
-        reader = another(options=f"-c search_path={SCHEMA}", application_name="reader")
+        reader = another(application_name="reader")
         script(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM tenantfair_run")
 
         found = {one.id: one.examples for one in doctor.examine(alias, limits).findings}
@@ -65,8 +64,8 @@ TAKE_THE_DOOR: LiteralString = """
 
 def test_who_stands_in_the_door_is_named(alias: str) -> None:
     """The door is the lock that a claim takes before the policy row."""
-    with sessions() as another:
-        holder = another(options=f"-c search_path={SCHEMA}", application_name="door")
+    with sessions(connect_there) as another:
+        holder = another(application_name="door")
         script(holder, "BEGIN", CLAIM, TAKE_THE_DOOR, "COMMIT", "BEGIN", "SELECT")
 
         (finding,) = doctor.examine(alias, Limits(locked_after=0.0)).findings
@@ -77,8 +76,8 @@ def test_who_stands_in_the_door_is_named(alias: str) -> None:
 
 def test_who_stands_in_the_door_without_a_transaction_is_named(alias: str) -> None:
     """The lock is the session's, which did no more than take it, and has been idle since."""
-    with sessions() as another:
-        holder = another(options=f"-c search_path={SCHEMA}", application_name="door")
+    with sessions(connect_there) as another:
+        holder = another(application_name="door")
         script(holder, "BEGIN", CLAIM, TAKE_THE_DOOR, "COMMIT")
         until(
             another(),

@@ -12,8 +12,8 @@ from tenantfair import policy, runs
 from tenantfair.exceptions import DatabasesUnavailable, RunExists, TenantMoved
 from tenantfair.models import Partition, Run
 from tests.moving.support import BOTH, claim, complete, findings, forward, ids_on, move, move_until, partition
-from tests.support.db.domains import scratch_domain
 from tests.support.db.many_databases import EAST, PLACED, down
+from tests.support.db.templates import cloned_domain
 from tests.support.factories import run_in
 from tests.support.tasks import echo
 
@@ -172,7 +172,7 @@ def test_a_run_id_stays_used_until_it_is_pruned(east, stage):
 
 @pytest.mark.slow
 def test_limits_and_run_ids_follow_a_tenant_over_three_databases_and_back(east, settings):
-    with scratch_domain("west") as west:
+    with cloned_domain("west") as west:
         aliases = ["default", east, west]
         settings.TENANTFAIR = settings.TENANTFAIR | {"DATABASES": aliases}
         policy.synchronize(west)

@@ -129,7 +129,7 @@ def test_the_documented_grants_are_enough_to_move_and_to_forward(east, monkeypat
         batch_of("b")
         Worker(until_idle=True, listen=False).run()
     finally:
-        execute(east, "RESET ROLE")
+        execute(east, f"RESET ROLE; DROP OWNED BY {roles}")
         execute("default", f"RESET ROLE; DROP OWNED BY {roles}; DROP ROLE {roles}")
 
     assert Run.objects.using(east).filter(status="completed").count() == 6

@@ -42,9 +42,10 @@ from tests.moving.support import (
     partition,
     periodic,
 )
-from tests.support.db.domains import scratch_alias, scratch_domain
+from tests.support.db.domains import scratch_alias
 from tests.support.db.many_databases import PLACED, down
 from tests.support.db.rows import sessions
+from tests.support.db.templates import cloned_domain
 from tests.support.factories import FINISHED, LONG_AGO, STATES, lease_of, run_in, worker_status
 
 
@@ -332,7 +333,7 @@ def test_removing_a_tenant_from_its_former_database_leaves_it_on_the_new_one(eas
 
 
 def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
-    with scratch_domain("west") as west:
+    with cloned_domain("west") as west:
         also_listed(settings, west)
         policy.synchronize(west)
         policy.put_override("acme", 2)
@@ -357,7 +358,7 @@ def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
 
 
 def test_the_hold_of_a_killed_move_does_not_outlast_a_move_elsewhere(east, settings):
-    with scratch_domain("west") as west:
+    with cloned_domain("west") as west:
         also_listed(settings, west)
         run_id = enqueue()
         move(hold_only=True)

@@ -26,13 +26,13 @@ def acting_as(role, *more):
     """Take on a role with the grants of the block that creates it, and of the blocks that contain `more`."""
     blocks = [block for block in BLOCKS if any(words in block for words in (f"CREATE ROLE {role}", *more))]
     grants = re.sub("CREATE ROLE .*", "", "".join(blocks))
-    Database("default").raw(f"CREATE ROLE {role}; GRANT USAGE ON SCHEMA east TO {role}")
+    Database(EAST).raw(f"CREATE ROLE {role}; GRANT USAGE ON SCHEMA east TO {role}")
     try:
         for alias in BOTH:
             Database(alias).raw(f"{grants} SET ROLE {role}")
         yield
     finally:
-        Database(EAST).raw("RESET ROLE")
+        Database(EAST).raw(f"RESET ROLE; DROP OWNED BY {role}")
         Database("default").raw(f"RESET ROLE; DROP OWNED BY {role}; DROP ROLE {role}")
 
 

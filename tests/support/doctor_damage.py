@@ -1,4 +1,4 @@
-"""A sound domain in a schema of its own, and every way to break one of its rules by hand.
+"""A sound domain in a database of its own, and every way to break one of its rules by hand.
 
 Rules are broken past the triggers, as `session_replication_role = replica` lets a superuser write, or with
 the constraint dropped that would refuse it.
@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from typing import LiteralString
 
 import pytest
+from django.db import connections
 
 from tenantfair import policy
 from tenantfair.doctor import Report
-from tests.support.db.domains import scratch_domain
 from tests.support.db.rows import (
     FINISH_ALL,
     Session,
@@ -24,6 +24,7 @@ from tests.support.db.rows import (
     insert_run,
     script,
 )
+from tests.support.db.templates import cloned_domain
 
 SCHEMA = "tf_doctor"
 TASK: LiteralString = "'tests.support.tasks.add'"
@@ -192,7 +193,7 @@ BY_SESSIONS = {"old_snapshot", "policy_locked"}
 @pytest.fixture
 def alias() -> Iterator[str]:
     """A domain with a run in each state, and nothing wrong with it."""
-    with scratch_domain(SCHEMA) as found:
+    with cloned_domain(SCHEMA) as found:
         policy.synchronize(using=found)
         with closing(connect_there()) as session:
             for tenant, state in [
@@ -212,7 +213,8 @@ def alias() -> Iterator[str]:
 
 
 def connect_there(**parameters: str) -> Session:
-    return connect(options=f"-c search_path={SCHEMA}", **parameters)
+    database = connections.settings[f"scratch_{SCHEMA}"]["NAME"]
+    return connect(dbname=database, options=f"-c search_path={SCHEMA}", **parameters)
 
 
 def damage(*statements: LiteralString) -> None:

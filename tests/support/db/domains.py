@@ -19,7 +19,20 @@ def scratch_alias(schema: str, **options: Any) -> Iterator[str]:
     with base.cursor() as cursor:
         cursor.execute(f"DROP SCHEMA IF EXISTS {quoted} CASCADE")
         cursor.execute(f"CREATE SCHEMA {quoted}")
-    settings = deepcopy(base.settings_dict)
+    try:
+        with alias_to(base.settings_dict["NAME"], schema, **options) as alias:
+            yield alias
+    finally:
+        with base.cursor() as cursor:
+            cursor.execute(f"DROP SCHEMA {quoted} CASCADE")
+
+
+@contextmanager
+def alias_to(database: str, schema: str, **options: Any) -> Iterator[str]:
+    """Yield a connected alias of `database` whose search path is `schema` and nothing else."""
+    base = connections["default"]
+    quoted = base.ops.quote_name(schema)
+    settings = deepcopy(base.settings_dict) | {"NAME": database}
     settings["OPTIONS"] = {**settings["OPTIONS"], "options": f"-c search_path={quoted}", **options}
     alias = f"scratch_{schema}"
     connections.settings[alias] = settings
@@ -31,8 +44,6 @@ def scratch_alias(schema: str, **options: Any) -> Iterator[str]:
         connections[alias].close()
         del connections[alias]
         del connections.settings[alias]
-        with base.cursor() as cursor:
-            cursor.execute(f"DROP SCHEMA {quoted} CASCADE")
 
 
 def migrate(alias: str, target: str | None = None) -> None:

@@ -6,7 +6,7 @@ import pytest
 from django.db import connections
 
 from tenantfair import databases, policy
-from tests.support.db.domains import scratch_domain
+from tests.support.db.templates import cloned_domain
 
 EAST = "scratch_east"
 # Exceptions to the rule, by tenant id: an alias, or an error to raise.
@@ -23,7 +23,7 @@ def database_for(tenant_id):
 @pytest.fixture
 def east(settings, transactional_db):
     """The alias of the second database. Both have a policy with a cap of 3."""
-    with scratch_domain("east") as alias, listing(alias, settings):
+    with cloned_domain("east") as alias, listing(alias, settings):
         yield alias
 
 

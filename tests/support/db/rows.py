@@ -64,7 +64,7 @@ def connect(**parameters: Any) -> Session:
 
 
 @contextmanager
-def sessions() -> Iterator[Callable[..., Session]]:
+def sessions(connect: Callable[..., Session] = connect) -> Iterator[Callable[..., Session]]:
     """Give out sessions and close them all at the end, whatever they hold open."""
     opened: list[Session] = []
 

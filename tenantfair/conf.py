@@ -51,6 +51,7 @@ class Settings:
     database_for_tenant: str | None = None
     concurrency: int = 10
     event_loop: bool = False
+    event_loop_connections: int | None = None
     poll_interval: float = 1.0
     lease_seconds: int = 60
     lease_recovery: LeaseRecovery = "automatic"
@@ -390,6 +391,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DATABASES": _aliases,
     "DATABASE_FOR_TENANT": _path,
     "EVENT_LOOP": _boolean,
+    "EVENT_LOOP_CONNECTIONS": partial(_integer, 1, 10_000),
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,
     "LOG_TENANTS": _boolean,

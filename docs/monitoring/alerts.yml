@@ -94,6 +94,14 @@ groups:
           summary: A worker on {{ $labels.database }} gets no notifications.
           description: It finds work by polling. Behind a transaction pooler, set LISTEN_DATABASE.
 
+      - alert: TenantfairConnectionsScarce
+        expr: max by (database) (tenantfair_warning{kind="connections_scarce"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The server of {{ $labels.database }} may run out of connections.
+          description: manage.py tenantfair_health names the limit. Raise it, run fewer threads or use a pooler.
+
       - alert: TenantfairRunsFailing
         expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
         for: 2m

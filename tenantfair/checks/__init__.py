@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import django
+import psycopg
 from asgiref.sync import iscoroutinefunction
 from django.apps import AppConfig, apps
 from django.conf import settings as django_settings
@@ -46,6 +47,7 @@ def register_checks() -> None:
     register(check_apps, "tenantfair")
     register(check_frameworks, "tenantfair")
     register(check_database, "tenantfair", Tags.database)
+    register(check_deployment, "tenantfair", deploy=True)
 
 
 def _error(check_id: str, detail: str) -> Error:
@@ -212,6 +214,24 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
         messages.append(_error("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
     if django.VERSION < (6,) and not apps.is_installed("django_tasks"):
         messages.append(_warning("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
+    return messages
+
+
+def check_deployment(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Check for a retention, a time limit and the compiled driver (W009 to W011)."""
+    settings = _settings()
+    if settings is None or _is_dormant(settings):
+        return []
+    messages: list[CheckMessage] = []
+    if "completed" not in settings.retention:
+        detail = "TENANTFAIR['RETENTION'] has no age for completed runs, so they are never deleted"
+        messages.append(_warning("tenantfair.W009", detail))
+    if settings.default_timeout is None:
+        detail = "TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a task that hangs keeps its thread for good"
+        messages.append(_warning("tenantfair.W010", detail))
+    if psycopg.pq.__impl__ == "python":
+        detail = "psycopg runs in pure Python, which slows all queries of the project"
+        messages.append(_warning("tenantfair.W011", detail))
     return messages
 
 

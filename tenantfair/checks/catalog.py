@@ -116,5 +116,21 @@ CHECKS: Final = {
             "A step of a cron expression in PERIODIC does not give ticks that far apart.",
             'For an interval, replace "cron" with "every", such as "every": "90m".',
         ),
+        Check(
+            "tenantfair.W009",
+            "Completed runs are never deleted, so their table grows without limit (`--deploy` only).",
+            'Set RETENTION, such as {"completed": "7d", "failed": "90d", "cancelled": "30d"}. If you run'
+            " tenantfair_prune instead, silence this check.",
+        ),
+        Check(
+            "tenantfair.W010",
+            "There is no default time limit, so a task that hangs keeps its thread (`--deploy` only).",
+            'Set DEFAULT_TIMEOUT, such as "30min". If every task has a limit of its own, silence this check.',
+        ),
+        Check(
+            "tenantfair.W011",
+            "psycopg runs in pure Python, which slows all queries of the project (`--deploy` only).",
+            'Install "psycopg[binary]" or "psycopg[c]".',
+        ),
     )
 }

@@ -2,7 +2,7 @@
 
 These have no fallback. A test looks for each, so that a release which removes one is noticed:
 
-    connection      _close _configure_connection _named_cursor_idx allow_thread_sharing atomic_blocks
+    connection      _close _configure_connection _cursor _named_cursor_idx allow_thread_sharing atomic_blocks
     connection      autocommit close_at closed_in_transaction create_cursor dec_thread_sharing
     connection      execute_wrappers get_new_connection in_atomic_block inc_thread_sharing isolation_level
     connection      make_cursor make_debug_cursor needs_rollback queries_log queries_logged
@@ -22,6 +22,7 @@ These have no fallback. A test looks for each, so that a release which removes o
     ArgumentParser  _option_string_actions
     Signal          _live_receivers
     asgiref         _restore_context
+    AsyncToSync     executors
     SyncToAsync     context_to_thread_executor thread_sensitive_context
 
 These have one: what this module uses, Django's `_from_testcase`, and the interpreter's `_shutdown`,

@@ -16,6 +16,7 @@ DEADLOCK_DETECTED: Final = "40P01"
 INSUFFICIENT_PRIVILEGE: Final = "42501"
 UNDEFINED_COLUMN: Final = "42703"
 DISK_FULL: Final = "53100"
+TOO_MANY_CONNECTIONS: Final = "53300"
 LOCK_NOT_AVAILABLE: Final = "55P03"
 
 # A function or a table was replaced, altered or dropped.
@@ -35,6 +36,13 @@ NOT_ABOUT_A_ROW: Final = (
 _DISCONNECTED: Final = ("08", "57P01", "57P02")
 # Read-only, insufficient resources, starting up, I/O errors.
 _CANNOT_WRITE: Final = (READ_ONLY, "53", "57P03", "58")
+# libpq gives no SQLSTATE for a failure to connect. The last text is PgBouncer's.
+_REFUSALS: Final = (
+    "too many clients already",
+    "remaining connection slots are reserved",
+    "too many connections for",
+    "no more connections allowed",
+)
 
 
 def sqlstate(error: BaseException) -> str | None:
@@ -68,6 +76,18 @@ def is_unavailable(error: BaseException) -> bool:
     if (state := sqlstate(error)) is not None:
         return state.startswith(_DISCONNECTED + _CANNOT_WRITE)
     return isinstance(_unwrapped(error), psycopg.OperationalError)
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Return whether `error` or one of its causes says that no connection was left."""
+    return any(map(_is_refusal, driver_errors(error)))
+
+
+def _is_refusal(error: psycopg.Error) -> bool:
+    if error.sqlstate is not None:
+        return error.sqlstate == TOO_MANY_CONNECTIONS
+    # A pool keeps the server's answer to itself. Its package is optional, so the class goes by its name.
+    return type(error).__name__ == "PoolTimeout" or any(text in str(error) for text in _REFUSALS)
 
 
 def is_denied(error: BaseException) -> bool:

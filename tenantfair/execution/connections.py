@@ -70,7 +70,7 @@ class TaskConnections:
     def before_task(self, control: CallControl) -> None:
         """Prepare this thread's connections to take an idle or a pooled session at their first query."""
         thread = threading.get_ident()
-        _opened[thread] = []
+        _opened.setdefault(thread, [])
         for alias, idle in list(self._idle.items()):
             if _is_obsolete(idle.close_at) or alias not in connections.settings:
                 self._idle.pop(alias).session.close()
@@ -88,15 +88,18 @@ class TaskConnections:
         for connection in dict.fromkeys([*connections.all(initialized_only=True), *opened]):
             with suppress(AttributeError):  # a connection that the task has made itself is not listed there
                 del connections[connection.alias]
-            vars(connection).pop("get_new_connection", None)
-            try:
-                self._release(connection)
-            except Error:
-                message = "A connection of a task could not be closed"
-                log_safely(logger, logging.WARNING, message, exc_info=True)
+            self.take_back(connection)
         # Removed last, so that `disconnect_waiting()` can also cut a reset that waits for the server.
         _opened.pop(thread, None)
         pools.end_turn(thread)
+
+    def take_back(self, connection: BaseDatabaseWrapper) -> None:
+        """Close `connection`, but reset and keep its session if Django would keep that."""
+        vars(connection).pop("get_new_connection", None)
+        try:
+            self._release(connection)
+        except Error:
+            log_safely(logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True)
 
     def close(self) -> None:
         """Close the idle sessions, so that the next task connects anew."""

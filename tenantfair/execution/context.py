@@ -20,6 +20,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.functional import Promise
+from psycopg.errors import TooManyConnections
 
 from tenantfair import metrics, runs
 from tenantfair.claim.records import Lease
@@ -34,6 +35,7 @@ from tenantfair.compat import (
 )
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
+from tenantfair.db import sqlstates
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
@@ -47,7 +49,7 @@ class LeaseMonitor:
     """What the worker knows about a lease while its task runs.
 
     `lost` is set once the worker has lost the lease, and `draining` once it has been asked to stop.
-    `excuses(error)` tells whether the task raised `error` because of a database outage.
+    `excuses(error)` tells whether the task raised `error` because the database was away or full.
     `control` lets the worker stop the task, and `meter` has its progress. Without `expects_other_code`, no
     other version of the task will come, so arguments that do not fit fail the run at once.
     `backoff(failures)` is the wait before a retry, for tasks without a `retry_backoff`.
@@ -88,7 +90,9 @@ class Attempt:
     def is_excused(self, error: BaseException) -> bool:
         """Return whether an outage explains `error`. The monitor is asked once, because it counts excuses."""
         if self._verdict is None or self._verdict[0] is not error:
-            self._verdict = error, self.monitor.excuses(error)
+            # A refusal has no SQLSTATE, which is all that the worker learns from an isolated attempt.
+            sign = TooManyConnections() if sqlstates.is_refusal(error) else error
+            self._verdict = error, self.monitor.excuses(sign)
         return self._verdict[1]
 
     @property

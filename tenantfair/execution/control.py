@@ -177,12 +177,16 @@ class CallControl:
         with self._lock:
             self.thread = None
 
-    def cancellable(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Wrap a coroutine function so that `ask()` cancels it."""
+    def cancellable(
+        self, function: Callable[..., Any], on_begin: Callable[[], None] | None = None
+    ) -> Callable[..., Any]:
+        """Wrap a coroutine function so that `ask()` cancels it. The coroutine first calls `on_begin`."""
         self._is_coroutine = True
 
         @wraps(function)
         async def run(*args: Any, **kwargs: Any) -> Any:
+            if on_begin is not None:
+                on_begin()
             if self.delay is None:
                 self.loop_thread = threading.get_ident()
             if (task := asyncio.current_task()) is not None:

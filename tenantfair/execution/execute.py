@@ -29,7 +29,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import TransactionLeftOpen
-from tenantfair.execution import pools
+from tenantfair.execution import pools, refusals, turns
 from tenantfair.execution.connections import OpenTransactions
 from tenantfair.execution.context import (
     Attempt,
@@ -79,7 +79,7 @@ def execute(
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
-    - Other tasks keep a small pool from it: `Snoozed`.
+    - Other tasks keep the connections from it, or the server is full: `Snoozed`.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
 
     Coroutines run on an event loop of their own, with synchronous parts back in this thread. Each attempt
@@ -118,9 +118,9 @@ class Call(NamedTuple):
         """Call the task in this thread, within its time limit."""
         return self.control.call(self.as_function(), self.timeout)
 
-    def as_function(self) -> Callable[[], Any]:
-        """Return a function that calls the task through its backend."""
-        task = self._cancellable()
+    def as_function(self, on_begin: Callable[[], None] | None = None) -> Callable[[], Any]:
+        """Return a function that calls the task through its backend. A coroutine first calls `on_begin`."""
+        task = self._cancellable(on_begin)
         if hasattr(self.backend, "call_task"):
             return partial(self.backend.call_task, task, self.positional, self.named)
         return partial(task.call, *self.positional, **self.named)
@@ -129,10 +129,10 @@ class Call(NamedTuple):
         """Return a coroutine that calls the task directly."""
         return self._cancellable().acall(*self.positional, **self.named)
 
-    def _cancellable(self) -> AnyTask:
+    def _cancellable(self, on_begin: Callable[[], None] | None = None) -> AnyTask:
         task = self.task
         return (
-            copy_task(task, func=self.control.cancellable(task.func))
+            copy_task(task, func=self.control.cancellable(task.func, on_begin))
             if iscoroutinefunction(task.func)
             else task
         )
@@ -241,6 +241,8 @@ class _Execution:
             if hasattr(self.backend, "attempt_context"):
                 try:
                     stack.enter_context(self.backend.attempt_context(tenant_id))
+                except AttemptEnded as ended:  # it got no turn for its query
+                    return ended.outcome
                 except BaseException as error:
                     return self._retry(error)
             if failure is None:
@@ -336,6 +338,8 @@ class _Execution:
 
     def _retry(self, error: BaseException) -> Outcome:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
+        if (seconds := refusals.back_off(self.attempt, error)) is not None:
+            return turns.put_off(self.attempt.lease, seconds)
         if self.attempt.is_excused(error):
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):

@@ -4,48 +4,34 @@ A running task holds at most one connection of each alias. So a pool whose size 
 may grow to one connection for each thread. A stated size is kept. If it is too small, the worker runs fewer
 tasks at once (`worker.preflight`), or the tasks that use that alias take turns.
 
-A task may hang during its turn. When no turn has ended for a while, the waiting runs are put off, so that
-their threads serve other runs.
+One turn covers all the pools that are too small, so tasks that use two of them cannot wait for each other.
 """
 
 from __future__ import annotations
 
-import logging
 import threading
-import time
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from datetime import timedelta
 from functools import partial
 from typing import Any, Final
-from uuid import UUID
 
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
 from tenantfair.db import internals
-from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.control import CallControl
-from tenantfair.runs import Outcome, Released, Snoozed
-from tenantfair.runs.log_facts import run_facts
-from tenantfair.telemetry.logs import EventLog
-
-log = EventLog(logging.getLogger("tenantfair.worker"))
+from tenantfair.execution.turns import Turn, Turns
+from tenantfair.runs import Outcome
 
 # The size of a psycopg pool for which none is given.
 _DEFAULT_SIZE: Final = 4
 # How long each thread of a discarded pool gets to end. psycopg logs a warning for one that is late.
 _CLOSING_SECONDS: Final = 0.2
-# A thread that waits for its turn wakes this often, so that it can be interrupted if its run is lost.
-_TURN_SECONDS: Final = 0.1
-# After this long without a free turn, the waiting runs are put off for as long again.
-_PATIENCE_SECONDS: Final = 10.0
-# The same where leases are recovered manually. There, only an operator starts such a run again.
-_MANUAL_PATIENCE_SECONDS: Final = 600.0
+# How many connections the coroutines on a shared loop may have if no setting says so.
+_LOOP_CONNECTIONS: Final = 20
 
 
 def pooled_aliases() -> list[str]:
@@ -70,11 +56,25 @@ def fitted_to(threads: int) -> Iterator[None]:
     """Let the pools serve `threads` more tasks during the block, and restore their settings afterwards."""
     try:
         _fitter.add(threads)
-        _turns.fit(_fitter.threads)
+        _find_small_pools()
         yield
     finally:
         _fitter.add(-threads)
-        _turns.fit(_fitter.threads)
+        _find_small_pools()
+
+
+def _find_small_pools() -> None:
+    sizes = {alias: size for alias, size in stated_sizes().items() if size < _fitter.threads}
+    _turns.size = min(sizes.values(), default=_turns.size)
+    _fitter.small = frozenset(sizes)
+
+
+def turns_for_loop(aliases: Iterable[str]) -> Turns:
+    """Return the turns for the coroutines of a worker on `aliases`. A stated pool size is their limit."""
+    settings, sizes = get_settings(), stated_sizes()
+    stated = [sizes[alias] for alias in (DEFAULT_DB_ALIAS, *aliases) if alias in sizes]
+    size = min(filter(None, [settings.event_loop_connections, *stated]), default=_LOOP_CONNECTIONS)
+    return Turns(size, keeps_room=settings.has_tenants, times_own_waits=not stated)
 
 
 def open_on_demand() -> None:
@@ -95,7 +95,8 @@ def get_patiently(thread: int, control: CallControl, connection: Any, params: di
     connect = partial(type(connection).get_new_connection, connection, params)
     if (pool := connection.pool) is None:  # the task has changed the settings
         return connect()
-    _turns.take(thread, control, connection.alias)
+    if (lease := _leases.get(thread)) is not None:
+        take_turn(thread, Turn(lease, control, is_urgent=control.is_asked), connection.alias)
     while True:
         before = _sessions_begun(pool)
         try:
@@ -106,15 +107,22 @@ def get_patiently(thread: int, control: CallControl, connection: Any, params: di
 
 
 def admit(lease: Lease) -> Outcome | None:
-    """Note that this thread is about to call the task of `lease`. Return an outcome if it must not.
+    """Note that this thread is about to call the task of `lease`. Return an outcome if it must not."""
+    if not _fitter.small:
+        return None
+    _leases[threading.get_ident()] = lease
+    return _turns.admit(lease)
 
-    A run that was put off does not start again before a turn has ended, or it would repeat its first steps.
-    """
-    return _turns.admit(threading.get_ident(), lease)
+
+def take_turn(thread: int, turn: Turn, alias: str) -> None:
+    """Wait until `thread` may use the pool of `alias`, if that is too small for all. See `Turns.take()`."""
+    if alias in _fitter.small:
+        _turns.take(thread, turn, alias)
 
 
 def end_turn(thread: int) -> None:
     """Let another task use the small pools, after the task in `thread` has returned its sessions."""
+    _leases.pop(thread, None)
     _turns.end(thread)
 
 
@@ -133,6 +141,8 @@ class _Fitter:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self.threads = 0
+        # The aliases whose stated size is below that.
+        self.small: frozenset[str] = frozenset()
         # By alias: its OPTIONS, and what the project has given as their "pool".
         self._originals: dict[str, tuple[dict[str, Any], Any]] = {}
 
@@ -165,92 +175,10 @@ class _Fitter:
                 self._originals = {}
 
 
-class _Turns:
-    """Lets no more tasks use the pools that are too small than the smallest of them can serve.
-
-    One turn covers all these pools, so tasks that use two of them cannot wait for each other. A free turn
-    goes to the tenant that has the fewest, and then to the task that has waited longest.
-    """
-
-    def __init__(self) -> None:
-        self._changed = threading.Condition()
-        self._sizes: dict[str, int] = {}
-        # By thread: the lease of each task, and the tenant of those that have a turn or wait for one.
-        self._leases: dict[int, Lease] = {}
-        self._users: dict[int, str | None] = {}
-        self._waiting: dict[int, str | None] = {}
-        # When a turn last began, and the runs that have been put off since one ended.
-        self._moved_at = 0.0
-        self._put_off: set[UUID] = set()
-
-    def fit(self, threads: int) -> None:
-        """Note which pools are too small for `threads` tasks."""
-        self._sizes = {alias: size for alias, size in stated_sizes().items() if size < threads}
-
-    def admit(self, thread: int, lease: Lease) -> Outcome | None:
-        """Note the lease of the task in `thread`; put its run off again if it has nothing new to expect."""
-        if not self._sizes:
-            return None
-        self._leases[thread] = lease
-        return _later(lease) if lease.run_id in self._put_off else None
-
-    def take(self, thread: int, control: CallControl, alias: str) -> None:
-        """Wait until the task in `thread` may use the pool of `alias`, or end its attempt."""
-        lease = self._leases.get(thread)
-        if alias not in (sizes := self._sizes) or thread in self._users or lease is None:
-            return
-        # Untimed, or one tenant's slow tasks would use up the time limits of other tenants' tasks.
-        with control.untimed():
-            has_turn = self._wait(thread, lease, min(sizes.values()))
-        if not has_turn:
-            message = "Run %s is put off: other tasks keep all connections of the pool of %r"
-            log.warning("run_put_off", message, lease.run_id, alias, **run_facts(lease))
-            raise AttemptEnded(
-                Released(lease, started=False, interrupted=True) if _is_manual() else _later(lease)
-            )
-
-    def _wait(self, thread: int, lease: Lease, size: int) -> bool:
-        patience = _MANUAL_PATIENCE_SECONDS if _is_manual() else _PATIENCE_SECONDS
-        with self._changed:
-            try:
-                self._waiting[thread] = lease.tenant_id
-                while len(self._users) >= size or self._next() != thread:
-                    if len(self._users) >= size and time.monotonic() - self._moved_at > patience:
-                        self._put_off.add(lease.run_id)
-                        return False
-                    self._changed.wait(_TURN_SECONDS)
-                self._users[thread], self._moved_at = lease.tenant_id, time.monotonic()
-                return True
-            finally:
-                self._waiting.pop(thread, None)
-                self._changed.notify_all()
-
-    def _next(self) -> int:
-        turns = Counter(self._users.values())
-        return min(self._waiting, key=lambda thread: turns[self._waiting[thread]])
-
-    def end(self, thread: int) -> None:
-        """End the turn of the task in `thread`, if it has one."""
-        self._leases.pop(thread, None)
-        if thread in self._users or thread in self._waiting:
-            with self._changed:
-                self._waiting.pop(thread, None)  # an interruption may have left it there
-                if thread in self._users:
-                    del self._users[thread]
-                    self._put_off.clear()
-                self._changed.notify_all()
-
-
-def _later(lease: Lease) -> Outcome:
-    return Snoozed(lease, delay=timedelta(seconds=_PATIENCE_SECONDS))
-
-
-def _is_manual() -> bool:
-    return get_settings().lease_recovery == "manual"
-
-
 _fitter: Final = _Fitter()
-_turns: Final = _Turns()
+_turns: Final = Turns(1)
+# By thread, the lease of its task.
+_leases: Final[dict[int, Lease]] = {}
 
 
 def _stated_size(stated: Any) -> object:

@@ -44,6 +44,16 @@ def statement(name: str) -> str:
     return "\n".join(dropwhile(lambda line: line.startswith("--") or not line, load(name).splitlines()))
 
 
+def is_packaged(text: str) -> bool:
+    """Return whether `text` is the `statement()` of any file."""
+    return text in _statements()
+
+
+@cache
+def _statements() -> frozenset[str]:
+    return frozenset(map(statement, _TEXTS))
+
+
 def install(name: str) -> str:
     """Return the text of `name`.sql to be installed into the current schema, and only there."""
     return pinned(load(name))

@@ -35,6 +35,8 @@ DISPATCHER: Final = "dispatcher"
 HEARTBEAT: Final = "heartbeat"
 # A task can cause the outage itself, by filling the disk or crashing the server. It must not run for ever.
 _MOST_EXCUSES: Final = 10
+# It can also take all connections itself. With the delays between them, these last about twenty minutes.
+_MOST_REFUSALS: Final = 30
 _RUNS_REMEMBERED: Final = 10_000
 
 
@@ -61,6 +63,7 @@ class Availability:
         # The last answer before the failures that `verify()` has yet to recover from.
         self._silent_since: float | None = None
         self._excuses: Counter[UUID] = Counter()
+        self._refusals: Counter[UUID] = Counter()
         # Whether the dispatcher has to call `verify()` before it claims again.
         self.in_doubt = False
 
@@ -176,7 +179,11 @@ class Availability:
 
         Call it in the task's thread. A task can provoke the same errors from a healthy database, so there has
         to be other evidence. Without any, a lost connection or a full disk is excused once.
+
+        A refused connection is excused too, but is no outage: the worker's own connections still work.
         """
+        if sqlstates.is_refusal(error):
+            return self._excuses_refusal(lease)
         signs = list(filter(sqlstates.is_unavailable, sqlstates.driver_errors(error)))
         if not signs:
             return False
@@ -185,18 +192,31 @@ class Availability:
             allowed = _MOST_EXCUSES
         else:
             allowed = int(disk_full or any(map(sqlstates.is_disconnect, signs)))
+        if not self._spend(self._excuses, lease, allowed):
+            return False
         with self._lock:
-            if self._excuses[lease.run_id] >= allowed:
-                return False
-            self._excuses[lease.run_id] += 1
-            if len(self._excuses) > _RUNS_REMEMBERED:
-                del self._excuses[next(iter(self._excuses))]
             self._failing.add(DISPATCHER)
             self.in_doubt = True
         message = "Run %s failed because of the database (%s); the attempt does not count as a failure"
         self.log.warning(
             "attempt_excused", message, lease.run_id, type(signs[0]).__name__, **run_facts(lease)
         )
+        return True
+
+    def _excuses_refusal(self, lease: Lease) -> bool:
+        if is_excused := self._spend(self._refusals, lease, _MOST_REFUSALS):
+            message = "Run %s is put off: the database had no connection left for it"
+            self.log.warning("run_put_off", message, lease.run_id, **run_facts(lease))
+        return is_excused
+
+    def _spend(self, spent: Counter[UUID], lease: Lease, allowed: int) -> bool:
+        """Count one more excuse for the run; return False if it has had all that are `allowed`."""
+        with self._lock:
+            if spent[lease.run_id] >= allowed:
+                return False
+            spent[lease.run_id] += 1
+            if len(spent) > _RUNS_REMEMBERED:
+                del spent[next(iter(spent))]
         return True
 
     def _is_down(self, disk_full: bool) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 from dataclasses import replace
-from typing import Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -15,13 +14,11 @@ from tenantfair.core.values import queue_problem
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import pools
+from tenantfair.monitoring.findings.connections import WorkerSize, shortage
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.config import WorkerConfig
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
-
-# While tasks run: dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
-_OWN_CONNECTIONS: Final = 7
 
 
 def require_posix() -> None:
@@ -36,8 +33,7 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
     """Warn of pools whose stated size is too small, and return `config` with the threads that they can serve.
 
     Only the pools of the default alias and of the runs' aliases lower the concurrency. Few tasks may use
-    another alias, so those take turns instead. With a shared event loop all do: a small pool is what bounds
-    the connections of many coroutines.
+    another alias, so those take turns instead. With a shared event loop all do.
     """
     if config.event_loop:
         return config
@@ -123,19 +119,12 @@ def check_rights(config: WorkerConfig) -> None:
 
 
 def check_server(config: WorkerConfig) -> None:
-    """Warn when the server allows fewer connections than this worker can use, or hides runs from it."""
-    limit, has_row_security = Database(config.using).one("server_limits")
-    tasks = config.concurrency
-    if config.event_loop:
-        # Only coroutines that query have a connection. Nothing but the size of a pool tells how many may.
-        tasks = min(tasks, pools.stated_sizes().get(config.using, 1))
-    if limit < (needed := tasks + _OWN_CONNECTIONS):
-        _warn(
-            config,
-            f"this worker and its tasks can use {needed} connections, but max_connections or a CONNECTION"
-            f" LIMIT allows {limit}. Raise the limit, lower --concurrency or use a pooler",
-        )
-    if has_row_security:
+    """Warn when this worker alone can nearly fill the server's connections, or runs are hidden from it."""
+    if problem := shortage(
+        [WorkerSize(config.worker_id, config.concurrency, config.event_loop)], config.using
+    ):
+        _warn(config, problem.message)
+    if Database(config.using).value("has_row_security"):
         _warn(config, "row-level security on tenantfair_run applies to this role; hidden runs never start")
 
 

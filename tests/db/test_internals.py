@@ -51,6 +51,7 @@ def test_the_parts_without_a_fallback_exist():
         "ArgumentParser": ArgumentParser(),
         "Signal": Signal,
         "asgiref": sync,
+        "AsyncToSync": sync.AsyncToSync,
         "SyncToAsync": sync.SyncToAsync,
     }
     rows = [line.split() for line in re.findall(r"^    (.+)$", internals.__doc__, re.MULTILINE)]

@@ -50,6 +50,7 @@ INCIDENTS = {
     "TenantfairTicksFailing": found("schedule_not_firing"),
     "TenantfairPeriodicRunsFailing": found("schedule_failing"),
     "TenantfairListenerDown": found("listener_down"),
+    "TenantfairConnectionsScarce": found("connections_scarce"),
     "TenantfairRunsFailing": found("runs_failing"),
     "TenantfairRetryLoop": found("retry_loop"),
     "TenantfairRunsAbandoned": found("task_not_runnable"),

@@ -17,7 +17,7 @@ from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.db import internals
 from tenantfair.exceptions import TaskTimeout
-from tenantfair.execution import pools
+from tenantfair.execution import pools, turns
 from tenantfair.execution.control import CallControl
 from tenantfair.models import Run
 from tenantfair.runs import Released
@@ -210,7 +210,7 @@ def use(alias: str) -> None:
 
 
 def test_runs_that_wait_for_a_hanging_tasks_turn_free_their_threads_and_lose_nothing(pooled, monkeypatch):
-    monkeypatch.setattr(pools, "_PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr(turns, "_PATIENCE_SECONDS", 0.05)
     for each in (HAS_TURN, MAY_END, STARTS):
         each.clear()
     pooled({"min_size": 1}, "other")
@@ -239,13 +239,13 @@ def test_with_manual_recovery_a_run_that_gives_up_its_wait_is_left_to_the_operat
     pooled, monkeypatch, settings
 ):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_RECOVERY": "manual"}
-    monkeypatch.setattr(pools, "_MANUAL_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(turns, "_MANUAL_PATIENCE_SECONDS", 0)
     pooled({"min_size": 1}, "other")
     over = threading.Event()
 
     with pools.fitted_to(2), closing(Attempts()) as attempts:
         attempts.start(connect_until(over))
-        until(lambda: pools._turns._users, "it has the turn")
+        until(lambda: pools._turns.held, "it has the turn")
         held = attempts.start(connect_until(over), tenant_id="globex")
 
         assert attempts.outcome() == Released(held.lease, started=False, interrupted=True)
@@ -255,17 +255,17 @@ def test_with_manual_recovery_a_run_that_gives_up_its_wait_is_left_to_the_operat
 def test_a_free_turn_goes_to_the_tenant_that_has_the_fewest(pooled):
     pooled({"min_size": 2}, "other")
     first, over = threading.Event(), threading.Event()
-    turns = pools._turns
+    line = pools._turns
 
     with pools.fitted_to(4), closing(Attempts()) as attempts:
         for count, (tenant_id, event) in enumerate([("a", first), ("a", over), ("a", over), ("b", over)], 1):
             attempts.start(connect_until(event), tenant_id=tenant_id)
-            until(lambda count=count: len(turns._users | turns._waiting) == count, "it has asked for a turn")
+            until(lambda count=count: len(line.held | line.waiting) == count, "it has asked for a turn")
         first.set()
         attempts.result()
-        until(lambda: len(turns._users) == 2, "the turn is taken")
+        until(lambda: len(line.held) == 2, "the turn is taken")
 
-        assert sorted(turns._users.values()) == ["a", "b"]
+        assert sorted(turn.lease.tenant_id for turn in line.held.values()) == ["a", "b"]
         over.set()
 
 

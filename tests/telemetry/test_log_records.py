@@ -18,14 +18,15 @@ from tenantfair import runs
 from tenantfair.compat import signals
 from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
-from tenantfair.execution import AttemptEnded, execute, pools
+from tenantfair.execution import AttemptEnded, execute
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.turns import Turn, Turns
 from tenantfair.models import Run
 from tenantfair.runs import isolating
 from tenantfair.worker.isolated.attempt import IsolatedAttempt
 from tenantfair.worker.isolated.launcher import Fork
-from tenantfair.worker.loop.companion import Spares
 from tenantfair.worker.loop.host import Host
+from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
 from tenantfair.worker.services import executor
 from tenantfair.worker.services.completer import Completer
@@ -166,16 +167,15 @@ def isolation_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_put_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    turns = pools._Turns()
-    turns._sizes, turns._leases[1] = {"default": 1}, claimed_lease(tenant_id=TENANT)
+    turns = Turns(0)
     monkeypatch.setattr(turns, "_wait", lambda *_: False)
     with pytest.raises(AttemptEnded):
-        turns.take(1, CallControl(), "default")
+        turns.take(1, Turn(claimed_lease(tenant_id=TENANT), CallControl()), "default")
 
 
 def loop_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
     context = worker_context(worker_id=WORKER)
-    host = Host(context.config, Spares())
+    host = Host(context.config, Spares(Turns(1)))
     host._strike(Guest(hold(context, claimed_lease(tenant_id=TENANT)), context, strikes=1), 5)
     host.close()
 

@@ -109,6 +109,14 @@ def _listener_down(problem: Problem, links: Links) -> Alert:
     return _of_workers(problem, links, _("A worker gets no notifications."), detail)
 
 
+def _connections_scarce(problem: Problem, links: Links) -> Alert:
+    detail = _(
+        "Up to %(needed)d are needed, and it allows %(allowed)d. Raise its limit or run fewer threads."
+    )
+    detail %= {"needed": problem.value, "allowed": problem.threshold}
+    return _of_workers(problem, links, _("The database may run out of connections."), detail)
+
+
 def _expired_leases(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s lease has expired.", "%s leases have expired.", int(problem.value))
     detail = _("The worker has died or lost the database, and the run still holds its slot.")
@@ -297,6 +305,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "slow_run": _slow_run,
     "workers_behind": _workers_behind,
     "long_at_cap": _long_at_cap,
+    "connections_scarce": _connections_scarce,
     "listener_down": _listener_down,
     "schedule_skipping": _schedule_skipping,
     "schedule_unknown": _schedule_unknown,

@@ -19,7 +19,7 @@ from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
 from tenantfair.exceptions import InvalidPayload, StaleClaim, TaskTimeout
-from tenantfair.execution import RunContext, UnknownTask
+from tenantfair.execution import RunContext, UnknownTask, refusals
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.resolve import require_allowed_module
 from tenantfair.runs.outcomes import Route
@@ -129,6 +129,8 @@ def _message(context: RunContext, first: Any) -> Message:
 
 def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     if attempt.next_message is not None:
+        if isinstance(traced.error, Retry):
+            _go_on_if_refused(attempt, attempt.next_message, traced.error)
         _go_on(attempt, attempt.next_message, traced.error)
     if traced.state == states.REJECTED and getattr(traced.error, "requeue", False):
         _go_on(attempt, attempt.message, traced.error, delay=_REQUEUE_DELAY)
@@ -144,6 +146,19 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     return attempt.result if attempt.result and attempt.result["status"] in states.READY_STATES else None
 
 
+def _go_on_if_refused(attempt: current.Attempt, message: Message, retry: Retry) -> None:
+    """Let a `retry()` after a refused connection, as by `autoretry_for`, take place without being counted."""
+    cause = retry.exc if isinstance(retry.exc, BaseException) else retry
+    if (seconds := refusals.back_off(attempt.context.running, cause)) is not None:
+        delay = max(_time_until(message), timedelta(seconds=seconds))
+        _go_on(attempt, message.with_headers(retries=attempt.message.retries), None, delay)
+
+
+def _time_until(message: Message) -> timedelta:
+    now = datetime.now(UTC)
+    return max((message.time("eta") or now) - now, timedelta(0))
+
+
 def _await_last_step(attempt: current.Attempt, state: Any) -> NoReturn:
     lease = attempt.context.running.lease
     pause = replacing.pause(lease.enqueued_at)
@@ -155,9 +170,9 @@ def _go_on(
 ) -> NoReturn:
     """End the attempt, and let the run continue with `message` when that is due."""
     running = attempt.context.running
-    lease, now = running.lease, datetime.now(UTC)
+    lease = running.lease
     if delay is None:
-        delay = max((message.time("eta") or now) - now, timedelta(0))
+        delay = _time_until(message)
     state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
     if message is attempt.message:
         state["is_requeued"] = True

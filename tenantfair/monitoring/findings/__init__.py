@@ -12,7 +12,7 @@ from typing import Final
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.findings import failures, pauses, schedules, slow, workers
+from tenantfair.monitoring.findings import connections, failures, pauses, schedules, slow, workers
 from tenantfair.monitoring.findings.records import PROBLEM_KINDS, WARNING_KINDS, Kind, Problem, Thresholds
 from tenantfair.quantities import shown
 
@@ -25,6 +25,7 @@ _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Ki
     workers.long_waits: {"long_wait"},
     workers.counts: {"expired_leases", "backlog"},
     workers.listeners: {"listener_down"},
+    connections.scarce: {"connections_scarce"},
     failures.rising: {"too_many_failures", "failures_rising"},
     failures.lasting: {"runs_failing"},
     failures.poisoned: {"runs_poisoned"},

@@ -43,6 +43,7 @@ WarningKind = Literal[
     "schedule_skipping",
     "schedule_unknown",
     "schedules_unchecked",
+    "connections_scarce",
 ]
 Kind = Literal[ProblemKind, WarningKind]
 PROBLEM_KINDS: Final[tuple[Kind, ...]] = get_args(ProblemKind)

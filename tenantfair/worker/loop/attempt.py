@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from asgiref.sync import SyncToAsync, ThreadSensitiveContext, _restore_context, sync_to_async
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, _restore_context, sync_to_async
 from django.dispatch import Signal
 
 from tenantfair.compat import signals, task_backends
@@ -24,8 +24,10 @@ from tenantfair.execution.leftovers import attempts, owners, processes
 from tenantfair.runs import Outcome, Released
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.loop.companion import Companion, Spares
+from tenantfair.worker.loop.companion import Companion
+from tenantfair.worker.loop.sessions import run_job
 from tenantfair.worker.loop.shared import SharedLoop, current_guest
+from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
 
 # How far the causes of an error are searched for a timeout.
@@ -89,6 +91,9 @@ class LoopAttempt:
             self._backend = task_backends[held.lease.backend]
         # A backend of another package may have the same methods.
         self._needs_thread = getattr(self._backend, "_needs_thread", True)
+        if (put_off := self._spares.turns.admit(held.lease)) is not None:
+            self._finish(put_off, is_in_thread=False)
+            return
         if self._needs_thread or self._has_receivers(signals.task_started):
             try:
                 self._companion.run(self._begin_in_thread)
@@ -122,7 +127,7 @@ class LoopAttempt:
         SyncToAsync.context_to_thread_executor[self._sensitive] = self._companion
         owners.awaited.set(self._owner)
         current_guest.set(self.guest)
-        self._loop.admit(self.guest)
+        self._loop.admit(self.guest, partial(run_job, self._held, self._spares))
         task = self._loop.create_task(self._call(call), context=context)
         task.add_done_callback(self._on_done, context=self._loop.own_context)
 
@@ -131,10 +136,16 @@ class LoopAttempt:
         try:
             if self._needs_thread:
                 # The backend's `async_to_sync()` brings the coroutine back to this loop.
-                return await sync_to_async(call.as_function())()
+                return await sync_to_async(call.as_function(self._follow_companion))()
             return await call.as_coroutine()
         finally:
             await self._loop.end_leftovers(self.guest)
+
+    def _follow_companion(self) -> None:
+        """Note the executor from which the companion takes its jobs while it waits in `async_to_sync()`."""
+        executor = getattr(AsyncToSync.executors, "current", None)
+        if executor is not None and (sessions := self._companion.sessions) is not None:
+            sessions.submit = executor.submit
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
         self.is_ending = True
@@ -162,6 +173,8 @@ class LoopAttempt:
         context = self._steps.context
         if is_in_thread:
             context.run(_restore_context, context)
+        if (sessions := self._companion.sessions) is not None:
+            sessions.is_ending = True
         context.run(owners.awaited.set, None)
         outcome = self._steps.after(partial(self.control.end_awaiting, task.result))
         self._finish(outcome, is_in_thread=is_in_thread)

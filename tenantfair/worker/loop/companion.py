@@ -1,6 +1,6 @@
 """The thread that runs the synchronous code of an attempt on the shared loop, once the attempt has any.
 
-The thread then stays until the attempt ends, because the next query may rely on the state of its session.
+The thread then stays until the attempt ends, because the next query may rely on its connection objects.
 """
 
 from __future__ import annotations
@@ -9,59 +9,17 @@ import queue
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
-from contextlib import suppress
-from contextvars import Context
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from django.db import connections
 
-from tenantfair.execution import leftovers, pools
-from tenantfair.execution.connections import TaskConnections
-from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
+from tenantfair.execution import leftovers
+from tenantfair.execution.isolation import ThreadLocalWatch
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.leases import HeldLease
-
-
-@dataclass(slots=True)
-class Spares:
-    """The database sessions and cache backends that no attempt is using; safe to use from any thread."""
-
-    _sessions: list[TaskConnections] = field(default_factory=list)
-    _caches: list[SharedCaches] = field(default_factory=list)
-    # Counts the calls of `discard_sessions()`.
-    generation: int = 0
-
-    def take_sessions(self) -> TaskConnections:
-        """Return the sessions that were used last, or a keeper of new ones."""
-        with suppress(IndexError):
-            return self._sessions.pop()
-        return TaskConnections()
-
-    def return_sessions(self, sessions: TaskConnections, generation: int) -> None:
-        """Keep `sessions`, unless they were taken before the last discard."""
-        if generation == self.generation:
-            self._sessions.append(sessions)
-        else:
-            sessions.close()
-
-    def discard_sessions(self) -> None:
-        """Close the idle sessions now, and the others when they are returned."""
-        self.generation += 1
-        with suppress(IndexError):
-            while True:
-                self._sessions.pop().close()
-
-    def take_caches(self) -> SharedCaches:
-        """Return backends that no other attempt has: they need not be safe to use from two threads."""
-        with suppress(IndexError):
-            return self._caches.pop()
-        return Context().run(SharedCaches)
-
-    def return_caches(self, caches: SharedCaches) -> None:
-        """Keep `caches` for the next attempt."""
-        self._caches.append(caches)
+from tenantfair.worker.loop.sessions import Sessions
+from tenantfair.worker.loop.spares import Spares
 
 
 class Companion(Executor):
@@ -74,6 +32,8 @@ class Companion(Executor):
         self._lock = threading.Lock()
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
         self._watch: ThreadLocalWatch | None = None
+        # Those of its thread, while it has one.
+        self.sessions: Sessions | None = None
         self._farewell: Callable[[], object] | None = None
 
     @property
@@ -108,28 +68,22 @@ class Companion(Executor):
 
     def _work(self, jobs: queue.SimpleQueue[Callable[[], object]]) -> None:
         self._watch = ThreadLocalWatch()
-        control, generation = self._held.monitor.control, self._spares.generation
+        control = self._held.monitor.control
         with leftovers.watching(), self._config.naming_database():
-            sessions = self._spares.take_sessions()
+            sessions = self.sessions = Sessions(self._held, self._spares, jobs.put)
             try:
-                sessions.before_task(control)
-                pools.admit(self._held.lease)
+                sessions.open()
             finally:
                 # Also after an error, or the attempt would never end.
                 control.thread = threading.get_ident()
                 while self._farewell is None:
                     jobs.get()()
-                self._end(sessions, generation, self._farewell)
+                self._end(sessions, self._farewell)
 
-    def _end(self, sessions: TaskConnections, generation: int, then: Callable[[], object]) -> None:
-        control = self._held.monitor.control
-        control.thread = self._jobs = self._farewell = None
+    def _end(self, sessions: Sessions, then: Callable[[], object]) -> None:
+        self._held.monitor.control.thread = self.sessions = self._jobs = self._farewell = None
         try:
-            sessions.after_task()
-            if control.is_asked:
-                # The cancellation of a query may still be on its way to one of these sessions.
-                sessions.close()
-            self._spares.return_sessions(sessions, generation)
+            sessions.close()
         finally:
             then()
 

@@ -24,8 +24,8 @@ from tenantfair.execution.interrupting import in_thread
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.loop.attempt import Conclude, LoopAttempt
-from tenantfair.worker.loop.companion import Spares
 from tenantfair.worker.loop.shared import SharedLoop
+from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest, Turn
 
 _CHECK_SECONDS: Final = 0.2

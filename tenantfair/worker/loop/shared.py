@@ -47,6 +47,7 @@ class SharedLoop(asyncio.SelectorEventLoop):
         # Here and not in the guests, to which a global may lead: these tasks would all count as shared.
         # Each has its ancestors: the task that has created it, and those of that task which had not ended.
         self._tasks: dict[Guest, dict[asyncio.Task[Any], _Tasks]] = {}
+        self._job_runners: dict[Guest, Callable[..., Any]] = {}
         self._executors: dict[Guest, tuple[ThreadPoolExecutor, set[Future[Any]]]] = {}
         self._executors_lock = threading.Lock()
         self._searcher = ThreadPoolExecutor(1, "tenantfair-search")
@@ -99,6 +100,8 @@ class SharedLoop(asyncio.SelectorEventLoop):
         """
         if (guest := current_guest.get()) is None:
             return super().run_in_executor(executor, func, *args)
+        if executor is None and guest in self._job_runners:
+            func = partial(self._job_runners[guest], func)
         job = self._submit(guest, func, *args) if executor is None else executor.submit(func, *args)
         guest.jobs[job] = executor
         job.add_done_callback(guest.jobs.pop)
@@ -120,13 +123,14 @@ class SharedLoop(asyncio.SelectorEventLoop):
                 del self._executors[guest]
                 own.shutdown(wait=False)
 
-    def admit(self, guest: Guest) -> None:
-        """Note the tasks that `guest` creates from now on."""
+    def admit(self, guest: Guest, run_job: Callable[..., Any]) -> None:
+        """Note the tasks that `guest` creates from now on. `run_job` calls its default executor's jobs."""
         self._tasks[guest] = {}
+        self._job_runners[guest] = run_job
 
     def dismiss(self, guest: Guest) -> None:
         """Note no more tasks and turns of `guest`."""
-        del self._tasks[guest]
+        del self._tasks[guest], self._job_runners[guest]
 
     async def end_leftovers(self, guest: Guest) -> None:
         """Cancel the guest's other tasks, and wait for them and for its jobs, as `asyncio.run()` does.

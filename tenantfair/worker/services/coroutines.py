@@ -10,15 +10,15 @@ from asgiref.sync import iscoroutinefunction
 from django.db import connections
 
 from tenantfair.claim.records import Lease
-from tenantfair.execution import UnknownTask
+from tenantfair.execution import UnknownTask, pools
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.resolve import find_task
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.isolated.isolator import Isolator
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.loop.companion import Spares
 from tenantfair.worker.loop.host import Host
+from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
 from tenantfair.worker.services.completer import Completer
 
@@ -30,7 +30,7 @@ class Coroutines:
         self, config: WorkerConfig, isolator: Isolator, to_thread: Callable[[HeldLease, Completer], None]
     ) -> None:
         self.log = worker_log(config.worker_id)
-        self.spares = Spares()
+        self.spares = Spares(pools.turns_for_loop(config.aliases))
         self._config = config
         self._isolator = isolator
         self._to_thread = to_thread

@@ -25,6 +25,7 @@ from tenantfair.exceptions import InactiveEngine, SchemaMismatch
 from tenantfair.jitter import jittered
 from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
+from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker.context import Context
@@ -68,6 +69,7 @@ class Reporter(Service):
         self._beat_at = self._prune_at = 0.0
         self._is_clean_exit = False
         self._finish_by = 0.0
+        self._has_warned_of_connections = False
 
     def finish(self, *, is_clean: bool) -> None:
         """Let the thread store the remaining activity, delete the row if `is_clean`, and end."""
@@ -99,6 +101,8 @@ class Reporter(Service):
             self._prune_at = now + jittered(_PRUNE_SECONDS)
             self._attempt(self._prune)
             self._attempt(self._progress.sweep)
+            # After its row is written, so that of workers that start together the last sees all.
+            self._attempt(self._check_connections)
 
     def _on_stop(self) -> None:
         self._attempt(self._delete_row if self._is_clean_exit else self._write_row)
@@ -163,6 +167,13 @@ class Reporter(Service):
         if workers.prune(using=self.config.using):
             self._progress.needs_sweep = True
         activity.prune(using=self.config.using)
+
+    def _check_connections(self) -> None:
+        using = self.config.using
+        problem = connections.shortage(connections.live_workers(using), using)
+        if problem and not self._has_warned_of_connections:
+            self.log.warning("connections_scarce", "%s", problem.message)
+        self._has_warned_of_connections = problem is not None
 
     def _attempt(self, job: Job) -> None:
         if time.monotonic() < self._denied_until.get(job, 0.0):

@@ -8,10 +8,11 @@ from types import SimpleNamespace
 import pytest
 
 from tenantfair import runs
+from tenantfair.execution.turns import Turns
 from tenantfair.runs import Completed, Released
 from tenantfair.worker import Worker
-from tenantfair.worker.loop.companion import Spares
 from tenantfair.worker.loop.host import Host
+from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
@@ -30,7 +31,7 @@ class Rig(Completer):
         super().__init__(worker_context(threads=4, owns_process=True, event_loop=True))
         self.marks, self.outcomes = [], {}
         self.context.marks.add = self._mark
-        self.host = Host(self.config, Spares())
+        self.host = Host(self.config, Spares(Turns(20)))
         self.timeouts = Timeouts(self.context, self)
 
     def _mark(self, lease, harm):

@@ -1,0 +1,71 @@
+"""The warning about a server whose connections may run out. Workers log it too."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from tenantfair.conf import get_settings
+from tenantfair.db import Database
+from tenantfair.execution import pools
+from tenantfair.models import WorkerStatus
+from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.records import Problem, Thresholds
+
+# While tasks run: dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
+_OWN_CONNECTIONS: Final = 7
+# The rest of a limit is for web processes, and for the workers that overlap during a deployment.
+_MOST_PERCENT: Final = 80
+
+
+class WorkerSize(NamedTuple):
+    """What decides how many connections a worker can use. `event_loop` is None if that is not known."""
+
+    worker_id: str
+    concurrency: int
+    event_loop: bool | None = None
+
+
+def scarce(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find a limit on connections that the live workers can nearly fill, or that is nearly filled."""
+    if figures.among is None and (problem := shortage(live_workers(figures.using), figures.using)):
+        yield problem
+
+
+def live_workers(using: str) -> list[WorkerSize]:
+    """Return the sizes of the workers that have reported lately."""
+    rows = WorkerStatus.objects.using(using).live().values_list("worker_id", "threads")
+    return [WorkerSize(*row) for row in rows]
+
+
+def shortage(workers: Sequence[WorkerSize], using: str) -> Problem | None:
+    """Return a warning about the tightest limit if `workers`, or the present sessions, come close to it."""
+    database = Database(using)
+    limits = database.dicts("connection_limits", {"workers": [worker.worker_id for worker in workers]})
+    # A pooler reports a process id of its own. Its clients share sessions, so only those in use count.
+    is_direct = limits[0]["pid"] == database.connection.connection.info.backend_pid
+    lowest = min(limit["allowed"] for limit in limits)
+    needed = sum(_connections_of(worker, lowest) for worker in workers) if is_direct else 0
+    worst = max(limits, key=lambda limit: max(needed, limit["used"]) / max(limit["allowed"], 1))
+    used, allowed = worst["used"], worst["allowed"]
+    if 100 * max(needed, used) <= _MOST_PERCENT * allowed:
+        return None
+    demand = (
+        f"Workers and their tasks can use {needed} connections"
+        if needed > used
+        else f"Connections in use: {used}"
+    )
+    message = (
+        f"{demand}, and {worst['name']} allows {allowed} for all clients."
+        " Raise the limit, run fewer workers or threads, or use a pooler."
+    )
+    return Problem("connections_scarce", max(needed, used), allowed, message)
+
+
+def _connections_of(worker: WorkerSize, allowed: int) -> int:
+    settings = get_settings()
+    if (event_loop := worker.event_loop) is None:
+        # A report does not tell. A worker with that many threads has warned of them at its own start.
+        event_loop = settings.event_loop or worker.concurrency > allowed
+    for_tasks = pools.turns_for_loop(settings.aliases).size if event_loop else worker.concurrency
+    return _OWN_CONNECTIONS + min(worker.concurrency, for_tasks)

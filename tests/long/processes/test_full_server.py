@@ -1,0 +1,89 @@
+"""Worker processes on a server with PostgreSQL's default of 100 connections."""
+
+import json
+from contextlib import closing
+
+import psycopg
+import pytest
+
+from example_project.devserver.postgres import PrivateServer
+from tests.long.processes.stage import Stage, until
+
+
+@pytest.fixture
+def stage(tmp_path):
+    """A stage whose workers have an ordinary role, so that the test can still connect when they cannot."""
+    with PrivateServer(options={"max_connections": 100}) as server:
+        with psycopg.connect(server.dsn, autocommit=True) as connection:
+            connection.execute("CREATE ROLE shop LOGIN PASSWORD 'shop'")
+            connection.execute("CREATE DATABASE shop OWNER shop")
+        with closing(ShopStage(server, "shop", tmp_path)) as made:
+            made.tenantfair = {"DEFAULT_MAX_ACTIVE_RUNS": 1000}
+            done = made.manage("migrate", "--verbosity=0")
+            assert done.returncode == 0, done.stderr
+            yield made
+
+
+class ShopStage(Stage):
+    settings = "tests.long.processes.ordinary_role"
+
+
+def failures(stage):
+    return stage.query("SELECT sum(failures) AS n FROM tenantfair_run")[0]["n"]
+
+
+def warnings(stage):
+    done = stage.manage("tenantfair_health", "--format=json")
+    assert done.returncode == 0, done.stderr
+    return {each["kind"]: each["message"] for each in json.loads(done.stdout)["warnings"]}
+
+
+def test_one_tenants_coroutines_leave_the_server_to_others(stage):
+    (queried := stage.folder / "queried").touch()
+    worker = stage.start_worker("--event-loop", "--concurrency", "1000")
+    stage.enqueue("connection_tasks.query_and_await", str(stage.folder), count=200)
+    until(lambda: len(queried.read_text()) == 200 or failures(stage), "all have queried, and await")
+
+    assert len(stage.query("SELECT pid FROM pg_stat_activity WHERE usename = 'shop'")) <= 20 + 7
+    for number in range(5):
+        stage.until_completed(*stage.enqueue("connection_tasks.query_on_loop", tenant=f"quiet{number}"))
+    assert warnings(stage) == {}
+    (stage.folder / "open").touch()
+    stage.until_all("completed")
+    assert failures(stage) == 0
+    assert "put off" not in worker.said()
+
+
+def test_eight_default_workers_warn_before_they_fill_it_and_then_spend_no_retry(stage):
+    workers = [stage.start_worker() for _ in range(8)]
+    warning = "can use 136 connections, and max_connections allows 97"
+    until(lambda: any(warning in worker.said() for worker in workers), "a worker warns")
+    assert warning in warnings(stage)["connections_scarce"]
+
+    stage.enqueue("connection_tasks.query_and_wait", str(stage.folder), count=400)
+    until(lambda: sum(each.said().count("no connection left") for each in workers) > 100, "many are refused")
+    (stage.folder / "open").touch()
+
+    stage.until_all("completed")
+    assert failures(stage) == 0
+
+
+@pytest.mark.parametrize(
+    ("limited", "has_pool"), [("ROLE", False), ("DATABASE", False), ("ROLE", True)], ids=str
+)
+def test_a_connection_limit_costs_no_retry_wherever_the_task_runs(stage, monkeypatch, limited, has_pool):
+    monkeypatch.setenv("PROCESS_POOL", "1" * has_pool)
+    worker = stage.start_worker("--event-loop")
+    stage.until_completed(*stage.enqueue("loop_tasks.apart"))
+    stage.query(f"ALTER {limited} shop CONNECTION LIMIT 20")
+    assert f"the {limited.lower()}'s CONNECTION LIMIT allows 20" in warnings(stage)["connections_scarce"]
+
+    stage.query(f"ALTER {limited} shop CONNECTION LIMIT 1")
+    for name in ("query", "query_on_loop", "query_apart"):
+        (run_id,) = stage.enqueue(f"connection_tasks.{name}")
+        worker.until_said(f"Run {run_id} is put off")
+    stage.until_completed(*stage.enqueue("quick", tenant="needs-none"))
+    stage.query(f"ALTER {limited} shop CONNECTION LIMIT -1")
+
+    stage.until_all("completed")
+    assert failures(stage) == 0

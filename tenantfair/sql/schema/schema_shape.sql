@@ -99,8 +99,8 @@ SELECT
                 ''
             )
         FROM unnest(installed.proargtypes::oid[]) WITH ORDINALITY AS argument (type, place)
-        JOIN pg_type AS type
-            ON type.oid = argument.type
+        -- LIMIT keeps this a look-up by index. A plain join reads all of pg_type for each function.
+        CROSS JOIN LATERAL (SELECT oid, typname, typnamespace FROM pg_type WHERE oid = argument.type LIMIT 1) AS type
         JOIN pg_namespace AS namespace
             ON namespace.oid = type.typnamespace
     ),

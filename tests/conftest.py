@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import re
 from collections.abc import Iterator
 from hashlib import sha256
@@ -48,6 +49,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         return sha256(f"{seed} {name}".encode()).digest()
 
     items.sort(key=lambda item: (position(item.nodeid.partition("::")[0]), position(item.nodeid)))
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from going through all modules and collected tests again and again."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -35,7 +35,7 @@ from tests.support.admin_pages import (
     sequential_scans,
 )
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 RUNS = 200_000
 # Five of them set the planner up and restore it, and a page may do that twice.

@@ -2,6 +2,7 @@
 
 import ast
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest_django
@@ -17,11 +18,10 @@ def fixtures_in(source: str) -> Iterator[str]:
                 yield ast.literal_eval(options["name"]) if "name" in options else function.name
 
 
-def fixtures_under(folder: Path) -> Iterator[tuple[Path, str]]:
-    for path in folder.rglob("*.py"):
-        source = path.read_text(encoding="utf-8")
-        if "fixture" in source:
-            yield from ((path, name) for name in fixtures_in(source))
+@cache
+def fixtures_under(folder: Path) -> list[tuple[Path, str]]:
+    sources = {path: path.read_text(encoding="utf-8") for path in folder.rglob("*.py")}
+    return [(path, name) for path, text in sources.items() if "fixture" in text for name in fixtures_in(text)]
 
 
 def test_a_fixture_is_found_under_the_name_that_tests_ask_for() -> None:

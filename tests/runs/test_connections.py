@@ -18,6 +18,7 @@ from tenantfair.models import Run
 from tenantfair.runs import NewRun
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.rows import result
+from tests.support.db.templates import cloned_domain
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO, lease_of
 from tests.support.tasks import add
@@ -36,8 +37,7 @@ KINDS: dict[str, dict[str, Any]] = {
 
 @pytest.fixture(params=KINDS.values(), ids=KINDS.keys())
 def alias(request: pytest.FixtureRequest) -> Iterator[str]:
-    with scratch_alias("runs_connections", **request.param) as name:
-        migrate(name)
+    with cloned_domain("runs_connections", **request.param) as name:
         yield name
         close_pool = getattr(connections[name], "close_pool", None)
         connections[name].close()

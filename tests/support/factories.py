@@ -43,6 +43,8 @@ class RunFactory(factory.django.DjangoModelFactory):
     task_path = "tests.support.tasks.add"
     args = factory.LazyFunction(lambda: [1])
     wake_at = factory.LazyFunction(lambda: timezone.now() - timedelta(minutes=1))
+    # For each trait that has no value, factory-boy formats all declarations into an error that it discards.
+    ready = claimed = scheduled = waiting = poisoned = completed = failed = cancelled = False
 
     class Params:
         queued = factory.Trait()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from django.db import connection, connections
 from psycopg import sql
@@ -15,7 +16,7 @@ _created: set[str] = set()
 
 
 @contextmanager
-def cloned_domain(schema: str) -> Iterator[str]:
+def cloned_domain(schema: str, **options: Any) -> Iterator[str]:
     """Yield an alias that leads to a fresh install in the schema `schema` of a new database."""
     database = f"{connection.settings_dict['NAME']}_{schema}"
     template = f"{database}_template"
@@ -28,7 +29,7 @@ def cloned_domain(schema: str) -> Iterator[str]:
     _create(database, template)
     # It is dropped later, because DROP DATABASE sleeps for 100 ms if a session is still exiting.
     _created.add(database)
-    with alias_to(database, schema) as alias:
+    with alias_to(database, schema, **options) as alias:
         yield alias
 
 

@@ -17,6 +17,7 @@ from functools import partial, wraps
 from multiprocessing.process import BaseProcess
 from types import MethodType
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from django.db.backends.signals import connection_created
 
@@ -29,6 +30,8 @@ from tenantfair.runs.progress import current_meter, with_current_meter
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10
+# The threads that have run a job of each thread pool.
+_pool_threads: Final[WeakKeyDictionary[object, set[int]]] = WeakKeyDictionary()
 
 
 def _start_thread(start: Callable[..., None], thread: threading.Thread) -> None:
@@ -56,18 +59,22 @@ def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, *
         # Not for a plain thread, which may outlive the attempt and then work for other tenants.
         if current_meter() is not None:
             job = with_current_schema(job)
-        job = partial(_run_job, Helper(owners.current()), with_current_meter(job))
+        idents = _pool_threads.setdefault(pool, set())
+        job = partial(_run_job, Helper(owners.current()), idents, with_current_meter(job))
     return submit(pool, job, *args, **kwargs)
 
 
-def _run_job(helper: Helper, job: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+def _run_job(helper: Helper, idents: set[int], job: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Run a job for the attempt that has submitted it, whichever has started the pool's thread."""
     ident = threading.get_ident()
+    idents.add(ident)
     before = owners.helpers.get(ident)
     owners.helpers[ident] = helper
     try:
         threads.before_job(helper)
-        return job(*args, **kwargs)
+        # With only one thread, the next job may rely on this one's session.
+        with threads.returning_pooled(when=lambda: len(idents) > 1):
+            return job(*args, **kwargs)
     finally:
         if before is None:
             owners.helpers.pop(ident, None)

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 from weakref import WeakSet
@@ -18,6 +18,7 @@ import psycopg
 from django.db import Error, connections
 
 from tenantfair.db.deadlines import shut_down
+from tenantfair.execution import pools
 from tenantfair.execution.connections import cancel_queries, in_transaction, log_left_open
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
@@ -96,6 +97,11 @@ class _Watched:
         return bool(is_opening or in_transaction(connection))
 
     @property
+    def has_open_cursor(self) -> bool:
+        """Whether a cursor may still be read."""
+        return any(not getattr(cursor, "closed", False) for cursor in self._cursors)
+
+    @property
     def _is_waiting(self) -> bool:
         session = self.connection.connection
         return isinstance(session, psycopg.Connection) and session.lock.locked()
@@ -119,7 +125,7 @@ class _Watched:
             is_due = True
         elif self._is_waiting or self.is_in_transaction:
             is_due = not is_needed and now >= self._deadline()
-        elif any(not getattr(cursor, "closed", False) for cursor in self._cursors):
+        elif self.has_open_cursor:
             is_due = not is_needed and is_crowded and unused >= _IDLE_SECONDS
         else:
             is_due = is_crowded or (not is_needed and unused >= _IDLE_SECONDS)
@@ -213,6 +219,23 @@ def before_job(helper: Helper) -> None:
             if is_foreign or getattr(connection.connection, "closed", False):
                 watched.close()
                 del connections[connection.alias]
+
+
+@contextmanager
+def returning_pooled(*, when: Callable[[], bool]) -> Iterator[None]:
+    """Return to Django's pool the connections that a job has taken from it, if `when()` holds at its end.
+
+    An idle thread would otherwise keep the connection for which another job of its task waits.
+    """
+    unconnected = [alias for alias in pools.pooled_aliases() if connections[alias].connection is None]
+    try:
+        yield
+    finally:
+        for connection in connections.all(initialized_only=True):
+            if connection.alias in unconnected and (watched := _watch_of(connection)) and when():
+                with watched.lock:
+                    if not (watched.is_in_transaction or watched.has_open_cursor):
+                        watched.close()
 
 
 def stop(owner: Owner) -> None:

@@ -25,6 +25,8 @@ from tenantfair.worker.context import Context
 from tenantfair.worker.isolated.child import (
     EXIT_TIMED_OUT,
     KILL_SECONDS,
+    START_SECONDS,
+    Accepted,
     Deadline,
     Ended,
     Order,
@@ -33,14 +35,13 @@ from tenantfair.worker.isolated.child import (
     Silent,
     Started,
     TimedOut,
+    kill_group,
 )
-from tenantfair.worker.isolated.launcher import Fork, kill_group
+from tenantfair.worker.isolated.launcher import Fork
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.process.signals import describe_exit
 
 _CHECK_SECONDS: Final = 0.1
-# How long the launcher may take to set Django up.
-_START_SECONDS: Final = 120.0
 # How long a stopped task gets to report its failure, after its call has ended.
 _REPORT_SECONDS: Final = 10.0
 # A killed process that waits for a disk can take long to end.
@@ -63,10 +64,11 @@ class IsolatedAttempt:
         self._exit_code: int | None = None
         self._awaited = [fork.child, fork.exit_code]
         self._began_at = self._checked_at = time.monotonic()
+        self._launch_by = self._began_at + START_SECONDS
         self.has_timed_out = False
 
     def run(self) -> Outcome:
-        """Wait until the child and all that it has started have ended, and return the outcome."""
+        """Wait until the attempt and all that it has started have ended, and return the outcome."""
         self._held.kill_child = self._kill
         with closing(self._fork):
             try:
@@ -108,7 +110,7 @@ class IsolatedAttempt:
 
     def _may_still_start(self) -> bool:
         monitor, launcher = self._held.monitor, self._fork.launcher
-        if time.monotonic() > self._began_at + _START_SECONDS:
+        if time.monotonic() > self._launch_by:
             launcher.kill()  # its children go on, and the next attempt starts another
         return launcher.poll() is None and not (monitor.draining.is_set() or monitor.lost.is_set())
 
@@ -125,6 +127,8 @@ class IsolatedAttempt:
     def _receive(self, message: object) -> None:
         child, config = self._fork.child, self._context.config
         match message:
+            case Accepted():
+                self._launch_by = math.inf
             case Started(pid):
                 self._pid = pid
                 self._fork.close_other_ends()
@@ -141,9 +145,18 @@ class IsolatedAttempt:
                 self._held.monitor.meter.latest = message
             case Outage(states):
                 child.send(self._held.monitor.excuses(ExceptionGroup("", list(map(_driver_error, states)))))
-            case Ended(outcome, counters):
+            case Ended(outcome, counters, can_stay):
                 self._outcome = outcome
                 store.merge(counters)
+                if can_stay:
+                    self._dismiss()
+
+    def _dismiss(self) -> None:
+        """Let the child go on to another attempt, or exit. It is killed only if it does neither."""
+        pid, self._pid = self._pid, None
+        self._send(Request.DISMISS)
+        if not (self._fork.exit_code in self._awaited and self._read_exit_code(_EXIT_SECONDS)):
+            self._pid = pid
 
     def _pass_on_requests(self) -> None:
         monitor, now = self._held.monitor, time.monotonic()

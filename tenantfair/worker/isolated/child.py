@@ -2,7 +2,7 @@
 
 The child sends its process id, receives an `Order`, and calls the task in its main thread. A second thread
 receives the worker's requests, watches the time limit and sends each new `Report` of progress.
-The worker kills the child's process group once it has the outcome.
+Once the worker has the outcome, it kills the child's process group, or dismisses a child that can stay.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from enum import Enum, auto
 from functools import partial
 from multiprocessing.connection import Connection
@@ -27,17 +27,19 @@ from django.db import connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.db import sqlstates
-from tenantfair.execution import LeaseMonitor, execute, leftovers
+from tenantfair.execution import LeaseMonitor, execute, leftovers, pools
 from tenantfair.execution.connections import TaskConnections, disconnect_waiting
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.interrupting import interrupt, interrupt_softly
-from tenantfair.metrics.store import Key, export
-from tenantfair.runs import Outcome
+from tenantfair.metrics import store
+from tenantfair.runs import Outcome, isolating
 from tenantfair.runs.progress import Report
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.process.signals import StopRequests
 
+# How long a new interpreter may take to set Django up.
+START_SECONDS: Final = 120.0
 # How long an interrupted task may go on.
 KILL_SECONDS: Final = 1.0
 # The exit code with which `faulthandler` ends a process.
@@ -59,16 +61,21 @@ class Order(NamedTuple):
 
 
 class Request(Enum):
-    """To the child: the worker drains, or has lost the run. A bool answers `Outage`."""
+    """To the child: the worker drains, has lost the run, or has the outcome. A bool answers `Outage`."""
 
     DRAIN = auto()
     LOSE = auto()
+    DISMISS = auto()
 
 
 class Silent(NamedTuple):
     """To the child: a database does not answer, so the task must not wait for it."""
 
     alias: str
+
+
+class Accepted:
+    """From the launcher: the attempt waits for an interpreter, which may take long."""
 
 
 class Started(NamedTuple):
@@ -95,10 +102,11 @@ class Outage(NamedTuple):
 
 
 class Ended(NamedTuple):
-    """From the child: the outcome, and what the attempt has counted."""
+    """From the child: the outcome, what the attempt has counted, and whether it waits to be dismissed."""
 
     outcome: Outcome
-    counters: dict[Key, float]
+    counters: dict[store.Key, float]
+    can_stay: bool = False
 
 
 class Child:
@@ -113,26 +121,39 @@ class Child:
         self._report_at = 0.0
         # An outcome or a report can take several writes, and the other must not come between them.
         self._sending = threading.Lock()
+        self._listener = threading.Thread(target=self._listen, name="tenantfair-link", daemon=True)
+        self._was_interrupted = False
 
-    def run(self) -> None:
-        """Make the attempt and send its outcome."""
-        os.setsid()
-        # After a fatal signal, the worker's output shows where the task was.
-        faulthandler.enable(file=_STDERR)
-        # A service manager may signal all processes of a worker. The worker then decides how the task ends.
-        with StopRequests(), leftovers.watching():
-            self._worker.send(Started(os.getpid()))
-            order: Order = self._worker.recv()
-            threading.Thread(target=self._listen, name="tenantfair-link", daemon=True).start()
-            TaskConnections().before_task(self._monitor.control)
-            attempt = partial(
-                execute, order.lease, using=order.using, worker_id=order.worker_id, monitor=self._monitor
-            )
-            with naming_database(order.using, in_message=order.names_database):
-                outcome = leftovers.ending(self._monitor.control, attempt)
-            _flush()
-            with self._sending:
-                self._worker.send(Ended(outcome, export()))
+    def run_once(self) -> None:
+        """Make the attempt and send its outcome, in a fork. Its exit hooks belong to the launcher."""
+        outcome = self._attempt(TaskConnections())
+        _try_each(connections.close_all, _flush, logging.shutdown)
+        self._end(Ended(outcome, store.export()))
+
+    def run_and_stay(self) -> bool:
+        """Make the attempt and send its outcome. Return whether this process is fit for another."""
+        outcome = self._attempt(sessions := TaskConnections())
+        _try_each(sessions.after_task, sessions.close, pools.open_on_demand, _flush)
+        self._end(Ended(outcome, store.export(), can_stay=True))
+        self._listener.join()
+        # An interruption can leave any lock taken.
+        return not (self._was_interrupted or isolating.is_requested(outcome.lease.task_path))
+
+    def _attempt(self, sessions: TaskConnections) -> Outcome:
+        store.reset()
+        self._worker.send(Started(os.getpid()))
+        order: Order = self._worker.recv()
+        self._listener.start()
+        sessions.before_task(self._monitor.control)
+        attempt = partial(
+            execute, order.lease, using=order.using, worker_id=order.worker_id, monitor=self._monitor
+        )
+        with naming_database(order.using, in_message=order.names_database):
+            return leftovers.ending(self._monitor.control, attempt)
+
+    def _end(self, ended: Ended) -> None:
+        with self._sending, suppress(OSError):  # without the worker, the listener kills this process
+            self._worker.send(ended)
 
     def _on_deadline(self, moment: float) -> None:
         control = self._monitor.control
@@ -155,6 +176,8 @@ class Child:
                         monitor.draining.set()
                     case Request.LOSE:
                         monitor.lost.set()
+                    case Request.DISMISS:
+                        return
                     case Silent(alias):
                         disconnect_waiting(alias)
                     case bool(answer):
@@ -177,7 +200,7 @@ class Child:
                 self._worker.send(latest)
 
     def _interrupt(self, how: Callable[[CallControl], None]) -> None:
-        control = self._monitor.control
+        control, self._was_interrupted = self._monitor.control, True
         how(control)
         if (thread := control.thread) is not None:
             # The signal ends a sleep or a wait, after which Python raises the interruption.
@@ -191,12 +214,29 @@ class Child:
         return self._answers.get()
 
 
+@contextmanager
+def hosting_attempts() -> Iterator[None]:
+    """Prepare this process for the attempts of the block."""
+    # After a fatal signal, the worker's output shows where the task was.
+    faulthandler.enable(file=_STDERR)
+    # A service manager may signal all processes of a worker. The worker then decides how the task ends.
+    with StopRequests(), leftovers.watching():
+        yield
+
+
+def kill_group(pid: int) -> None:
+    """Kill the process group of a child: the task, and whatever it has started."""
+    with suppress(OSError):  # none of them is left
+        os.killpg(pid, signal.SIGKILL)
+
+
 def _flush() -> None:
-    """Send and write what is buffered. Exit hooks do not run, because they belong to the launcher."""
-    with suppress(Exception):  # the task may have broken any of these, and its outcome must still be sent
-        connections.close_all()
-    with suppress(Exception):
-        flush_reports(_FLUSH_SECONDS)
-        logging.shutdown()
-        sys.stdout.flush()
-        sys.stderr.flush()
+    flush_reports(_FLUSH_SECONDS)
+    sys.stdout.flush()
+    sys.stderr.flush()
+
+
+def _try_each(*steps: Callable[[], object]) -> None:
+    for step in steps:
+        with suppress(Exception):  # the task may have broken it, and its outcome must still be sent
+            step()

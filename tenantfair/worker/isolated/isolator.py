@@ -68,7 +68,7 @@ class Isolator:
         metrics.increment("tenantfair_worker_events_total", event="isolated")
         context.leases.note_absent(held)
         try:
-            fork = self.launcher.fork()
+            fork = self.launcher.fork(None if self._is_known_to_ask(lease) else _owner(lease, context))
         except OSError as error:
             return not_launched(held, context, str(error))
         attempt = IsolatedAttempt(held, context, fork)
@@ -77,8 +77,7 @@ class Isolator:
             held.harm = "crashed"
         elif attempt.has_timed_out:
             # A task that asks for isolation is expected to need it, and never blocks a thread.
-            is_known = lease.task_path in self._requests or frameworks.is_foreign(lease.task_path)
-            held.harm = None if is_known and self.is_requested(lease) else "blocked"
+            held.harm = None if self._is_known_to_ask(lease) else "blocked"
         elif not isinstance(outcome, Abandoned | Released) and isolating.can_clear(lease):
             context.marks.clear(lease)
         return outcome
@@ -87,6 +86,11 @@ class Isolator:
         """End the launcher and its children."""
         if self.launcher is not None:
             self.launcher.close()
+
+    def _is_known_to_ask(self, lease: Lease) -> bool:
+        """Return whether the task asks for a child, as far as that is known without importing it."""
+        is_known = lease.task_path in self._requests or frameworks.is_foreign(lease.task_path)
+        return is_known and self.is_requested(lease)
 
     def _is_shielding(self) -> bool:
         for held in self._shielded[:]:
@@ -107,3 +111,8 @@ class Isolator:
             self.log.warning("isolation_unavailable", message, lease.task_path, **run_facts(lease))
         self._requests[lease.task_path] = is_requested
         return is_requested
+
+
+def _owner(lease: Lease, context: Context) -> str:
+    """Return what the attempts in one process have in common: their tenant, or without one their task."""
+    return repr([context.config.using, lease.tenant_id or [lease.task_path]])

@@ -2,6 +2,7 @@
 
 A fork takes milliseconds and shares its memory. The worker itself cannot fork, because its threads hold locks
 and connections. So at the first need it runs its own command line again, and that process only forks.
+If the project's setup makes a fork unsafe, tasks that did not ask for isolation get new `interpreters`.
 
 For each attempt the worker passes two sockets. One goes to the child. On the other the launcher writes the
 child's exit code. When the worker ends, the launcher kills all children.
@@ -13,6 +14,7 @@ Another framework may know that its tasks are safe to import.
 from __future__ import annotations
 
 import gc
+import hashlib
 import os
 import signal
 import socket
@@ -21,21 +23,23 @@ import sys
 import threading
 import traceback
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection, wait
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 from django.core.cache import caches
 from django.db import connections
 
 from tenantfair import frameworks
 from tenantfair.execution import pools
-from tenantfair.metrics import store
-from tenantfair.worker.isolated.child import Child
+from tenantfair.worker.isolated import interpreters
+from tenantfair.worker.isolated.child import Child, hosting_attempts, kill_group
+from tenantfair.worker.isolated.interpreters import Interpreters, Launch
 
 # The environment variable that gives the launcher the file descriptor of its socket.
 _SOCKET_VARIABLE: Final = "TENANTFAIR_LAUNCHER"
+# In place of the digest of an owner: the task asks for a fork.
+_NO_OWNER: Final = bytes(hashlib.sha256().digest_size)
 _CHECK_SECONDS: Final = 0.5
 _CLOSING_SECONDS: Final = 0.5
 
@@ -71,15 +75,16 @@ class Launcher:
         self._lock = threading.Lock()
         self._running: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
-    def fork(self) -> Fork:
-        """Ask for a child. Raises `OSError`."""
+    def fork(self, owner: str | None) -> Fork:
+        """Ask for a child that serves no other `owner`, or with None for a fork. Raises `OSError`."""
+        key = _NO_OWNER if owner is None else hashlib.sha256(owner.encode()).digest()
         with self._lock:
             if self._running is None or self._running[0].poll() is not None:
                 self._stop()
                 self._running = self._start()
             process, requests = self._running
             fork = Fork(process)
-            socket.send_fds(requests, [b"."], [end.fileno() for end in fork.other_ends])
+            socket.send_fds(requests, [key], [end.fileno() for end in fork.other_ends])
         return fork
 
     def close(self) -> None:
@@ -116,72 +121,92 @@ class Launcher:
 
 
 def serve_if_asked() -> None:
-    """Be the launcher and never return, if a worker has started this process for that."""
-    if (number := os.environ.pop(_SOCKET_VARIABLE, None)) is not None:
-        _Forker(socket.socket(fileno=int(number))).serve()
+    """Be the launcher or one of its interpreters and never return, if this process was started for that."""
+    if (link := _inherited(_SOCKET_VARIABLE)) is not None:
+        _prepare()
+        _Forker(link).serve()
+    if (link := _inherited(interpreters.SOCKET_VARIABLE)) is not None:
+        _prepare()
+        interpreters.serve(link)
+
+
+def _inherited(variable: str) -> socket.socket | None:
+    if (number := os.environ.pop(variable, None)) is None:
+        return None
+    link = socket.socket(fileno=int(number))
+    link.set_inheritable(False)
+    link.settimeout(None)  # the project may have set a default
+    return link
 
 
 class _Forker:
     """The launcher's side. It starts no thread, so that a fork is safe."""
 
     def __init__(self, requests: socket.socket) -> None:
-        requests.set_inheritable(False)
+        self._is_safe_to_fork = interpreters.is_safe_to_fork(requests.fileno())
         self._requests = requests
         self._worker = os.getppid()
-        # By process id, where each child's exit code goes.
-        self._children: dict[int, Connection[Any, Any]] = {}
+        # The forks, by process id.
+        self._children: dict[int, Launch] = {}
+        self._interpreters = Interpreters()
         self._woken, self._waker = socket.socketpair()
 
     def serve(self) -> NoReturn:
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, signal.SIG_IGN)
-        _prepare()
         self._waker.setblocking(False)
         signal.set_wakeup_fd(self._waker.fileno(), warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         try:
             while os.getppid() == self._worker:
-                ready = wait([self._requests, self._woken], _CHECK_SECONDS)
+                ready = wait([self._requests, self._woken, *self._interpreters.links], _CHECK_SECONDS)
                 if self._woken in ready:
                     self._woken.recv(4096)
                 self._reap()
                 if self._requests in ready and not self._answer():
                     break
+                self._interpreters.step()
         finally:
             for pid in self._children:
                 kill_group(pid)
+            self._interpreters.end()
         os._exit(0)
 
     def _answer(self) -> bool:
-        """Fork a child for the next request; return False if the worker has closed its socket."""
-        message, descriptors, _, _ = socket.recv_fds(self._requests, 1, 2)
-        if not message:
+        """Take the next request; return False if the worker has closed its socket."""
+        key, descriptors, _, _ = socket.recv_fds(self._requests, len(_NO_OWNER), 2)
+        if not key:
             return False
         for descriptor in descriptors:
             os.set_inheritable(descriptor, False)
-        worker: Connection[Any, Any] = Connection(descriptors[0])
-        exit_code: Connection[Any, Any] = Connection(descriptors[1])
-        with worker:
-            try:
-                pid = os.fork()
-            except OSError:
-                _answer_and_close(exit_code, None)
-                return True
-            if pid == 0:
-                self._become_child(worker, exit_code)
-        self._children[pid] = exit_code
+        request = Launch(key, *map(Connection, descriptors))
+        if key == _NO_OWNER or self._is_safe_to_fork:
+            self._fork(request)
+        else:
+            self._interpreters.add(request)
         return True
 
-    def _become_child(self, worker: Connection[Any, Any], exit_code: Connection[Any, Any]) -> NoReturn:
+    def _fork(self, request: Launch) -> None:
         try:
+            pid = os.fork()
+        except OSError:
+            request.answer(None)
+            return
+        if pid == 0:
+            self._become_child(request)
+        request.worker.close()
+        self._children[pid] = request
+
+    def _become_child(self, request: Launch) -> NoReturn:
+        try:
+            os.setsid()
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             for inherited in (self._requests, self._woken, self._waker):
                 inherited.close()
-            for connection in (exit_code, *self._children.values()):
-                connection.close()
-            store.reset()
-            Child(worker).run()
+            for each in (request, *self._children.values()):
+                each.exit_code.close()
+            self._interpreters.close_connections()
+            with hosting_attempts():
+                Child(request.worker).run_once()
         except (EOFError, ConnectionError):
             pass  # the worker has given the run back, or has ended
         except BaseException:
@@ -194,16 +219,13 @@ class _Forker:
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
                 kill_group(pid)
-                _answer_and_close(self._children.pop(pid), os.waitstatus_to_exitcode(status))
-
-
-def _answer_and_close(exit_code: Connection[Any, Any], code: int | None) -> None:
-    with exit_code, suppress(OSError):  # the worker no longer waits for it
-        exit_code.send(code)
+                self._children.pop(pid).answer(os.waitstatus_to_exitcode(status))
 
 
 def _prepare() -> None:
     """Load the frameworks. Drop what the project's setup has opened, and children must not share."""
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)
     for framework in frameworks.enabled().values():
         framework.preload()
     connections.close_all()
@@ -213,9 +235,3 @@ def _prepare() -> None:
     sys.stderr.flush()
     # A child's collector would otherwise write to every object, and so copy all memory.
     gc.freeze()
-
-
-def kill_group(pid: int) -> None:
-    """Kill the process group of a child: the task, and whatever it has started."""
-    with suppress(OSError):  # none of them is left
-        os.killpg(pid, signal.SIGKILL)

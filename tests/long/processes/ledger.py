@@ -22,7 +22,8 @@ VARIABLE = "PROCESS_LEDGER"
 
 def is_isolated() -> bool:
     """Return whether this process is a child of a worker's launcher."""
-    return b"TENANTFAIR_LAUNCHER=" in Path("/proc/self/environ").read_bytes()
+    environment = Path("/proc/self/environ").read_bytes()
+    return b"TENANTFAIR_LAUNCHER=" in environment or b"TENANTFAIR_INTERPRETER=" in environment
 
 
 @cache

@@ -1,0 +1,20 @@
+"""Settings of a project whose setup starts a thread or opens a socket, and has an exit hook."""
+
+import atexit
+import os
+import socket
+import threading
+
+from tests.long.processes import ledger
+from tests.long.processes.settings import *  # noqa: F403
+
+SET_UP_IN = os.getpid()
+
+if os.environ["PROCESS_HOLDS"] == "thread":
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
+elif os.environ["PROCESS_HOLDS"] == "socket":
+    sockets = socket.socketpair()
+atexit.register(ledger.append, {"event": "exit", "pid": os.getpid()})
+
+if "TENANTFAIR_INTERPRETER" in os.environ and "PROCESS_CANNOT_START" in os.environ:
+    raise SystemExit(1)

@@ -3,21 +3,22 @@
 Migrations, the schema check, the doctor, the certificate and the tests all read this list, so none of them
 can work on a superseded function. Files that only create or alter tables are named by their migration alone.
 
-Released migrations read their own entry, `DROPPED`, `superseded_by()` and `functions_of()`.
+Released migrations read their own entry, `DROPPED`, `superseded_by()`, `functions_of()` and `reverse_of()`.
 A new migration only adds an entry.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from functools import cache
 from itertools import takewhile
 from typing import Final, NamedTuple
 
 from tenantfair.sql import load
 
-# A released migration's entry never changes. A higher version of a file supersedes the lower ones, and a
-# later file's function supersedes an earlier one of the same name.
+# A released migration's entry never changes. A later file's function supersedes an earlier one of the same
+# name. From 0014 on, a file has one function, and is named after it.
 INSTALLED_BY: Final = {
     "0001_initial": (
         "tenantfair_new_run_id.v1",
@@ -97,7 +98,14 @@ INSTALLED_BY: Final = {
         "tenantfair_aside.v1",
         "tenantfair_pause_end.v1",
     ),
+    "0014_functions_fits_0013": (
+        "tenantfair_stage_due_at.v1",
+        "tenantfair_insert_stage.v2",
+    ),
 }
+
+# Up to this migration, a higher version of a file superseded the whole of the lower one.
+_LAST_WITH_WHOLE_FILES: Final = "0013_functions"
 
 # The files whose functions 0006 drops. Its reverse installs them again, so this list never changes either.
 DROPPED: Final = (
@@ -137,12 +145,7 @@ class Function(NamedTuple):
 
 def current_files() -> list[str]:
     """Return the files that define the current schema, in an order in which they can be installed."""
-    newest: dict[str, str] = {}
-    for names in INSTALLED_BY.values():
-        for name in names:
-            stem = name.partition(".")[0]
-            newest[stem] = name
-    return [name for name in newest.values() if name not in DROPPED]
+    return _files_after(INSTALLED_BY)
 
 
 def superseded_by(migration: str) -> list[str]:
@@ -164,4 +167,25 @@ def functions_of(file: str) -> dict[str, Function]:
 @cache
 def functions() -> dict[str, Function]:
     """Return the functions of the current schema by name."""
-    return {name: function for file in current_files() for name, function in functions_of(file).items()}
+    return _functions_in(current_files())
+
+
+def reverse_of(migration: str) -> str:
+    """Return the SQL that restores the functions that `migration` changes, and drops those that it adds."""
+    before = _functions_in(_files_after(takewhile(migration.__ne__, INSTALLED_BY)))
+    return "\n".join(
+        before[name].definition if name in before else f"DROP FUNCTION {name};"
+        for name in _functions_in(INSTALLED_BY[migration])
+    )
+
+
+def _files_after(migrations: Iterable[str]) -> list[str]:
+    newest: dict[str, str] = {}
+    for migration in migrations:
+        for name in INSTALLED_BY[migration]:
+            newest[name.partition(".")[0] if migration <= _LAST_WITH_WHOLE_FILES else name] = name
+    return [name for name in newest.values() if name not in DROPPED]
+
+
+def _functions_in(files: Iterable[str]) -> dict[str, Function]:
+    return {name: function for file in files for name, function in functions_of(file).items()}

@@ -22,16 +22,18 @@ _CONNECTION_KEYS = ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT", "OPTIO
 
 @contextmanager
 def running_site(
-    site: str, folder: Path, release: str | None, **aliases: str
+    site: str, folder: Path, release: str | None, *, is_copy: bool = False, **aliases: str
 ) -> Iterator[Callable[..., Any]]:
     """Yield a function that calls the function of the module `site` that it is given by name.
 
-    `folder` must not exist yet. A `release` of None is the working tree. `aliases` maps the site's database
-    aliases to those of the test.
+    `folder` must not exist yet. A `release` of None is the working tree, with `is_copy` a copy in `folder`.
+    `aliases` maps the site's database aliases to those of the test.
     """
     shutil.copytree(Path(__file__).with_name("released"), folder)
     shutil.copy(releases.ROOT / "tests/settings.py", folder / "base_settings.py")
-    package_home = folder if release else releases.ROOT
+    package_home = folder if release or is_copy else releases.ROOT
+    if is_copy:
+        shutil.copytree(releases.ROOT / "tenantfair", folder / "tenantfair")
     if release:
         try:
             releases.extract(release, folder)
@@ -65,6 +67,15 @@ def running_site(
             yield call
         finally:
             process.kill()
+
+
+def without_additions(current, released):
+    """Return `current` without the keys that `released` lacks, at any depth: a release may add fields."""
+    if isinstance(current, dict) and isinstance(released, dict):
+        return {key: without_additions(current[key], released[key]) for key in released if key in current}
+    if isinstance(current, list) and isinstance(released, list) and len(current) == len(released):
+        return [without_additions(*pair) for pair in zip(current, released, strict=True)]
+    return current
 
 
 @contextmanager

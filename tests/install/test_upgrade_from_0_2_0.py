@@ -1,4 +1,7 @@
-"""Databases that 0.2.0 filled migrate whole, and processes of 0.2.0 go on using them."""
+"""Databases that 0.2.0 filled migrate whole, and processes of 0.2.0 go on using them.
+
+Some tests let later releases use the same features.
+"""
 
 from typing import get_args
 
@@ -7,14 +10,21 @@ from django.db import connections
 
 from tenantfair import runs, schema
 from tenantfair.models import Run
-from tests.install.sites import around_each_commit, running_site
+from tests.install.sites import around_each_commit, running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
+from tests.support.releases import LAST_RELEASE
 from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
-LAST_MIGRATION = "0010"
+LAST_MIGRATIONS = {"0.2.0": "0010", "0.3.0": "0013"}
+also_later_releases = pytest.mark.parametrize("release", LAST_MIGRATIONS)
+
+
+@pytest.fixture
+def release():
+    return "0.2.0"
 
 
 @pytest.fixture
@@ -24,8 +34,8 @@ def aliases():
 
 
 @pytest.fixture
-def old(tmp_path, aliases):
-    with running_site("site_0_2_0", tmp_path / "old", "0.2.0", **aliases) as call:
+def old(tmp_path, aliases, release):
+    with running_site("site_0_2_0", tmp_path / "old", release, **aliases) as call:
         call("install")
         yield call
 
@@ -39,15 +49,6 @@ def new(tmp_path, aliases):
 def migrate_both(aliases, target=None):
     for alias in aliases.values():
         migrate(alias, target)
-
-
-def without_additions(current, released):
-    """Return `current` without the keys that `released` lacks, at any depth: a release may add fields."""
-    if isinstance(current, dict) and isinstance(released, dict):
-        return {key: without_additions(current[key], released[key]) for key in released if key in current}
-    if isinstance(current, list) and isinstance(released, list) and len(current) == len(released):
-        return [without_additions(*pair) for pair in zip(current, released, strict=True)]
-    return current
 
 
 def row_counts(alias):
@@ -67,14 +68,18 @@ def objects(alias):
     return [part for part in parts if "tenantfair_" in part and not part.startswith("-- ROW")]
 
 
-def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_going_back(old, new, aliases):
+@also_later_releases
+def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_going_back(
+    old, new, aliases, release
+):
     alias = aliases["default"]
     raised = old("populate")
     released, released_objects, released_counts = old("read_back"), objects(alias), row_counts(alias)
     assert {run["state"] for run in released["default"]["runs"]} == set(get_args(runs.State))
     assert set(raised) <= {path for result in released["default"]["results"] for path, _ in result["errors"]}
     # Pending deltas exist only inside a transaction.
-    assert [table for table, count in released_counts.items() if not count] == ["tenantfair_pending"]
+    if release == "0.2.0":
+        assert [table for table, count in released_counts.items() if not count] == ["tenantfair_pending"]
 
     migrate_both(aliases)
 
@@ -86,13 +91,25 @@ def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_g
     assert new("grave_findings") == []
     assert new("open_the_admin") == [200]
 
-    migrate_both(aliases, LAST_MIGRATION)
+    migrate_both(aliases, LAST_MIGRATIONS[release])
 
     assert objects(alias) == released_objects
     assert old("read_back") == released
 
 
+@also_later_releases
 def test_a_new_worker_finishes_the_runs_that_the_release_left_unfinished(old, new, aliases):
+    hand_over(old, new, aliases)
+
+
+@pytest.mark.parametrize("release", [LAST_RELEASE])
+def test_after_a_rollback_the_last_release_finishes_the_runs_of_todays_code(old, new, aliases):
+    migrate_both(aliases)
+    hand_over(new, old, aliases)
+
+
+def hand_over(old, new, aliases):
+    """Check that the site `new` finishes what `old` has begun."""
     raised = old("populate")
     pickled, keyed = old("pickled_tasks"), old("enqueue_the_key_again")
 
@@ -159,6 +176,7 @@ def test_a_new_worker_finishes_the_runs_that_the_release_left_unfinished(old, ne
     ]
 
 
+@also_later_releases
 def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(old, new, aliases):
     enqueued = old("serve_requests")
 
@@ -172,6 +190,7 @@ def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(
     assert new("grave_findings") == []
 
 
+@also_later_releases
 def test_a_released_worker_that_is_running_goes_on_after_the_upgrade_also_with_batches(old, new, aliases):
     old("start_worker")
     assert old("run_on_that_worker") == 2

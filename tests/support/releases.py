@@ -10,6 +10,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 COMMITS = {"0.1.0": "d72caf1", "0.2.0": "52d1cc7", "0.3.0": "3e8e724"}
 LAST_RELEASE = list(COMMITS)[-1]
+# Its project in tests/install/released.
+LAST_SITE = f"site_{LAST_RELEASE.replace('.', '_')}"
 
 
 class ReleaseMissing(Exception):

@@ -59,7 +59,7 @@ from tenantfair import audit, doctor, leases, models, monitoring, moving, policy
 from tenantfair.backend import for_tenant, task_options
 from tenantfair.claim import claim_due
 from tenantfair.compat import task
-from tenantfair.exceptions import StaleClaim, TenantFairError
+from tenantfair.exceptions import TenantFairError
 from tenantfair.models import Partition, PeriodicTask, PeriodicTick, Run, Survey, WorkerStatus
 from tenantfair.moving import forwarding
 from tenantfair.worker import Worker
@@ -122,10 +122,10 @@ def kill_first_worker(context):
 
 
 def error_classes(base=TenantFairError):
-    """Return the package's exceptions by path, except the one that says that an attempt has no outcome."""
+    """Return the package's exceptions by path, except those that say that an attempt has not failed."""
     classes = {f"{base.__module__}.{base.__qualname__}": base}
     for subclass in base.__subclasses__():
-        classes |= {} if subclass is StaleClaim else error_classes(subclass)
+        classes |= {} if subclass.__name__ in {"StaleClaim", "RunSuperseded"} else error_classes(subclass)
     return classes
 
 

@@ -1,0 +1,68 @@
+"""The last release starts and works on today's schema, so that the code alone can be rolled back."""
+
+import pytest
+
+from tests.install.sites import running_site, without_additions
+from tests.support.db.domains import scratch_alias
+from tests.support.db.snapshot import dump
+from tests.support.releases import LAST_RELEASE, LAST_SITE
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+
+
+@pytest.fixture
+def alias():
+    with scratch_alias("tf_rollback") as alias:
+        yield alias
+
+
+@pytest.fixture
+def new(tmp_path, alias):
+    with running_site(LAST_SITE, tmp_path / "new", None, default=alias) as call:
+        call("install")
+        yield call
+
+
+@pytest.fixture
+def old(tmp_path, alias, new):
+    with running_site(LAST_SITE, tmp_path / "old", LAST_RELEASE, default=alias) as call:
+        yield call
+
+
+def test_its_commands_start_and_leave_the_schema_alone(old, alias):
+    before = dump(alias)
+
+    for line in ("migrate --check", "migrate", "check --database=default", "tenantfair_doctor --fix"):
+        old("succeed", line)
+    code, said = old("manage", "tenantfair_doctor --reinstall")
+
+    # It refuses as soon as there is a migration that it does not know.
+    assert code == 0 or (code == 78 and "whose functions this version would overwrite" in said), said
+    assert dump(alias) == before
+
+
+def test_it_reads_and_finishes_what_todays_code_has_left(old, new):
+    sent = new("populate")
+
+    released = old("read_back")
+    assert without_additions(new("read_back"), released) == released
+    assert old("open_the_admin") == [200]
+    old("serve_requests")
+    old("finish", sent, "--processes=1 --max-tasks=15")
+
+    for site in (old, new):
+        site("succeed", "tenantfair_doctor")
+
+
+def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, new):
+    sent = old("populate")
+
+    new("succeed", "migrate --check")
+    new("finish", sent)
+    new("succeed", "tenantfair_doctor")
+
+
+def test_it_certifies_the_claims_of_its_workers(old):
+    code, said = old("certify_a_worker")
+
+    assert code == 0, said

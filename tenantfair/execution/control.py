@@ -37,6 +37,7 @@ class CallControl:
         "_was_warned",
         "deadline",
         "delay",
+        "has_had_turn",
         "is_abandoned",
         "is_asked",
         "is_cut_off",
@@ -60,6 +61,8 @@ class CallControl:
         self.soft_error: type[Exception] = TaskTimeout
         # On a shared event loop: returns for how long others have held that loop up.
         self.delay: Callable[[], float] | None = None
+        # On a shared event loop: whether it has had a turn with the connections.
+        self.has_had_turn = False
         # Its shared event loop is given up, because another task blocks it.
         self.is_stranded = False
         # The identifier of the task's thread, while the call lasts. On a shared event loop it may have none.

@@ -34,8 +34,9 @@ _CHECK_SECONDS: Final = 0.1
 _MOST_CHECKS_A_SECOND: Final = 2000
 # After this long without a free turn, the waiting runs are put off for as long again.
 _PATIENCE_SECONDS: Final = 10.0
-# The same where leases are recovered manually. There, only an operator starts such a run again.
-_MANUAL_PATIENCE_SECONDS: Final = 600.0
+# The same where only an operator would start the run again. Also for an attempt that has given a turn back:
+# runs with several slow queries could otherwise make each other start over for ever.
+_LONG_PATIENCE_SECONDS: Final = 600.0
 
 
 def put_off(lease: Lease, seconds: float) -> Outcome:
@@ -137,7 +138,7 @@ class Turns:
             self._hand_out()
 
     def _wait(self, thread: int, turn: Turn) -> bool:
-        patience = _MANUAL_PATIENCE_SECONDS if _is_manual() else _PATIENCE_SECONDS
+        patience = _LONG_PATIENCE_SECONDS if _is_manual() or turn.control.has_had_turn else _PATIENCE_SECONDS
         tenant = turn.lease.tenant_id
         # Turns that can be recalled may have lain unused, so their age says nothing.
         earliest = turn.since if turn.recall else 0.0

@@ -239,7 +239,7 @@ def test_with_manual_recovery_a_run_that_gives_up_its_wait_is_left_to_the_operat
     pooled, monkeypatch, settings
 ):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_RECOVERY": "manual"}
-    monkeypatch.setattr(turns, "_MANUAL_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(turns, "_LONG_PATIENCE_SECONDS", 0)
     pooled({"min_size": 1}, "other")
     over = threading.Event()
 

@@ -73,6 +73,7 @@ class Sessions:
         # Always in this order, so that no two threads wait for each other.
         self._spares.turns.take(self._thread, turn(), alias)
         pools.take_turn(self._thread, turn(), alias)
+        self._control.has_had_turn = True
         if self._borrowed is None:
             self._generation, self._borrowed = self._spares.generation, self._spares.take_sessions()
             self._borrowed.before_task(self._control)

@@ -146,10 +146,18 @@ FILES = {
         from asgiref.sync import sync_to_async
         from django.core.cache import cache
         from django_tenants.utils import schema_context
+        from notes.models import Note
         from notes.tasks import where
         from tenantfair.compat import task
 
         POOL = ThreadPoolExecutor(1)
+        MEETING = asyncio.Barrier(6)
+
+        @task
+        async def meet():
+            before = await Note.objects.aexists()
+            await asyncio.wait_for(MEETING.wait(), 60)
+            return [before, await where.acall()]
 
         def look(tenant):
             return [where.call(), cache.get_or_set("token", tenant)]
@@ -234,6 +242,14 @@ FILES = {
             with schema_context("globex"):
                 found["drained"] = [drain()[0].result, connection.schema_name]
             return found | {"heard": sorted(heard)}
+
+        def with_one_connection():
+            settings.DATABASES["default"]["CONN_MAX_AGE"] = None
+            settings.TENANT_LIMIT_SET_CALLS = True
+            settings.TENANTFAIR |= {"EVENT_LOOP_CONNECTIONS": 1, "DEFAULT_MAX_ACTIVE_RUNS": 3}
+            made = [threaded.meet.using(tenant=tenant).enqueue() for tenant in ["acme", "globex"] * 3]
+            Worker(until_idle=True, event_loop=True).run()
+            return [runs.get(each.id).result for each in made]
 
         def in_other_threads():
             found = {"acme": [], "globex": []}
@@ -378,6 +394,10 @@ def test_the_schema_follows_a_task_into_the_jobs_of_a_thread_pool(project):
         "globex": [["globex", "globex"]] * 12,
         "afterwards": "public",
     }
+
+
+def test_coroutines_that_share_one_connection_stay_in_their_schemas(project):
+    assert project.evaluate("with_one_connection") == [[True, "acme"], [True, "globex"]] * 3
 
 
 def test_pruning_and_removal_follow_the_foreign_keys_of_every_schema(project):

@@ -259,3 +259,20 @@ def test_a_run_that_waits_in_vain_is_put_off_once_and_loses_nothing(request, mon
         assert end_of(run_id) == ["completed"]
 
     assert len(records(caplog, "run_put_off")) == 1
+
+
+def test_a_run_that_has_given_its_session_up_outwaits_those_that_have_not_begun(line, monkeypatch, caplog):
+    name = gate()
+    with running(Worker()):
+        begun = enqueue(query_and_wait, name)
+        GATES.wait(f"{name} reached")
+        end = keep_share()
+        monkeypatch.setattr(turns, "_PATIENCE_SECONDS", 0.5)
+        GATES[name].set()
+        until(lambda: line.waiting, "it waits for its second turn")
+        new = enqueue(count)
+        until(lambda: records(caplog, "run_put_off"), "a run is put off")
+        end()
+        assert all_complete([begun, new])
+
+    assert len(Run.objects.get(run_id=begun).worker_ids) == 1

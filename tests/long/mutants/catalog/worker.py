@@ -158,6 +158,22 @@ MUTANTS = (
         "worker/test_ahead.py::TestRule::test_tenants_that_have_lost_a_turn_get_one_before_more_is_claimed_ahead[a lap]",
     ),
     Mutant(
+        "refusals-bounded",
+        "A task that is always refused a connection fails in the end.",
+        PythonFunction(
+            "tenantfair.worker.availability.Availability._excuses_refusal", "_MOST_REFUSALS", "1000"
+        ),
+        "execution/test_refusals.py::test_a_task_that_is_always_refused_fails_in_the_end_and_stops_no_claim",
+    ),
+    Mutant(
+        "session-kept",
+        "A coroutine keeps a session that it has changed.",
+        PythonFunction(
+            "tenantfair.worker.loop.session_state.may_change_session", "not _PLAIN.match(sql)", "False"
+        ),
+        "worker/loop/test_session_state.py::test_any_other_statement_may_change_it",
+    ),
+    Mutant(
         "batch-all-databases",
         "A batch looks at every database again after its last task.",
         PythonFunction(

@@ -72,6 +72,7 @@ class Settings:
     task_modules: tuple[str, ...] | None = None
     tenant_from_request: str | None = None
     share: Share = "starts"
+    reserve: int | None = None
     default_rate: str | None = None
     default_burst: int | None = None
     default_max_backlog: int | None = None
@@ -374,6 +375,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DEFAULT_MAX_BACKLOG": partial(_integer, 1, MAX_CAP),
     "QUEUE_CAPS": _queue_caps,
     "CONCURRENCY": partial(_integer, 1, 1000),
+    "RESERVE": partial(_integer, 0, 999),
     "LEASE_SECONDS": _lease,
     "MAX_ATTEMPTS": partial(_integer, 1, 32_767),
     "RETRY_LIMIT": partial(_integer, 0, 32_767),

@@ -4,6 +4,7 @@ Most of the cost of a claim is fixed. So a worker whose runs are that short asks
 and the surplus waits here in the order of its grants. A lease that has waited too long is given back.
 
 This changes only the demand. The claim still decides whose turn it is, and a waiting lease holds a slot.
+No waiting lease gets a thread of the worker's reserve, which serves the claims that follow a give-back.
 """
 
 from __future__ import annotations
@@ -58,7 +59,8 @@ class ClaimAhead:
         if pool.tasks_left is not None and pool.tasks_left <= pool.size + self._most:
             return 0  # a lease might never be allowed to start
         with self._lock:
-            return max(pool.size + allowance - self._threads.occupied - len(self._waiting), 0)
+            taken = self._threads.kept + self._threads.occupied + len(self._waiting)
+            return max(pool.size + allowance - taken, 0)
 
     def note_claim(self, call: Call, seconds: float) -> None:
         """Note a claim that took `seconds`."""
@@ -79,6 +81,8 @@ class ClaimAhead:
                 self._credit = 0
             elif is_behind or seconds >= self._claim_seconds:
                 self._credit = max(self._credit - _PENALTY, 0)
+            elif not self._threads.can_lend:
+                return  # it ran on the reserve, which says nothing about the threads that leases wait for
             else:
                 self._credit = min(self._credit + 1, _PROOF + self._most)
             self._last_end = self._clock()
@@ -92,9 +96,9 @@ class ClaimAhead:
     def take_next(self) -> HeldLease | None:
         """Occupy a free thread for the lease that has waited longest, unless that is overdue."""
         with self._lock:
-            if not (self._waiting and self._threads.pool.idle):
+            if not (self._waiting and self._threads.can_lend):
                 return None
-            if self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1):
+            if self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1, is_ahead=True):
                 return self._waiting.popleft()[1]
             return None
 

@@ -9,13 +9,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tenantfair.conf import Settings
+from tenantfair.conf import Settings, Share
 from tenantfair.telemetry.logs import EventLog, naming_database
 
 logger = logging.getLogger("tenantfair.worker")
 
 # Enough for one full claim to run while a second is made and a third is stored.
 _MOST_AHEAD: Final = 80
+# With fewer threads, a default reserve would leave a third of the worker idle, or more.
+_FEWEST_FOR_RESERVE: Final = 4
 
 
 def worker_log(worker_id: str) -> EventLog:
@@ -42,7 +44,8 @@ class WorkerConfig:
     metrics_address: tuple[str, int] | None
     on_event: Callable[..., None] | None = None
     queues: tuple[str, ...] | None = None
-    reserve: int = 0
+    # None stands for the default: see `reserve_under()`.
+    reserve: int | None = None
     max_rss: int | None = None
     event_loop: bool = False
     # The process exists for this worker, and may be ended to stop a task.
@@ -60,8 +63,8 @@ class WorkerConfig:
     @property
     def most_ahead(self) -> int:
         """How many leases may wait for a thread."""
-        # These two decide who gets a thread at the moment when it becomes free.
-        if self.reserve or self.has_several:
+        # Which database gets a thread is decided at the moment when it becomes free.
+        if self.has_several:
             return 0
         # A lease that is lost with its machine counts as a start. Here the run would not get another.
         if self.settings.lease_recovery == "manual" or self.settings.max_attempts == 1:
@@ -72,6 +75,16 @@ class WorkerConfig:
     def most_leases(self) -> int:
         """The most leases on one database: a task and a deferred outcome per thread, and those ahead."""
         return 2 * self.concurrency + self.most_ahead
+
+    def reserve_under(self, share: Share) -> int:
+        """Return how many threads are not lent while `share` is in force, whichever worker has set it."""
+        if share != "slots":
+            return 0
+        if self.reserve is not None:
+            return self.reserve
+        if not self.settings.has_tenants or self.concurrency < _FEWEST_FOR_RESERVE:
+            return 0
+        return max(self.concurrency // 10, 1)
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:
         """Return a context in which this thread's log records name `alias`, by default `using`."""

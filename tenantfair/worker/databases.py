@@ -46,6 +46,7 @@ class DatabaseState:
         # Where claims have met a paused task. The dispatcher adds, and the maintenance thread takes.
         self.paused_lanes: set[Lane] = set()
         self.threads = ThreadShare(pool, self.dispatcher_wakeup)
+        self.threads.kept = config.reserve_under(config.settings.share)
         self.limits = Limits(config)
         # The length of the domain's leases, which other workers' settings may decide.
         self.lease_seconds = config.settings.lease_seconds
@@ -87,7 +88,7 @@ class DatabaseState:
         ):
             self._verify_schema()
             self.limits.write(may_go_back=is_start and not self.has_met_outage)
-            self.lease_seconds = policy.get_default(using=config.using).lease_seconds
+            self._read_policy()
             if is_start:
                 preflight.check_rights(config)
                 check_maintenance_rights(config)
@@ -104,9 +105,14 @@ class DatabaseState:
             if schema.applied_migrations(self.config.using) != self._migrations:
                 self._verify_schema()
             self.limits.watch()
-            self.lease_seconds = policy.get_default(using=self.config.using).lease_seconds
+            self._read_policy()
         if values is not None and values[0] == settings_digest(self.config.settings):
             self._settled = values
+
+    def _read_policy(self) -> None:
+        in_force = policy.get_default(using=self.config.using)
+        self.lease_seconds = in_force.lease_seconds
+        self.threads.kept = self.config.reserve_under(in_force.share)
 
     def _verify_schema(self) -> None:
         # Read first, so that a migration that commits meanwhile is noticed the next time.

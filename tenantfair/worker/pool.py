@@ -10,6 +10,9 @@ the outcome was stored or deferred, so a database that cannot store outcomes sto
 Where slots are shared, each free thread goes to the database that holds the fewest for each of its tenants.
 A database that is claiming, or storing an outcome, competes too. Otherwise one with long runs, which is
 always in the line, would collect the threads of one with short runs.
+
+The worker's reserve is the last `kept` free threads. The others are *lendable*: tenants above their share may
+have them. A database that has only such tenants left stays in the line, for lendable threads alone.
 """
 
 from __future__ import annotations
@@ -73,6 +76,11 @@ class ThreadPool:
             usable = min(usable, self.tasks_left - self._starting)
         return usable - sum(self._reserved.values())
 
+    def _lendable(self, kept: int) -> int:
+        """Return how many threads are free beyond `kept` and beyond those that claims may be lending."""
+        promised = sum(min(share.lendable, count) for share, count in self._reserved.items())
+        return max(self._available() - kept - promised, 0)
+
     def _serve_line(self) -> list[ThreadShare]:
         served = []
         while self._line and (free := self._unreserved()) > 0:
@@ -94,7 +102,9 @@ class ThreadPool:
             if share in self._line:
                 self._line.remove(share)
                 self._reserve(share, 0)
+                share.lendable = 0
                 served.append(share)
+            share.lendable += min(self._lendable(share.kept), 1)
             self._reserved[share] += 1
         return served
 
@@ -128,8 +138,10 @@ class ThreadShare:
         self.running = 0
         # Whether the last `reserve()` got threads that are not released yet, and whether it joined the line.
         self.is_claiming = self.is_waiting = False
-        # The threads that the last `reserve()` left free.
-        self.spare = 0
+        # The size of the worker's reserve, and how many threads of the reservation are not part of it.
+        self.kept = self.lendable = 0
+        # Set by the dispatcher if only the reserve may have kept its last claim from granting more.
+        self.wants_loan = False
         # Leases with an outcome to store: those that still count as a thread, and those that do not.
         self._settling: set[Hashable] = set()
         self._deferred: set[Hashable] = set()
@@ -159,6 +171,11 @@ class ThreadShare:
         return bool(self._settling)
 
     @property
+    def can_lend(self) -> bool:
+        """Whether a thread is free beyond the reserve."""
+        return self.pool.idle > self.kept
+
+    @property
     def has_work(self) -> bool:
         """Whether a task runs or an outcome has yet to be stored."""
         with self.pool._lock:
@@ -173,6 +190,8 @@ class ThreadShare:
         return max(self.pool.size - self.occupied, 0)
 
     def _wants_more(self) -> bool:
+        if self.wants_loan and not self.pool._lendable(self.kept):
+            return False
         return self.pool._reserved.get(self, 0) < min(self._usable(), self._most)
 
     def _load(self) -> float:
@@ -184,19 +203,18 @@ class ThreadShare:
 
     def reserve(self, most: int) -> int:
         """Reserve up to `most` threads and return how many. If others have them all, join the line."""
-        pool = self.pool
+        pool, self.wants_loan = self.pool, False
         if pool.shares_slots:
             with pool._changing(caller=self):
                 self._most, self._has_stored = most, False
                 pool._enter(self)
         with pool._changing():
-            usable = self._usable()
-            self._wanted = min(usable, most)
+            self._wanted = min(self._usable(), most)
             mine = pool._reserved.pop(self, 0)
             pool._drop_lapsed()
             # Lapsed threads belong to the line, not to the share that finds them.
             count = min(self._wanted, mine if pool._line or pool.shares_slots else pool._unreserved())
-            self.spare = max(min(usable, pool._available() - sum(pool._reserved.values())) - count, 0)
+            self.lendable = min(count, pool._lendable(self.kept))
             self.is_claiming, self.is_waiting = count > 0, count == 0 < self._wanted
             if count:
                 pool._reserve(self, count)
@@ -207,14 +225,21 @@ class ThreadShare:
                 pool._line.remove(self)
         return count
 
-    def take(self, count: int) -> int:
-        """Occupy threads for `count` granted runs and return how many: fewer after a lapsed reservation."""
+    def take(self, count: int, *, is_ahead: bool = False) -> int:
+        """Occupy threads for `count` granted runs and return how many: fewer after a lapsed reservation.
+
+        Runs that were claimed ahead may be loans, so they get no thread of the reserve. Nor do those of a
+        claim that could lend and whose reservation has lapsed.
+        """
         pool, now = self.pool, time.monotonic()
         with pool._changing():
             lasted = now - self._reserved_at
             self._patience = min(max(2 * lasted, _SHORTEST_RESERVATION), _LONGEST_RESERVATION)
             mine = pool._reserved.pop(self, 0)
             taken = min(count, pool._unreserved())
+            if is_ahead or (self.lendable and not mine):
+                taken = min(taken, pool._lendable(self.kept))
+            self.lendable = max(self.lendable - taken, 0)
             if mine > taken or pool.shares_slots:
                 pool._reserve(self, max(mine - taken, 0))
             if taken:
@@ -245,6 +270,8 @@ class ThreadShare:
                 self.is_claiming = False
                 if not self._has_stored:
                     self.pool._reserved.pop(self, None)
+                if self.wants_loan and self.pool.shares_slots:
+                    self.pool._enter(self)
 
     # Outcomes
 

@@ -52,7 +52,8 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
             f" {config.concurrency}, or start the worker with --concurrency {size}",
         )
     # A reserve that was too large before stays so, and `check_reserve()` refuses it.
-    reserve = min(config.reserve, threads - 1) if config.reserve < config.concurrency else config.reserve
+    if (reserve := config.reserve) and reserve < config.concurrency:
+        reserve = min(reserve, threads - 1)
     return replace(config, concurrency=threads, reserve=reserve)
 
 
@@ -99,14 +100,15 @@ def check_reserve(config: WorkerConfig) -> None:
     """Raise `ConfigurationError` for a reserve that would have no effect or leave no thread to lend."""
     if not config.reserve:
         return
+    name = 'TENANTFAIR["RESERVE"] =' if config.reserve == config.settings.reserve else "--reserve"
     if config.settings.engine != "tenant_fair" or config.settings.share != "slots":
         raise ConfigurationError(
-            "--reserve keeps threads from tenants above their share, so it needs"
+            f"{name} {config.reserve} keeps threads from tenants above their share, so it needs"
             ' TENANTFAIR["SHARE"] = "slots" and the engine "tenant_fair"'
         )
     if config.reserve >= config.concurrency:
         raise ConfigurationError(
-            f"--reserve {config.reserve} must be below the concurrency, which is {config.concurrency}"
+            f"{name} {config.reserve} must be below the concurrency, which is {config.concurrency}"
         )
 
 

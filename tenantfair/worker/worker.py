@@ -68,8 +68,8 @@ class Worker:
 
     `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
     `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
-    above its share. Raises `ValueError` for bad `queues` or `reserve`. With `event_loop`, coroutine tasks
-    share one loop, and `concurrency` counts them together with the threads.
+    above its share; None means the setting `RESERVE`. Raises `ValueError` for bad `queues` or `reserve`.
+    With `event_loop`, coroutine tasks share one loop, and `concurrency` counts them with the threads.
 
     It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
     left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
@@ -94,7 +94,7 @@ class Worker:
         metrics_address: tuple[str, int] | None = None,
         on_event: Callable[..., None] | None = None,
         queues: Iterable[str] | None = None,
-        reserve: int = 0,
+        reserve: int | None = None,
         max_rss: int | None = None,
         event_loop: bool | None = None,
         owns_process: bool = False,
@@ -106,6 +106,8 @@ class Worker:
         names = validate_queues(queues)
         given = [using] if isinstance(using, str) else list(using or ())
         aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
+        if reserve is None and settings.has_tenants:
+            reserve = settings.reserve
         config = WorkerConfig(
             settings=settings,
             using=aliases[0],
@@ -123,7 +125,7 @@ class Worker:
             metrics_address=metrics_address,
             on_event=on_event,
             queues=None if names is None else tuple(sorted(set(names))),
-            reserve=validate_reserve(reserve),
+            reserve=None if reserve is None else validate_reserve(reserve),
             max_rss=max_rss,
             event_loop=settings.event_loop if event_loop is None else event_loop,
             owns_process=owns_process,

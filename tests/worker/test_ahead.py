@@ -60,6 +60,14 @@ class TestRule:
             note(ahead, seconds)
             assert ahead.demand == 0
 
+    def test_short_runs_on_the_reserve_do_not_count(self, clock):
+        threads = ThreadShare(ThreadPool(4, None), Wakeup())
+        threads.kept = 1
+        threads.take(2)
+        assert rule(clock, threads=threads, short_runs=1000).demand == 81
+        threads.take(1)
+        assert rule(clock, threads=threads, short_runs=1000).demand == 0
+
     def test_short_runs_before_a_pause_do_not_count(self, clock):
         ahead = rule(clock, short_runs=1000)
         clock.now = LATE
@@ -120,7 +128,6 @@ class TestRule:
     def test_it_is_off_where_a_waiting_lease_could_do_harm(self, clock):
         config = worker_context().config
         others = [
-            replace(config, reserve=1),
             replace(config, aliases=("default", "other")),
             replace(config, settings=replace(config.settings, lease_recovery="manual")),
             replace(config, settings=replace(config.settings, max_attempts=1)),
@@ -128,7 +135,7 @@ class TestRule:
 
         demands = [rule(clock, most=each.most_ahead, short_runs=1000).demand for each in (config, *others)]
 
-        assert demands == [84, 0, 0, 0, 0]
+        assert demands == [84, 0, 0, 0]
 
 
 @pytest.mark.django_db(transaction=True)
@@ -211,6 +218,19 @@ class TestWorker:
 
         assert code.result() == EXIT_DRAINED
         assert sum(counted) == (1 if reason == "drain" else 6)
+
+    def test_no_waiting_lease_gets_a_thread_of_the_reserve(self, gate, clock, settings):
+        settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
+        self.enqueue(gate, 10)
+
+        with running(worker := Worker(concurrency=4, listen=False, interval=NEVER)):
+            self.until_waiting(worker, 5)
+            until(lambda: self.started(gate) == [0, 1, 2], "three tasks start")
+            quiet = runs.enqueue(worker_tasks.thread_name, tenant_id="quiet")
+            clock.now = LATE
+            until(lambda: runs.get(quiet).state == "completed", "the quiet tenant's run completes")
+            assert self.started(gate) == [0, 1, 2]
+            self.open_all(gate)
 
     def test_a_stage_waits_for_the_members_that_were_claimed_ahead(self, gate):
         *members, stage = (runs.NewRun(task=worker_tasks.meet, args=[f"{gate} {n}"]) for n in range(4))

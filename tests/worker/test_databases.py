@@ -137,7 +137,7 @@ def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(
         runs.enqueue(meet, args=[f"long run {number}"], tenant_id="acme")
     long_runs = Run.objects.filter(claim_token__isnull=False)
 
-    with running(worker(concurrency=4)):
+    with running(worker(concurrency=4, reserve=0)):
         until(lambda: long_runs.count() == 4, "the long runs have every thread")
         enqueue("e1", "e2", "e3", each=15)
         GATES["long run 0"].set()
@@ -150,6 +150,24 @@ def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(
             GATES[f"long run {number}"].set()
 
     assert held == 1
+
+
+def test_long_runs_on_two_databases_leave_one_reserve_that_serves_both(settings):
+    settings.TENANTFAIR |= {"SHARE": "slots", "DEFAULT_MAX_ACTIVE_RUNS": 100}
+
+    def start_long_runs(tenant, alias, count, started):
+        runs.enqueue_many([runs.NewRun(task=meet, args=["beside the reserve"], tenant_id=tenant)] * count)
+        held = Run.objects.using(alias).filter(tenant_id=tenant, claim_token__isnull=False)
+        until(lambda: held.count() == started, "the long runs start")
+        return held
+
+    with running(worker(concurrency=5)):
+        here, there = start_long_runs("acme", "default", 2, 2), start_long_runs("e", EAST, 6, 2)
+        enqueue("quiet", "e1", each=3)
+        until(lambda: (completed("default"), completed(EAST)) == (3, 3), "the quiet runs complete")
+        assert (here.count(), there.count()) == (2, 2)
+        GATES["beside the reserve"].set()
+        until(lambda: completed(EAST) == 9, "the runs that were held back complete")
 
 
 def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():

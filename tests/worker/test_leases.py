@@ -35,9 +35,10 @@ def test_a_thread_is_free_once_its_outcome_was_tried_and_the_lease_is_held_until
     assert (threads.free, len(context.leases), threads.has_work) == (1, 0, False)
 
 
-def test_the_shared_table_has_a_row_per_holding_and_clears_it() -> None:
+def test_the_shared_table_has_a_row_per_holding_and_clears_it(settings) -> None:
     rows: dict[int, Any] = {}
-    context = worker_context(threads=1, reserve=1)  # claims nothing ahead
+    settings.TENANTFAIR = settings.TENANTFAIR | {"MAX_ATTEMPTS": 1}  # claims nothing ahead
+    context = worker_context(threads=1)
     watchdog = SimpleNamespace(write_row=rows.__setitem__)
     leases = HeldLeases(context.config, context.threads, context.availability, watchdog)
     first, second, third = leases.take([claimed_lease() for _ in range(3)], have_threads=False)

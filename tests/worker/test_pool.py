@@ -101,7 +101,7 @@ def test_a_slow_database_keeps_its_reservation_from_its_second_claim_on(clock):
 def test_the_limit_of_tasks_is_for_all_databases_and_counts_only_starts():
     pool = ThreadPool(8, limit=3)
     one, other = shares(pool)
-    assert (one.reserve(ALL), one.spare, other.reserve(ALL)) == (3, 5, 0)
+    assert (one.reserve(ALL), other.reserve(ALL)) == (3, 0)
 
     assert one.take(3) == 3
     assert other.reserve(ALL) == 0
@@ -110,11 +110,24 @@ def test_the_limit_of_tasks_is_for_all_databases_and_counts_only_starts():
     assert (start(other), pool.tasks_left) == (1, 0)
 
 
-def test_threads_that_another_claim_has_reserved_are_not_spare():
+def test_claims_on_two_databases_lend_all_but_one_reserve():
     one, other = shares(ThreadPool(8, None))
+    one.kept = other.kept = 2
 
-    assert (one.reserve(5), one.spare) == (5, 3)
-    assert (other.reserve(2), other.spare) == (2, 1)
+    assert (one.reserve(5), one.lendable) == (5, 5)
+    assert (other.reserve(3), other.lendable) == (3, 1)
+
+
+def test_late_loans_get_no_thread_of_the_reserve(clock):
+    late, other = shares(ThreadPool(4, None, shares_slots=True))
+    late.kept = other.kept = 1
+    late.reserve(ALL)
+    clock.now += 2.1
+    other.reserve(ALL)
+    other.take(2)
+    other.release()
+
+    assert late.take(3) == 1
 
 
 def test_an_outcome_that_is_being_stored_keeps_its_thread_only_from_its_own_database():
@@ -181,6 +194,39 @@ def test_shared_slots_go_to_the_databases_by_their_busy_tenants_however_long_run
         quick.poll()
 
     assert [len(slow.running), len(quick.running)] == threads
+
+
+class Borrowing(Busy):
+    """A database with one such tenant, whose dispatcher keeps a reserve and polls only when it is woken."""
+
+    def __init__(self, pool):
+        super().__init__(pool, 1)
+        self.share.kept = 2
+        self.share.wakeup.request()
+
+    def poll(self):
+        share = self.share
+        was_woken, share.wakeup.is_requested = share.wakeup.is_requested, False
+        while was_woken and (demand := share.reserve(ALL)):
+            granted = max(share.lendable, 0 if self.running else 1)
+            share.wants_loan = granted < demand
+            self.launch(granted)
+            if share.wants_loan:
+                break
+        share.release()
+
+
+def test_borrowers_on_two_databases_divide_the_threads_beyond_the_reserve():
+    pool = ThreadPool(10, None, shares_slots=True)
+    first, second = Borrowing(pool), Borrowing(pool)
+    for _ in range(10):
+        if first.running:
+            first.finish()
+        for database in (first, second) * 2:
+            database.poll()
+
+    assert [len(first.running), len(second.running)] == [4, 4]
+    assert [each.share.wakeup.is_requested for each in (first, second)] == [False, False]
 
 
 def test_a_thread_that_is_freed_during_a_claim_stays_with_the_database_that_holds_fewer():

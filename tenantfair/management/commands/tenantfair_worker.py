@@ -311,9 +311,9 @@ def _add_flags(parser: CommandParser) -> None:
     parser.add_argument(
         "--reserve",
         type=integer(0, 999),
-        default=0,
         metavar="N",
-        help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"',
+        help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"'
+        " (default: RESERVE, or else a tenth of four or more threads, and at least one)",
     )
     parser.add_argument(
         "--batch",

@@ -94,6 +94,9 @@ class Dispatcher(Service):
         # the second poll of the last notification is due.
         self._is_notified = self._was_notified_of_work = False
         self._again_at = math.inf
+        # Whether the demand is that of `ClaimAhead`, and how much of it may go to tenants above their share.
+        self._is_ahead = False
+        self._lendable = 0
         self._swept_at = -math.inf
         self._sweep_after = 0
         self._refused_since: float | None = None
@@ -181,7 +184,8 @@ class Dispatcher(Service):
             self._availability.require_writable()
             metrics.increment("tenantfair_worker_events_total", event="idle")
             self._schedule_next_poll()
-            if may_end and not self._wakeup.is_requested and self._availability.allows_claims:
+            has_more = self._wakeup.is_requested or self._threads.wants_loan
+            if may_end and not has_more and self._availability.allows_claims:
                 context.state.idle_at = began
                 context.databases.stop_if_all_idle()
         self._latest = min(self._latest, self._due_at)
@@ -190,7 +194,12 @@ class Dispatcher(Service):
     def _reserve(self) -> int:
         """Reserve the threads that the next claim may fill, and return its demand."""
         most = _LARGEST_DEMAND if not self.is_stopping and self._availability.allows_claims else 0
-        return max(self._threads.reserve(most), min(self._ahead.demand, most))
+        threads = self._threads
+        free, ahead = threads.reserve(most), min(self._ahead.demand, most)
+        self._is_ahead = bool(ahead or self._ahead)
+        demand = ahead if self._is_ahead else free
+        self._lendable = min(threads.lendable, free) if threads.kept and not self._is_ahead else demand
+        return demand
 
     def _gather_and_reserve(self) -> int:
         """Reserve threads. While more work is expected, first wait for those that are about to be free."""
@@ -252,13 +261,14 @@ class Dispatcher(Service):
                 preference=self._preference if demand == 1 else None,
                 using=config.using,
                 queues=config.queues,
-                # Threads that are free beyond the demand count towards the reserve.
-                reserve=max(config.reserve - self._threads.spare, 0),
+                reserve=demand - self._lendable,
             )
         if demand == 1:
             self._preference = "expired" if self._preference == "ready" else "ready"
         self._expect_work_in(batch.call.next_in)
-        self._more_until = time.monotonic() + _MORE_SECONDS if batch.call.outcomes >= demand else 0.0
+        self._threads.wants_loan = self._lendable <= batch.call.outcomes < demand
+        is_filled = batch.call.outcomes >= (self._lendable or demand)
+        self._more_until = time.monotonic() + _MORE_SECONDS if is_filled else 0.0
         return batch, asked_at
 
     def _clear_lanes(self, batch: ClaimBatch) -> None:
@@ -299,7 +309,7 @@ class Dispatcher(Service):
             context.activity.count_poisoned(run)
             context.notify("run_poisoned", run=run)
         # No lease passes one that waits.
-        count = self._threads.take(0 if self._ahead else len(batch.leases))
+        count = self._threads.take(0 if self._ahead else len(batch.leases), is_ahead=self._is_ahead)
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
         taken = context.leases.take(batch.leases[:count], have_threads=True)
         surplus = context.leases.take(batch.leases[count:], have_threads=False)

@@ -44,7 +44,7 @@ def test_one_tenants_coroutines_leave_the_server_to_others(stage):
     stage.enqueue("connection_tasks.query_and_await", str(stage.folder), count=200)
     until(lambda: len(queried.read_text()) == 200 or failures(stage), "all have queried, and await")
 
-    assert len(stage.query("SELECT pid FROM pg_stat_activity WHERE usename = 'shop'")) <= 20 + 7
+    assert len(stage.query("SELECT pid FROM pg_stat_activity WHERE datname = current_database()")) <= 20 + 7
     for number in range(5):
         stage.until_completed(*stage.enqueue("connection_tasks.query_on_loop", tenant=f"quiet{number}"))
     assert warnings(stage) == {}

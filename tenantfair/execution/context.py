@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from decimal import Decimal
 from functools import partial
 from threading import Event
 from typing import Any, NoReturn
@@ -223,11 +224,14 @@ class RunContext(AnyTaskContext):
         """`checkpoint()` for coroutines."""
         await sync_to_async(self.checkpoint, thread_sensitive=True)(state)
 
-    def progress(self, done: int, total: int | None = None, *, message: str | Promise = "") -> None:
+    def progress(
+        self, done: float | Decimal, total: float | Decimal | None = None, *, message: str | Promise = ""
+    ) -> None:
         """Say how far this attempt is, for `runs.status()`. Makes no query, so any thread may call it often.
 
         The worker stores the latest values about once a second, outside the task's transaction. The message
-        is cut to 200 characters. Raises `InvalidRun` unless the numbers are integers of zero or more.
+        is cut to 200 characters, and the numbers are rounded down. Raises `InvalidRun` unless they are
+        finite and zero or more.
         """
         self.running.monitor.meter.latest = checked(done, total, message)
 

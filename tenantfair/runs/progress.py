@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Final, NamedTuple, ParamSpec, TypeVar
+from decimal import Decimal
+from numbers import Real
+from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 from uuid import UUID
 
 from django.db.models import F, OuterRef, Subquery
@@ -14,10 +16,10 @@ from django.db.models.expressions import Combinable
 from django.db.models.functions import JSONObject
 from django.utils.functional import Promise
 
-from tenantfair.core import values
 from tenantfair.core.errors import safe_error_text
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Progress
+from tenantfair.quantities import shown
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -83,10 +85,19 @@ def checked(done: object, total: object, message: object) -> Report:
     if not isinstance(message, str | Promise):
         raise InvalidRun(f"message is a string, not {type(message).__name__}")
     return Report(
-        values.count(done, what="done", low=0, high=_LARGEST),
-        None if total is None else values.count(total, what="total", low=0, high=_LARGEST),
+        _whole(done, "done"),
+        None if total is None else _whole(total, "total"),
         safe_error_text(str(message)[:_LONGEST_MESSAGE]),
     )
+
+
+def _whole(number: Any, what: str) -> int:
+    """Return `number` rounded down. Raises `InvalidRun` unless that can be stored."""
+    is_number = isinstance(number, Real | Decimal) and not isinstance(number, bool)
+    with suppress(ArithmeticError):  # Decimal refuses to compare its NaN
+        if is_number and 0 <= number < _LARGEST + 1:
+            return int(number)
+    raise InvalidRun(f"{what} is a number in 0..{_LARGEST}, not {shown(number)}")
 
 
 def stored_report() -> Subquery:

@@ -1,5 +1,8 @@
 """What `context.progress()` accepts, and what a task sees of it in `testing.drain()`."""
 
+from decimal import Decimal
+from fractions import Fraction
+
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
@@ -35,11 +38,18 @@ def test_a_task_reports_without_a_query_and_sees_its_own_report():
     assert runs.status(run_id, tenant_id="acme") == runs.Status(id=run_id, state="completed")
 
 
-@pytest.mark.parametrize("number", [-1, 2**63, 0.5, True, "3"])
-def test_a_count_is_an_integer_that_can_be_stored(number):
+@pytest.mark.parametrize(
+    "number", [-1, -0.5, 2**63, float("nan"), float("inf"), Decimal("NaN"), 1j, True, "3"]
+)
+def test_a_count_is_a_number_that_can_be_stored(number):
     for done, total in [(number, None), (1, number)]:
         with pytest.raises(InvalidRun):
             checked(done, total, "")
+
+
+@pytest.mark.parametrize("number", [12.5, 12.0, Decimal("12.9"), Fraction(25, 2)])
+def test_a_fraction_is_rounded_down(number):
+    assert repr(checked(number, number, "")[:2]) == "(12, 12)"
 
 
 def test_a_total_may_be_an_estimate():

@@ -9,7 +9,7 @@
 | `database`    | the alias that holds the runs, instead of the tenant's database                           |
 
 A run's tenant is the one named by `for_tenant()`, else the one current by `tenant()`, else what the callable
-returns. A run without any is refused: it never lands in the tenantless scope by accident.
+returns. A run without any is refused, unless the task that enqueues it has no tenant either.
 
 `@task` imports this module, possibly before Django's app registry is ready: from an `apps.py`, or in the
 child of a process pool. So the modules that import models are imported by the methods that need them.
@@ -60,6 +60,7 @@ from tenantfair.tenants import (
     Tenantless,
     chosen_tenant,
     current_tenant,
+    is_tenantless_task,
 )
 
 __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_options"]
@@ -264,7 +265,7 @@ class TenantFairBackend(BaseTaskBackend):
             tenant = self.default_tenant()
         if tenant is not None and tenant != "":
             return tenant
-        if get_settings().has_tenants:
+        if get_settings().has_tenants and not is_tenantless_task():
             raise InvalidTask(
                 f"no tenant for {task.module_path}: bind one by for_tenant(task, key) or `with tenant(key):`,"
                 " or name a callable in OPTIONS['tenant']"

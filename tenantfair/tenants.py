@@ -130,7 +130,7 @@ def tenant(tenant_id: TenantKey) -> Iterator[None]:
 
 def current_tenant() -> str | None:
     """Return the tenant made current by `tenant()`, else that of the running task, else None."""
-    return _current.get() or _of_run.get()
+    return _current.get() or _of_run.get() or None
 
 
 def chosen_tenant() -> str | None:
@@ -138,6 +138,16 @@ def chosen_tenant() -> str | None:
     return _current.get()
 
 
+def run_scope() -> str | None:
+    """Return the scope key of the running task, or None outside a task."""
+    return _of_run.get()
+
+
+def is_tenantless_task() -> bool:
+    """Return whether the caller is a task whose run has no tenant, and which has made none current."""
+    return _of_run.get() == TENANTLESS_SCOPE and _current.get() is None
+
+
 def set_run_tenant(tenant_id: str | None) -> None:
     """Set the tenant of the running task for the rest of the current `contextvars` context."""
-    _of_run.set(tenant_id)
+    _of_run.set(tenant_id or TENANTLESS_SCOPE)

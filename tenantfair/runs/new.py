@@ -31,7 +31,15 @@ from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.quantities import is_integer
 from tenantfair.run_ids import new_run_id
 from tenantfair.telemetry import otel
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
+from tenantfair.tenants import (
+    TENANTLESS,
+    TenantKey,
+    Tenantless,
+    is_tenantless_task,
+    run_scope,
+    tenant_text,
+    validate_tenant,
+)
 
 # A time or a delay from the database's clock, as `values.due()` returns them.
 _When: TypeAlias = tuple[datetime | None, timedelta | None]
@@ -230,11 +238,14 @@ class Preparation:
         wanted = getattr(task, "tenant", None) if given is None else given
         if wanted is TENANTLESS:
             return None
+        # The running task may have been enqueued under another TENANT_MODE, and passes its scope on.
         if not self._settings.has_tenants:
-            if wanted is not None:
+            if wanted is not None and not (run_scope() and tenant_text(wanted) == run_scope()):
                 raise InvalidTenant(f"TENANT_MODE is {self._settings.tenant_mode!r}: runs have no tenant")
             return None
         if wanted is None:
+            if is_tenantless_task():
+                return None
             raise InvalidTenant("a run needs a tenant id; runs.TENANTLESS asks for a run without one")
         if type(wanted) is str and wanted in self._tenants:
             return wanted

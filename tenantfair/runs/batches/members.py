@@ -9,6 +9,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from tenantfair.compat import Task
+from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidRun
 from tenantfair.runs.new import Columns, NewRun, Preparation, run_defaults
@@ -31,18 +32,19 @@ class Members:
         """Return the rows for `runs`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
         # One for each call, because it keeps every task that it has seen.
         preparation = Preparation()
-        tenant = self.tenant_id or TENANTLESS
+        # A batch keeps its tenant if TENANT_MODE has changed since its enqueue.
+        tenant = self.tenant_id if get_settings().has_tenants else None
         rows = []
         for new in runs:
-            row = preparation.columns(with_tenant(new, tenant))
-            if row.tenant_id != self.tenant_id:
+            row = preparation.columns(with_tenant(new, tenant or TENANTLESS))
+            if row.tenant_id != tenant:
                 raise InvalidRun("all runs of a batch belong to one tenant")
             if row.unique_key is not None or row.debounce_key is not None:
                 raise InvalidRun(
                     f"a run of a batch cannot have a unique key or be debounced, but one of {row.task_path}"
                     " has: another run could take its place, and the batch would not wait for that"
                 )
-            rows.append(row._replace(batch_id=self.batch_id, batch_stage=stage))
+            rows.append(row._replace(tenant_id=self.tenant_id, batch_id=self.batch_id, batch_stage=stage))
         if not self.is_chosen:
             one_of_each_backend = {new.task.backend: new for new in runs}.values()
             if not set(map(backend_database, one_of_each_backend)) <= {None, self.database.alias}:

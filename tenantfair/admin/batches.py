@@ -87,7 +87,7 @@ _RETRY: Final = _Action(
     fits=lambda batch: vars(batch)["derived"] in {"open", "failed"},
     tool=gettext_lazy("Retry this batch"),
     title=gettext_lazy("Retry batches"),
-    question=gettext_lazy("The failed and poisoned runs of these batches will be queued again."),
+    question=gettext_lazy("The failed, poisoned and expired runs of these batches will be queued again."),
 )
 
 
@@ -182,7 +182,7 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
 
     @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen batches"))
     def retry_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
-        """Ask for confirmation, then retry the failed and poisoned runs of the chosen batches."""
+        """Ask for confirmation, then retry the chosen batches."""
         return self._act(request, list(queryset), _RETRY)
 
     def _act(self, request: HttpRequest, chosen: list[Batch], action: _Action) -> HttpResponse | None:

@@ -105,6 +105,13 @@ class Explanation:
         """The part of `advice` that is about the reason itself."""
         if self.lease_expired and self.reason == "waiting":
             return _("Check that the run has stopped, then reap its lease.")
+        if self.subject == "batch" and self.status == "failed":
+            if self.stage_error:
+                return _("Remove the cause of the error, then retry the batch.")
+            return _(
+                "Retry the batch to queue its failed and expired runs again. If someone has cancelled one of"
+                " its runs, or one has been pruned, enqueue a new batch instead."
+            )
         return str(WORDING[self.reason].advice.get(self.limited_by, ""))
 
     @property

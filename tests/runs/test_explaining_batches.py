@@ -63,7 +63,8 @@ def test_a_poisoned_member_comes_first_then_due_sleeping_running_and_waiting_one
 
     found = runs.explain(batch_id)
     assert (found.reason, found.status, found.run_id) == ("finished", "failed", None)
-    assert str(found) == "This batch has failed: one of its runs did not complete."
+    assert found.sentence == "This batch has failed: one of its runs did not complete."
+    assert found.advice.endswith("enqueue a new batch instead.")
 
 
 @pytest.mark.parametrize(
@@ -78,7 +79,9 @@ def test_a_batch_that_has_ended_says_how(end, sentence):
 
 def test_a_stage_that_the_database_refused_is_named():
     batch = Batch.objects.create(scope_key="acme", finished_at=Now(), stage_error="23505")
-    assert str(runs.explain(batch.pk)).endswith("refused the runs that follow with the error 23505.")
+    assert str(runs.explain(batch.pk)).endswith(
+        "the error 23505. Remove the cause of the error, then retry the batch."
+    )
 
 
 def test_a_batch_is_open_until_the_end_of_its_last_member_is_committed():

@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Any
+from dataclasses import replace
+from typing import Any, Final
 from uuid import UUID
+
+from django.db.models import Q
+from django.db.models.lookups import Exact
 
 from tenantfair import audit
 from tenantfair.exceptions import BatchClosed, RunBusy
-from tenantfair.models import Run
+from tenantfair.models import Batch, Run
 from tenantfair.runs import bulk
 from tenantfair.runs.batches import marking
 from tenantfair.runs.batches.reading import BatchView, locate
 from tenantfair.runs.bulk import BulkResult
+from tenantfair.runs.outcomes import EXPIRY_ERROR
+from tenantfair.runs.searching import ERROR_CLASS
 from tenantfair.runs.states import CANCEL, RETRY
 from tenantfair.tenants import TENANTLESS_SCOPE
+
+# A retry keeps the error but clears the expiry, so a run that is cancelled after it does not match.
+_HAS_EXPIRED: Final = Q(Exact(ERROR_CLASS, EXPIRY_ERROR["exception_class_path"]), expires_at__isnull=False)
 
 
 def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
@@ -29,8 +38,9 @@ def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str |
 def retry_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
     """Queue the failed and poisoned members of a batch again, so that it can still reach its next stage.
 
-    A stage or an `on_failure` run that the database has refused is tried again too. Raises `BatchClosed` for
-    a cancelled batch, `BatchNotFound`, and `RunBusy` while a move hands the batch over.
+    Expired members are queued too, without their expiry, unless the batch allows failures. A stage or an
+    `on_failure` run that the database has refused is tried again. Raises `BatchClosed` for a cancelled batch,
+    `BatchNotFound`, and `RunBusy` while a move hands the batch over.
     """
     with audit.acting_as_given(actor):
         return retry(batch_id, using)
@@ -52,7 +62,14 @@ def retry(batch_id: UUID | str, using: str | None, *, limit: int | None = None) 
     if batch.state == "cancelled":
         raise BatchClosed(batch.batch_id, batch.state)
     members = Run.objects.using(database.alias).filter(batch_id=batch.batch_id, batch_stage__isnull=False)
-    result = bulk.change_all(RETRY, members, limit=limit, **_described(batch))
+    transition = RETRY
+    if (
+        batch.cancelled
+        and Batch.objects.using(database.alias).filter(pk=batch.batch_id, allow_failures=False).exists()
+    ):
+        transition = replace(RETRY, states=(*RETRY.states, "cancelled"))
+        members = members.filter(~Q(status=Run.Status.CANCELLED) | _HAS_EXPIRED)
+    result = bulk.change_all(transition, members, limit=limit, **_described(batch))
     if batch.stage_error is not None and not marking.review(database, batch.batch_id):
         raise RunBusy(batch.batch_id)
     return result

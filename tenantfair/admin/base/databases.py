@@ -1,7 +1,7 @@
 """Serves the admin's pages on each of several databases (decision 0046).
 
 The URL names the database, because a primary key means a different row on each one, and two tabs may show
-different databases. With a single database, no URL names it and nothing here has an effect.
+different databases. With a single database, no URL names it.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from django.utils.translation import gettext as _
 
 from tenantfair import databases, placement
 from tenantfair.admin.base.forms import TenantField
+from tenantfair.admin.base.terms import refuse_long_terms
 from tenantfair.conf import get_settings
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import UnknownDatabase
@@ -160,7 +161,7 @@ def _keeping_database(changelist: type[Any]) -> type[Any]:
 
 
 class DatabaseAdminMixin(ModelAdmin[M]):
-    """Serves a model's pages on each database. With one database it changes nothing."""
+    """Serves a model's pages on each database. It refuses a search that is too long."""
 
     # Whether an object id is a tenant id, which means the same on every database.
     is_keyed_by_tenant: ClassVar[bool] = False
@@ -244,6 +245,9 @@ class DatabaseAdminMixin(ModelAdmin[M]):
 
         @wraps(pattern.callback)
         def view(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+            # Before the view, because a search is first tried on the other databases.
+            if view_name == "changelist" and (refusal := refuse_long_terms(request)):
+                return refusal
             respond: View = partial(pattern.callback, request, *args, **kwargs)
             if not has_many_databases() or not self.admin_site.has_permission(request):
                 return respond()

@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION tenantfair_insert_stage(
 AS $tenantfair_insert_stage$
 DECLARE
     c_now      CONSTANT timestamptz := clock_timestamp();
-    c_due_at   CONSTANT timestamptz := tenantfair_stage_due_at(p_batch, c_now);
+    c_due_at   CONSTANT timestamptz := tenantfair_stage_due_at(p_batch, p_runs, c_now);
     -- The project's deferred constraints, which would otherwise fail the commit.
     c_deferred CONSTANT text := (
         SELECT string_agg(connamespace::regnamespace::text || '.'::text || quote_ident(conname::text), ', '::text)

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from tenantfair import runs
+from tenantfair import policy, runs
 from tenantfair.models import Batch, Run
 from tests.runs.batches.support import batch_of, named, row
 from tests.support.factories import LONG_AGO, claim
@@ -80,3 +80,19 @@ def test_a_stage_that_overtakes_counts_its_expiry_from_its_insertion():
     assert row("later").wake_at - row("next").wake_at == timedelta(microseconds=1)
     assert row("next").expires_at == row("next").enqueued_at + timedelta(hours=1)
     assert order_of_starts() == ["next", "later"]
+
+
+@pytest.mark.parametrize(
+    ("queue", "is_paused", "overtakes"),
+    [("default", False, True), ("default", True, False), ("mail", True, True)],
+)
+def test_a_stage_overtakes_any_queue_but_another_that_is_held_back(settings, queue, is_paused, overtakes):
+    settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": []}}
+    batch_of("a", then=[named("next", queue_name=queue)])
+    (lease,) = claim().leases
+    runs.enqueue_many([named("later", tenant_id="acme", queue_name="mail")])
+    if is_paused:
+        policy.pause_queue("mail")
+    complete(lease)
+
+    assert (row("next").wake_at < row("later").wake_at) is overtakes

@@ -20,6 +20,7 @@ TenantFairError
 ├── InactiveEngine              the domain runs another admission mode
 ├── StaleVersion                compare-and-set lost; nothing changed
 ├── DoNotRetry                  raised by a task: its run fails without another attempt
+│   └── BatchPruned             a retried batch has lost members to pruning
 ├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
 ├── ProcessDied                 stored, never raised: the process of an isolated run ended without an outcome
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
@@ -52,6 +53,7 @@ __all__ = [
     "BacklogFull",
     "BatchClosed",
     "BatchNotFound",
+    "BatchPruned",
     "ClaimUnavailable",
     "ConfigurationError",
     "DatabasesUnavailable",
@@ -339,6 +341,17 @@ class BatchClosed(TenantFairError):
 
     def __str__(self) -> str:
         return f"batch {self.batch_id} is {self.state}"
+
+
+class BatchPruned(DoNotRetry):
+    """Members of a batch that is still at work have been deleted, so their results would be incomplete."""
+
+    def __init__(self, batch_id: UUID) -> None:
+        self.batch_id = batch_id
+        super().__init__(batch_id)
+
+    def __str__(self) -> str:
+        return f"members of batch {self.batch_id} have been pruned with their results; enqueue a new batch"
 
 
 class RunExists(TenantFairError):

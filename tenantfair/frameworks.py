@@ -14,7 +14,7 @@ from typing import Any
 from uuid import UUID
 
 from django.core.checks import CheckMessage
-from django.db.models import Expression
+from django.db.models import Expression, QuerySet
 
 from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.conf import SETTING, get_settings, installed_frameworks
@@ -60,6 +60,10 @@ class Framework:
 
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
         """Handle a run that a claim has poisoned. Claims wait for it, so it must call no task or hook."""
+
+    def still_needed(self, runs: QuerySet[Any]) -> set[int]:
+        """Return the primary keys of those of its finished `runs` that pruning must keep for other work."""
+        return set()
 
     def shown_result(self, result: Any) -> Any:
         """Return a stored result as a JSON value for an operator. A run's state and signals are not shown."""

@@ -6,7 +6,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from itertools import chain
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
@@ -22,10 +21,11 @@ from django.db.models import (
     RestrictedError,
     Value,
 )
+from django.db.models.functions import Now
 from django.db.models.lookups import GreaterThan, GreaterThanOrEqual, LessThan
 from django.db.models.signals import post_delete
 
-from tenantfair import databases
+from tenantfair import databases, frameworks
 from tenantfair.core import values
 from tenantfair.db import Database, deleting, plans
 from tenantfair.models import Batch, Run
@@ -38,7 +38,8 @@ _NO_RUN: Final = 2**63 - 1
 
 HAS_NO_RUNS: Final = ~Q(Exists(Run.objects.filter(batch_id=OuterRef("pk"))))
 
-_STATUSES: Final = (Run.Status.COMPLETED, Run.Status.FAILED, Run.Status.CANCELLED)
+# Runs that can be retried come first, because they keep the others of their batch.
+_STATUSES: Final = (Run.Status.FAILED, Run.Status.CANCELLED, Run.Status.COMPLETED)
 _LARGEST_BATCH: Final = 10_000
 # How many runs are in memory with their payloads at one time.
 _WHOLE_RUNS: Final = 10
@@ -62,7 +63,7 @@ def prune(
     """Delete the runs that finished more than `older_than` ago by the database's clock.
 
     The runs of a batch count as finished when it has ended, and stay while its `on_failure` run is
-    unfinished. A batch is deleted with its last run.
+    unfinished. Results stay as long as a retry could read them. A batch is deleted with its last run.
 
     Each step is a transaction of its own, unless the caller has one open. The project's `on_delete` rules
     apply: CASCADE and SET_NULL are carried out, and a run that PROTECT, RESTRICT or a bare foreign key
@@ -73,25 +74,31 @@ def prune(
     """
     values.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
 
-    def prune_on(alias: str) -> list[_Walk]:
+    def prune_on(alias: str) -> PruneResult:
         moment, kinds = _start(older_than, alias)
-        walks = [
-            kind(alias, each, moment, batch_size, dry_run=dry_run) for kind in kinds for each in _STATUSES
-        ]
-        for walk in walks:
-            while not walk.is_at_end:
-                walk.step()
-        return walks
+        total = 0
+        while True:
+            walks = [
+                kind(alias, each, moment, batch_size, dry_run=dry_run) for each in _STATUSES for kind in kinds
+            ]
+            for walk in walks:
+                while not walk.is_at_end:
+                    walk.step()
+            total += sum(walk.deleted for walk in walks)
+            # A failed run that is gone now may have been the reason to spare another.
+            has_freed = any(walk.deleted for walk in walks if walk.status == Run.Status.FAILED)
+            if dry_run or not (has_freed and any(walk.has_spared for walk in walks)):
+                return PruneResult(total, sum(walk.protected for walk in walks))
 
-    done = list(chain.from_iterable(databases.on_each(prune_on, using).values()))
+    done = databases.on_each(prune_on, using).values()
     return PruneResult(sum(each.deleted for each in done), sum(each.protected for each in done))
 
 
 class Rounds:
     """Prunes the runs of one final status again and again, as `prune()` does.
 
-    Old runs stay if they are protected or locked. A round tries only one step of those again, so its cost
-    does not grow with their number.
+    Old runs stay if they are protected, locked or still needed. A round tries only one step of those again,
+    so its cost does not grow with their number.
     """
 
     def __init__(self, status: str, batch_size: int, *, using: str) -> None:
@@ -199,6 +206,7 @@ class _Walk(Deletion, ABC):
         self.size = size
         self.passed = after
         self.is_at_end = False
+        self.has_spared = False
         old = Q(LessThan(FINISHED_IN_UTC, _in_utc(moment)), status=status)
         super().__init__(Database(alias), old & self._covered(), dry_run=dry_run)
 
@@ -222,8 +230,15 @@ class _Walk(Deletion, ABC):
         """Return up to `size` positions after `passed`."""
 
     def _try(self, rows: list[_Position]) -> None:
-        if keys := [row[-1] for row in rows if row[-1] != _NO_RUN]:
-            self.delete(keys)
+        keys = {row[-1] for row in rows} - {_NO_RUN}
+        for name, framework in frameworks.enabled().items():
+            if needed := framework.still_needed(
+                self.rows.filter(pk__in=keys, task_path__startswith=f"{name}:")
+            ):
+                keys -= needed
+                self.has_spared = True
+        if keys:
+            self.delete(sorted(keys))
 
 
 class _SingleRuns(_Walk):
@@ -255,6 +270,8 @@ class _Members(_Walk):
         finished_at, batch_id, pk = self.passed or (datetime.min.replace(tzinfo=UTC), UUID(int=0), 0)
         position = {"finished_at": finished_at, "batch_id": batch_id, "id": pk}
         params = {"status": self.status, "before": self.moment, "limit": self.size, "last": _NO_RUN}
+        # A dry run has rolled back the deletion of the runs that could be retried.
+        params["waits_for_retries"] = self.status != Run.Status.FAILED and not self.dry_run
         return self.database.rows("prunable_members", position | params)
 
     def _try(self, rows: list[_Position]) -> None:
@@ -270,6 +287,19 @@ class _Members(_Walk):
             is_over &= ~Q(completed=0, failed=0, cancelled=0)
         with plans.index_scans_only(self.database.alias):
             Deletion(self.database, is_over, model=Batch).delete(list(passed))
+            if self.status == Run.Status.FAILED:
+                self._cancel_refused(passed)
+
+    def _cancel_refused(self, batch_ids: set[UUID]) -> None:
+        """End the time in which a refused stage can be retried. It has no failed run to delete instead."""
+        batches = Batch.objects.using(self.database.alias)
+        refused = batches.filter(self._has_ended(), stage_error__isnull=False, cancelled_at=None)
+        free = (
+            plans.without_indexes(refused)
+            .filter(pk__in=batch_ids)
+            .select_for_update(skip_locked=True, no_key=True)
+        )
+        batches.filter(pk__in=list(free.values_list("pk", flat=True))).update(cancelled_at=Now())
 
 
 def _start(older_than: timedelta | str, alias: str) -> tuple[datetime, list[type[_Walk]]]:

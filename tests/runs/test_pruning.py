@@ -82,7 +82,7 @@ def test_every_batch_is_committed_by_itself() -> None:
         assert runs.prune(older_than=DAY, batch_size=10) == PruneResult(25, 0)
     statements = [query["sql"] for query in captured if query["sql"].startswith(("DELETE", "COMMIT"))]
     # Each batch is read in a transaction of its own before.
-    assert [statement.split()[0] for statement in statements][:9] == ["COMMIT", "DELETE", "COMMIT"] * 3
+    assert [statement.split()[0] for statement in statements][-9:] == ["COMMIT", "DELETE", "COMMIT"] * 3
     assert not Run.objects.exists()
 
 

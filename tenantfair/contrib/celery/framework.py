@@ -11,12 +11,12 @@ from uuid import UUID
 
 from celery.app.backends import BACKEND_ALIASES
 from django.core.checks import CheckMessage
-from django.db.models import Expression, Func, TextField, Value
+from django.db.models import Expression, Func, QuerySet, TextField, Value
 from django.db.models.fields.json import KT
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle, transport
+from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle, pruning, transport
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
@@ -77,6 +77,10 @@ class CeleryFramework(Framework):
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
         """Have the result backend told."""
         ends.note_poisoned(run_id, alias)
+
+    def still_needed(self, runs: QuerySet[Any]) -> set[int]:
+        """Keep what a chord or a replaced task can still read."""
+        return pruning.still_needed(runs)
 
     def shown_result(self, result: Any) -> Any:
         """Return the task's value as JSON text, or else its state. An extended result also has arguments."""

@@ -103,6 +103,11 @@ def read(task_ids: Collection[str], home: str | None = None) -> dict[str, Found]
     A database that is down raises only if it is `home`, by default the current tenant's. A step that is not
     sent yet is on none, and its reader must not depend on all of them.
     """
+    return {task_id: _replaced(found) for task_id, found in read_own(task_ids, home).items()}
+
+
+def read_own(task_ids: Collection[str], home: str | None) -> dict[str, Found]:
+    """Do what `read()` does, without looking at the steps that replace a task."""
     wanted = {task_id: (run_id_of(task_id), _note_id(task_id)) for task_id in task_ids}
     rows: dict[UUID, Row] = {}
     answered: set[str] = set()
@@ -128,7 +133,7 @@ def read(task_ids: Collection[str], home: str | None = None) -> dict[str, Found]
             raise
         missing = Found(is_in_doubt=True)
     return {
-        task_id: _replaced(_found(rows.get(run_id), rows.get(note_id), missing))
+        task_id: _found(rows.get(run_id), rows.get(note_id), missing)
         for task_id, (run_id, note_id) in wanted.items()
     }
 

@@ -14,7 +14,7 @@ from django.db.models import Q, QuerySet
 from tenantfair import databases, placement
 from tenantfair.core import values
 from tenantfair.db import Database, plans
-from tenantfair.exceptions import BatchNotFound, InvalidRun
+from tenantfair.exceptions import BatchNotFound, BatchPruned, InvalidRun
 from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
 from tenantfair.quantities import shown
@@ -123,7 +123,8 @@ def batch_runs(
     """Return the members of a batch in the order of their enqueue, or those of one stage or in one state.
 
     They are read 500 at a time. A move can change their order, but none is missed or repeated. Raises
-    `BatchNotFound`; so does the iterator at its end, if the batch has been pruned meanwhile.
+    `BatchNotFound`; so does the iterator at its end, if the batch has been pruned meanwhile. Raises
+    `BatchPruned` if the batch has an unfinished run, and completed or failed members are missing.
     """
     condition = Q(batch_stage__isnull=False)
     if stage is not None:
@@ -134,7 +135,13 @@ def batch_runs(
         condition &= Q(current=state)
     wanted = valid_id(batch_id)
     runs = Run.objects.alias(current=STATE_EXPRESSION).filter(condition)
-    return _members(wanted, runs, _holders(wanted, using), using)
+    holders = _holders(wanted, using)
+    statuses = ["completed", "failed"] if state is None else [state]
+    with plans.index_scans_only(holders[0]):
+        lost = databases.get(holders[0]).rows("lost_members", {"batch_id": wanted, "statuses": statuses})
+    if lost:
+        raise BatchPruned(wanted)
+    return _members(wanted, runs, holders, using)
 
 
 def _holders(batch_id: UUID, using: str | None) -> list[str]:

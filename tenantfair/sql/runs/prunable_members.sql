@@ -2,7 +2,8 @@
 -- offer gives one row with the highest possible id, so that the position moves on and few batches are read.
 SELECT batch.finished_at AT TIME ZONE 'UTC', batch.batch_id, coalesce(member.id, %(last)s) AS id
 FROM (
-    SELECT finished_at, batch_id, moving_to, batch_id = %(batch_id)s AS is_begun
+    SELECT
+        finished_at, batch_id, moving_to, cancelled_at, stage_error, allow_failures, batch_id = %(batch_id)s AS is_begun
     FROM tenantfair_batch
     WHERE finished_at < %(before)s AND (finished_at, batch_id) >= (%(finished_at)s, %(batch_id)s)
     ORDER BY finished_at, batch_id
@@ -26,6 +27,25 @@ LEFT JOIN LATERAL (
             ORDER BY report.status, report.id
             LIMIT 1
         ) IS NULL
+        -- What a retry can queue goes first: the failed runs, and then the cancelled ones, which may have expired. This
+        -- needs no lock, because a retry that has not committed still shows its run as finished.
+        AND (
+            NOT %(waits_for_retries)s
+            OR batch.cancelled_at IS NOT NULL
+            OR batch.stage_error IS NULL AND NOT EXISTS (
+                SELECT
+                FROM (VALUES ('failed', true), ('cancelled', NOT batch.allow_failures)) AS earlier (status, is_retried)
+                CROSS JOIN LATERAL (
+                    SELECT FROM tenantfair_run AS other
+                    WHERE other.batch_id = batch.batch_id
+                        AND other.status BETWEEN earlier.status AND earlier.status
+                        AND other.finished_at IS NOT NULL
+                    ORDER BY other.status, other.id
+                    LIMIT 1
+                ) AS other
+                WHERE earlier.is_retried AND earlier.status <> %(status)s
+            )
+        )
     ORDER BY status, id
     LIMIT %(limit)s
 ) AS member ON true

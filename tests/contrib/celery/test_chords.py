@@ -179,7 +179,7 @@ def test_a_chord_whose_member_was_pruned_fails():
     slow = chain(echo.s(1), stored.second_time.s())
     result = chord([slow, echo.s(2)], total.s())()
     drain()
-    runs.prune(older_than=timedelta(0))
+    Run.objects.filter(status="completed").delete()  # as 0.3.0 has pruned
     drain(now=LATER)
     with pytest.raises(ChordError, match="ResultLost"):
         fresh(result).get()

@@ -58,7 +58,7 @@ def enqueued(run, task="work", **facts):
 
 
 def left(state, error=None):
-    return line("left", run="a", tenant=TENANT, task="work", state=state, error=error)
+    return line("left", run="a", tenant=TENANT, task="work", state=state, error=error, batch=None)
 
 
 def shown(label, began, state="claimed"):

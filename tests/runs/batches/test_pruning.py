@@ -3,10 +3,11 @@
 from datetime import timedelta
 
 import pytest
-from django.db import connection
+from django.db import connection, transaction
 
 from tenantfair import runs
 from tenantfair.db import Database
+from tenantfair.exceptions import BatchClosed, BatchPruned
 from tenantfair.models import Batch, Run
 from tenantfair.runs import NewRun, PruneResult
 from tenantfair.runs.pruning import Deletion, Rounds
@@ -26,9 +27,9 @@ def complete_one():
     runs.finish([runs.Completed(lease=lease, result=lease.args[0])])
 
 
-def failed_batch():
+def failed_batch(**options):
     BROKEN.add("b")
-    batch_id = runs.enqueue_batch([named("a"), NewRun(task=fragile, args=["b"])], tenant_id="acme")
+    batch_id = runs.enqueue_batch([named("a"), NewRun(task=fragile, args=["b"])], tenant_id="acme", **options)
     drain()
     return batch_id
 
@@ -72,19 +73,131 @@ def test_the_members_stay_until_the_report_has_finished():
     assert not Batch.objects.exists()
 
 
-def test_each_state_has_its_own_retention_and_a_retry_still_opens_the_batch():
-    empty, batch_id = batch_of(then=[]), failed_batch()
-    grow_old()
+def prune_only(status):
+    return sum(Rounds(status, 1, using="default").steps(NOW))
 
-    assert sum(Rounds("cancelled", 1, using="default").steps(DAY)) == 0
-    assert facts(empty)[0] == "completed"
-    assert sum(Rounds("completed", 1, using="default").steps(DAY)) == 1
-    assert (names(), Batch.objects.get().pk) == (["b"], batch_id)
+
+def results_after_retry(batch_id):
+    """Return the names that the last stage has read. `echo` returns a name among its arguments."""
+    BROKEN.clear()
+    runs.retry_batch(batch_id)
+    return [each if isinstance(each, str) else each[0][0] for each in drain()[-1].result]
+
+
+def test_a_batch_without_members_is_kept_as_long_as_completed_runs():
+    batch_of(then=[])
+
+    prune_only("cancelled")
+    assert Batch.objects.exists()
+    prune_only("completed")
+    assert not Batch.objects.exists()
+
+
+def test_a_retried_batch_reads_every_result():
+    batch_id = failed_batch(then=[NewRun(task=collect)])
+
+    assert prune_only("completed") == 0
+    assert results_after_retry(batch_id) == [*"ab"]
+
+
+@pytest.mark.parametrize("allow_failures", [True, False])
+def test_a_worker_comes_back_for_the_results_once_the_failed_runs_are_gone(allow_failures):
+    failed_batch(allow_failures=allow_failures)
+    completed = Rounds("completed", 200, using="default")
+
+    assert sum(completed.steps(NOW)) == 0
+    assert (prune_only("failed"), names()) == (1, ["a"])
+    assert (sum(completed.steps(NOW)), Batch.objects.count()) == (1, 0)
+
+
+def test_one_call_prunes_a_failed_batch_and_a_dry_run_says_so():
+    failed_batch()
+
+    assert runs.prune(older_than=NOW, dry_run=True) == runs.prune(older_than=NOW) == PruneResult(2, 0)
+
+
+def test_a_failed_report_keeps_the_members():
+    BROKEN.add("report")
+    batch_of(*"ab", on_failure=NewRun(task=fragile, args=["report"]))
+    runs.cancel(row("b").run_id)
+    drain()
+
+    assert prune_only("cancelled") == prune_only("completed") == 0
+
+
+def test_an_expired_member_keeps_the_results():
+    late = named("b", expires=LONG_AGO)
+    batch_id = runs.enqueue_batch([named("a"), late], then=[NewRun(task=collect)], tenant_id="acme")
+    drain()
+
+    assert prune_only("completed") == 0
+    assert results_after_retry(batch_id) == [*"ab"]
+
+
+def test_a_cancelled_batch_keeps_nothing_for_a_retry():
+    batch_id = failed_batch(allow_failures=True, then=[named("later", run_after=DAY)])
+    runs.cancel_batch(batch_id)
+
+    assert prune_only("completed") == 1
+
+
+@pytest.fixture
+def refused_batch():
+    batch_id = batch_of("a", then=[NewRun(task=collect)], on_failure=None)
+    Database("default").raw("ALTER TABLE tenantfair_run ADD CONSTRAINT host_rule CHECK (batch_stage = 0)")
+    try:
+        drain()
+    finally:
+        Database("default").raw("ALTER TABLE tenantfair_run DROP CONSTRAINT host_rule")
+    return batch_id
+
+
+def test_a_refused_stage_keeps_the_results(refused_batch):
+    assert prune_only("completed") == 0
+    assert results_after_retry(refused_batch) == ["a"]
+
+
+def test_a_refused_stage_can_be_retried_for_as_long_as_a_failed_run(refused_batch):
+    assert prune_only("failed") == 0
+    with pytest.raises(BatchClosed):
+        runs.retry_batch(refused_batch)
+    assert (prune_only("completed"), Batch.objects.count()) == (1, 0)
+
+
+def test_a_retry_that_has_not_committed_keeps_the_results():
+    batch_id = failed_batch()
+
+    with transaction.atomic():
+        runs.retry_batch(batch_id)
+        assert in_django_thread(lambda: runs.prune(older_than=NOW)).result().deleted == 0
+
+
+def test_a_stage_fails_instead_of_reading_what_an_earlier_release_has_left():
+    batch_id = failed_batch(then=[NewRun(task=collect)])
+    row("a").delete()
+    assert [run.args for run in runs.batch_runs(batch_id)] == [["b"]]
 
     BROKEN.clear()
     runs.retry_batch(batch_id)
     drain()
-    assert facts(batch_id) == ("completed", 0, 0, 2, 0, 0)
+
+    (error,) = Run.objects.get(status="failed").errors
+    assert (facts(batch_id)[0], error["exception_class_path"]) == (
+        "failed",
+        "tenantfair.exceptions.BatchPruned",
+    )
+
+
+def test_a_report_is_refused_only_the_states_that_have_lost_members():
+    batch_id = failed_batch(on_failure=named("report", run_after=DAY))
+    row("a").delete()
+
+    with pytest.raises(BatchPruned):
+        runs.batch_runs(batch_id)
+    assert len(list(runs.batch_runs(batch_id, state="failed"))) == 1
+    with transaction.atomic():
+        runs.retry_batch(batch_id)
+        assert not list(runs.batch_runs(batch_id, state="failed"))
 
 
 def test_a_retry_between_the_search_and_the_deletion_keeps_the_results(monkeypatch):
@@ -160,6 +273,21 @@ def test_a_round_reads_no_member_that_is_kept_for_longer(status, is_analyzed):
         connection.cursor().execute("ANALYZE tenantfair_run, tenantfair_batch")
 
     deleted, read = round_of(Rounds(status, 200, using="default"))
+
+    assert deleted == 0
+    assert read < 100
+
+
+@pytest.mark.parametrize("is_analyzed", [True, False])
+def test_a_round_reads_no_member_that_is_kept_for_a_retry(is_analyzed):
+    large_batch(3000)
+    runs.cancel(row("waits").run_id)
+    drain()
+    grow_old()
+    if is_analyzed:
+        connection.cursor().execute("ANALYZE tenantfair_run, tenantfair_batch")
+
+    deleted, read = round_of(Rounds("completed", 200, using="default"))
 
     assert deleted == 0
     assert read < 100

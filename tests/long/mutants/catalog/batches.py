@@ -1,6 +1,6 @@
 """Mutants of batches."""
 
-from tests.long.mutants.mutant import Mutant, SqlFunction
+from tests.long.mutants.mutant import Mutant, SqlFunction, SqlStatement
 
 FLOW, COMMITS = "runs/batches/test_flow.py::", "runs/batches/test_commits.py::"
 
@@ -34,5 +34,17 @@ MUTANTS = (
         "A batch's row is locked after its tenant's count, even one that does not change.",
         SqlFunction("tenantfair_fold", "OR note.scope_key = ANY (v_batch_scopes)", ""),
         f"{COMMITS}test_a_cancel_that_cannot_mark_the_batch_cancels_no_member",
+    ),
+    Mutant(
+        "batch-keeps-place",
+        "A later stage starts before what was enqueued after its batch.",
+        SqlFunction("tenantfair_insert_stage", "c_due_at)", "c_now)"),
+        "runs/batches/test_place.py::test_every_stage_starts_before_a_later_batch",
+    ),
+    Mutant(
+        "batch-keeps-results",
+        "Pruning keeps the results of a batch that can be retried.",
+        SqlStatement("prunable_members", "WHERE earlier.is_retried", "WHERE false"),
+        "runs/batches/test_pruning.py::test_a_retried_batch_reads_every_result",
     ),
 )

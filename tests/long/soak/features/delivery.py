@@ -48,7 +48,13 @@ def inspect(soak):
             error = row.errors[-1]["exception_class_path"].rpartition(".")[2] if row.errors else None
             name, state = row.task_path.rpartition(".")[2], runs.state_of(row)
             record.write(
-                "left", run=str(row.run_id), tenant=row.tenant_id, task=name, state=state, error=error
+                "left",
+                run=str(row.run_id),
+                tenant=row.tenant_id,
+                task=name,
+                state=state,
+                error=error,
+                batch=row.batch_id and str(row.batch_id),
             )
         for finding in doctor.examine(alias).findings:
             record.write("finding", database=alias, id=finding.id, examples=finding.examples)

@@ -10,7 +10,11 @@ SETTINGS = {"RETENTION": RETENTION}
 
 
 def is_settled(soak):
-    old = (Run.objects.filter(status__in=RETENTION), Batch.objects.filter(HAS_NO_RUNS))
+    retryable = Batch.objects.filter(failed__gt=0, cancelled_at=None).values("pk")
+    old = (
+        Run.objects.filter(status__in=RETENTION).exclude(batch_id__in=retryable),
+        Batch.objects.filter(HAS_NO_RUNS),
+    )
     return not any(rows.using(alias).exists() for rows in old for alias in ALIASES)
 
 
@@ -26,6 +30,7 @@ def rule_a_batch_goes_with_its_last_run(history):
 
 
 def rule_old_runs_are_pruned(history):
+    retryable = {line.batch for line in history.lines("left") if line.batch and line.state == "failed"}
     for line in history.lines("left"):
-        if line.state in RETENTION:
+        if line.state in RETENTION and line.batch not in retryable:
             yield f"{line.run} is {line.state} and was kept"

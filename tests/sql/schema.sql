@@ -836,7 +836,7 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     RETURNS record
 --     plpgsql, kind f, VOLATILE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET search_path=<schema>, pg_temp
---     body md5 454a815c51bc75f81e948e0ac791e29c
+--     body md5 7b3c11712562362919181818618da3ec
 
 -- FUNCTION tenantfair_is_covered(p_absorbed bigint)
 --     RETURNS boolean
@@ -1364,13 +1364,15 @@ CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMEN
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     body md5 67ecc983fceb6cc7125d3094455b0209
 
--- FUNCTION tenantfair_stage_due_at(p_batch tenantfair_batch, p_now timestamp with time zone)
+-- FUNCTION tenantfair_stage_due_at(p_batch tenantfair_batch, p_runs jsonb, p_now timestamp with time zone)
 --     RETURNS timestamp with time zone
 --     plpgsql, kind f, STABLE, PARALLEL UNSAFE, SECURITY INVOKER
 --     SET enable_bitmapscan=off
 --     SET enable_seqscan=off
+--     SET jit=off
+--     SET plan_cache_mode=force_generic_plan
 --     SET search_path=<schema>, pg_temp
---     body md5 ddab691427aeedc351f95a4ec93e4f3b
+--     body md5 b283460e1abcdb91c3d56d31d7e75740
 
 -- FUNCTION tenantfair_starts_afresh(p_wake_at timestamp with time zone, p_state jsonb)
 --     RETURNS boolean

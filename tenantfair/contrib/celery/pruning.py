@@ -44,7 +44,8 @@ def still_needed(runs: QuerySet[Run]) -> set[int]:
             readers += [(pk, status, each) for each in _waiting_for(unsent)]
             if is_join and status == Run.Status.FAILED and _has_member_to_come(args[0], runs.db):
                 needed.add(pk)
-    unfinished, failed = set(), set()
+    unfinished: set[str] = set()
+    failed: set[str] = set()
     for page in _pages({task_id for _, _, task_id in readers}):
         for task_id, found in results.read_own(page, runs.db).items():
             if _may_go_on(found):

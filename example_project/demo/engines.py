@@ -80,9 +80,11 @@ class Site:
                 self.children.remove(command)
 
     @contextmanager
-    def working(self, *, processes: int, threads: int) -> Iterator[None]:
+    def working(self, *, processes: int, threads: int, reserve: int | None = None) -> Iterator[None]:
         """Run workers during the block. They stop at its end without finishing their runs."""
-        command = ("tenantfair_worker", f"--concurrency={threads}", "--drain-timeout=0")
+        command = ["tenantfair_worker", f"--concurrency={threads}", "--drain-timeout=0"]
+        if reserve is not None:
+            command.append(f"--reserve={reserve}")
         with ExitStack() as stack:
             for _ in range(processes):
                 stack.enter_context(self.running(*command))

@@ -24,7 +24,7 @@ def act(long_seconds: float, server_url: str, verdicts: Verdicts) -> Iterator[st
     yield (
         f"2. One tenant's runs take {long_seconds:g} s, those of {len(SHORT)} others"
         f" {long_seconds / RATIO:g} s. All have a backlog.\n"
-        f"   {THREADS} threads, no cap. Shares of the worker-seconds in {window:g} s:\n"
+        f"   {THREADS} threads, no cap, no reserve. Shares of the worker-seconds in {window:g} s:\n"
     )
     yield _ROW.format("", "the tenant with long runs", "each of the others", "equal = 1.00")
     starts, slots, alone, unlimited = _run(long_seconds, server_url, verdicts)
@@ -68,7 +68,7 @@ def _run(long_seconds: float, server_url: str, verdicts: Verdicts) -> list[list[
         shared = [stack.enter_context(site(server_url, each, purpose="demo")) for each in (STARTS, SLOTS)]
         lone = [stack.enter_context(site(server_url, each, purpose="demo_alone")) for each in (SLOTS, FIFO)]
         for service in shared + lone:
-            stack.enter_context(service.working(processes=1, threads=THREADS))
+            stack.enter_context(service.working(processes=1, threads=THREADS, reserve=0))
         for service in shared:
             stack.enter_context(verdicts.recording(service))
         feeds = [stack.enter_context(service.feeding(together)) for service in shared]

@@ -1,6 +1,6 @@
-"""`python -m example_project.demo`: three problems of a shared queue, with real workers.
+"""`python -m example_project.demo`: four problems of a shared queue, with real workers.
 
-Shows quiet customers behind a backlog, short runs beside long ones, and a tenant whose runs crash.
+Shows quiet customers behind a backlog, short runs beside long ones, and runs that crash or never end.
 Exits with 0 only if tenantfair_certify judged at least 95 % of the waits and found no broken rule.
 """
 
@@ -8,7 +8,7 @@ import argparse
 import sys
 from collections.abc import Iterator, Sequence
 
-from example_project.demo import backlog, crashes, long_runs
+from example_project.demo import backlog, crashes, endless, long_runs
 from example_project.demo.certificate import Verdicts
 from example_project.devserver.database import server
 from example_project.devserver.postgres import PostgresError
@@ -45,6 +45,8 @@ def _acts(options: argparse.Namespace, server_url: str, verdicts: Verdicts) -> I
     yield from long_runs.act(options.long, server_url, verdicts)
     yield ""
     yield from crashes.act(options.crashes, options.long, server_url)
+    yield ""
+    yield from endless.act(options.long, server_url)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -68,6 +70,6 @@ def _parser() -> argparse.ArgumentParser:
         type=duration(0.4, 10 * MINUTE),
         default=4.0,
         metavar="DURATION",
-        help="length of a long run in the second and third act (%(default)gs)",
+        help="length of a long run in the second and third act, and half of the fourth (%(default)gs)",
     )
     return parser

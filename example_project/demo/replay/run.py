@@ -45,7 +45,7 @@ def replay(
             stack.enter_context(site(server_url, each, purpose="replay", cap=pace.cap)) for each in engines
         ]
         for service in sites:
-            stack.enter_context(service.working(processes=1, threads=pace.threads))
+            stack.enter_context(service.working(processes=1, threads=pace.threads, reserve=0))
         for service in sites:
             stack.enter_context(verdicts.recording(service))
         for feed in [stack.enter_context(service.feeding(jobs)) for service in sites]:

@@ -1,0 +1,2 @@
+-- Whether that many jobs have completed.
+SELECT count(*) >= %s FROM tenantfair_run WHERE args ->> 0 <> '' AND status = 'completed'

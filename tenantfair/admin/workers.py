@@ -40,7 +40,7 @@ _STATES: Final = {
     "dead": gettext_lazy("dead"),
 }
 # These fields describe the work of all tenants, so limited staff do not see them.
-_DOMAIN_FIELDS: Final = frozenset({"served_queues", "load"})
+_DOMAIN_FIELDS: Final = frozenset({"served_queues", "load", "reserve"})
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -77,7 +77,7 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
     )
     list_per_page = 50
     fields = readonly_fields = (
-        *("name", "state", "last_seen", "load", "all_runs", "served_queues"),
+        *("name", "state", "last_seen", "load", "reserve", "all_runs", "served_queues"),
         *("listener", "started", "host_name", "pid", "version"),
     )
 

@@ -17,8 +17,9 @@ from tenantfair.doctor import batches
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, Severity
 from tenantfair.execution.resolve import UnknownTask, resolve
-from tenantfair.models import Partition
+from tenantfair.models import Partition, Run
 from tenantfair.policy.options import CONFIGURED
+from tenantfair.runs.capacity import read_capacity
 from tenantfair.sql import manifest
 
 EXAMPLES: Final = 10
@@ -104,6 +105,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             observations += _observed("identity_behind", list(map(str, identities_behind(database))))
             observations += _observed("batch_miscounted", list(map(str, batches.miscounts(database))))
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
+                params["borrowers"] = _held_by_reserve(database)
                 for name in ("doctor_debt", "doctor_progress"):
                     observations += database.rows(name, params)
             tasks = database.rows("doctor_tasks", {"most_tasks": MOST_TASKS})
@@ -112,6 +114,16 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
     observations += _unknown_tasks(tasks)
     observations += _misplaced_tenants(tenants, database.alias)
     return _report(database, taken_at, observations)
+
+
+def _held_by_reserve(database: Database) -> list[str]:
+    """Return the tenants that have runs in progress, and to which the workers can lend no more threads."""
+    if not database.value("may_read_workers"):
+        return []
+    claimed = Run.objects.using(database.alias).filter(claim_token__isnull=False)
+    lanes = set(claimed.values_list("scope_key", "queue_name"))
+    capacity = read_capacity(database.alias).for_tenants({key for key, _ in lanes}, database)
+    return [key for key, queue in lanes if capacity.awaits_loan(queue, key)]
 
 
 def changed_functions(database: Database) -> list[str]:

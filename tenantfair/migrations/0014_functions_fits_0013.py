@@ -1,6 +1,6 @@
-"""Installs the functions that are new or have changed since 0013. The code of 0.3.0 works with them."""
+"""Installs new and changed functions, and a column for a worker's reserve. 0.3.0 works with both."""
 
-from django.db import migrations
+from django.db import migrations, models
 
 from tenantfair.sql import install, load, manifest, pinned
 
@@ -16,4 +16,9 @@ class Migration(migrations.Migration):
             load("lock_beside_workers") + "".join(map(install, manifest.INSTALLED_BY[NAME])),
             load("lock_beside_workers") + pinned(manifest.reverse_of(NAME)),
         ),
+        migrations.AddField(
+            "workerstatus", "reserve", models.IntegerField(db_default=0, verbose_name="reserved threads")
+        ),
+        # The reverse, too, has to take its locks in order.
+        migrations.RunSQL(migrations.RunSQL.noop, load("lock_beside_workers")),
     ]

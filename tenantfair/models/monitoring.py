@@ -49,6 +49,8 @@ class WorkerStatus(DerivedState):
     queues = models.JSONField(_("queues"), null=True)
     threads = models.IntegerField(_("threads"))
     busy = models.IntegerField(_("busy threads"), default=0)
+    # How many threads it does not lend. A worker of 0.3.0 does not say.
+    reserve = models.IntegerField(_("reserved threads"), db_default=0)
     # The ids of the runs that it executes, as text.
     run_ids = models.JSONField(_("runs"), default=list)
     # Null if the worker only polls.

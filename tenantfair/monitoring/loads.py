@@ -118,13 +118,15 @@ class TenantLoad:
 def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -> list[TenantLoad]:
     """Return the load of each given tenant that has unfinished runs. Call it under `index_scans_only`."""
     parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT, "moment": _BETWEEN_RUNS}
+    rows = database.dicts("measure_tenants", parameters)
+    capacity = capacity.for_tenants((row["scope_key"] for row in rows if row["queues"]), database)
     return [
         TenantLoad(
             row["scope_key"],
             _counts(row),
             tuple(sorted(_waits(row, capacity), key=lambda wait: (wait.since, wait.cause))),
         )
-        for row in database.dicts("measure_tenants", parameters)
+        for row in rows
     ]
 
 
@@ -143,10 +145,12 @@ def _counts(row: dict[str, Any]) -> dict[str, Count]:
 def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
     columns = (row[name] or () for name in ("queues", "limits", "due_since", "ready_since"))
     for queue, limit, since, ready_since in zip(*columns, strict=True):
-        workers = capacity.cause(queue)
+        workers = capacity.cause(queue, row["scope_key"])
         has_let_go = None if limit else _limit_that_let_go(row, since, ready_since, capacity, queue)
         cause = limit or has_let_go or workers
-        if limit or has_let_go:
+        # A member without a run of its own is not being served, whatever its group holds.
+        is_served = row["running"] and capacity.awaits_loan(queue, row["scope_key"])
+        if limit or has_let_go or is_served:
             stalled_for = _NO_TIME
         elif row["moved_at"] is None or (cause == "no_worker" and capacity.workers):
             # Ignore the tenant's last start: it was in a queue that has a worker, and this queue has none.
@@ -161,7 +165,7 @@ def _limit_that_let_go(
     row: dict[str, Any], since: datetime, ready_since: datetime, capacity: Capacity, queue: str | None
 ) -> Limit | None:
     """Return the limit that paces a tenant which has room at this moment, so that its cause is steady."""
-    workers = capacity.cause(queue)
+    workers = capacity.cause(queue, row["scope_key"])
     if workers == "no_worker":
         return None
     # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.

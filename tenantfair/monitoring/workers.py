@@ -63,6 +63,7 @@ class Status:
     queues: list[str] | None
     threads: int
     busy: int
+    reserve: int
     run_ids: list[UUID]
     is_listening: bool | None
     is_draining: bool

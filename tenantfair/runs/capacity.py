@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from tenantfair import databases
 from tenantfair.core.reasons import WorkerCause
+from tenantfair.db import Database, plans
 from tenantfair.models import WorkerStatus
 
 
@@ -16,6 +18,13 @@ class WorkerLoad(NamedTuple):
     queues: frozenset[str] | None
     threads: int
     busy: int
+    reserve: int = 0
+    # The tenants that its reserve is kept from, as far as `Capacity.for_tenants()` was asked.
+    borrowers: frozenset[str] = frozenset()
+
+    def is_full_for(self, scope_key: str | None) -> bool:
+        """Return whether the worker has no free thread that this tenant may have."""
+        return self.busy + (self.reserve if scope_key in self.borrowers else 0) >= self.threads
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +37,29 @@ class Capacity:
         """Return the workers that serve `queue`, or all workers for None."""
         return [each for each in self.workers if queue is None or each.queues is None or queue in each.queues]
 
-    def cause(self, queue: str | None) -> WorkerCause:
+    def for_tenants(self, scope_keys: Iterable[str], database: Database) -> Capacity:
+        """Add which of these tenants are borrowers. It reads nothing while workers have threads to lend."""
+        keys, found = list(scope_keys), {}
+        for each in self.workers:
+            if each.reserve and each.busy + each.reserve >= each.threads and each.queues not in found:
+                params = {"scope_keys": keys, "queues": each.queues and sorted(each.queues)}
+                with plans.index_scans_only(database.alias):
+                    found[each.queues] = frozenset(key for (key,) in database.rows("borrowers", params))
+        return Capacity(
+            tuple(each._replace(borrowers=found.get(each.queues, frozenset())) for each in self.workers)
+        )
+
+    def awaits_loan(self, queue: str | None, scope_key: str) -> bool:
+        """Return whether the tenant has its share, and workers with a reserve can lend it no more."""
+        is_borrower = any(scope_key in each.borrowers for each in self.serving(queue))
+        return is_borrower and self.cause(queue, scope_key) == "workers_full"
+
+    def cause(self, queue: str | None, scope_key: str | None = None) -> WorkerCause:
         """Return why a due run of `queue` waits if no limit holds it back."""
         workers = self.serving(queue)
         if not workers:
             return "no_worker"
-        return "workers_full" if all(each.busy >= each.threads for each in workers) else "awaiting_turn"
+        return "workers_full" if all(each.is_full_for(scope_key) for each in workers) else "awaiting_turn"
 
 
 def read_capacity(using: str | None = None) -> Capacity:
@@ -41,7 +67,7 @@ def read_capacity(using: str | None = None) -> Capacity:
     workers = WorkerStatus.objects.using(databases.get(using).alias).claiming()
     return Capacity(
         tuple(
-            WorkerLoad(None if queues is None else frozenset(queues), threads, busy)
-            for queues, threads, busy in workers.values_list("queues", "threads", "busy")
+            WorkerLoad(None if queues is None else frozenset(queues), *counts)
+            for queues, *counts in workers.values_list("queues", "threads", "busy", "reserve")
         )
     )

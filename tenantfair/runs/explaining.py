@@ -86,6 +86,8 @@ class Explanation:
     unfinished: int | None = None
     # The SQLSTATE with which the database refused the batch's next stage.
     stage_error: str | None = None
+    # Whether threads are free, but reserved for tenants below their share.
+    held_by_reserve: bool = False
 
     @property
     def sentence(self) -> str:
@@ -181,6 +183,7 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT, "not_due": list(NOT_DUE)}
     if not (rows := database.dicts("explain_run", params)):
         raise RunNotFound(run_id)
+    capacity = capacity.for_tenants([rows[0]["tenant_id"] or TENANTLESS_SCOPE], database)
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
@@ -248,6 +251,7 @@ def _of_tenants(
     now: datetime | None, scope_keys: list[str], capacity: Capacity, database: Database
 ) -> dict[str | None, Explanation]:
     rows = database.dicts("explain_tenants", {"scope_keys": scope_keys, "now": now, "not_due": list(NOT_DUE)})
+    capacity = capacity.for_tenants(scope_keys, database)
     tenant_ids = [scope_key or None for scope_key in scope_keys]
     idle = {each: Explanation(reason="finished", subject="tenant", tenant_id=each) for each in tenant_ids}
     explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in rows}
@@ -304,9 +308,11 @@ def _explanation(facts: dict[str, Any], subject: Literal["run", "tenant"], capac
     if facts["reason"] in NOT_DUE:
         return Explanation(subject=subject, **facts)
     serving = capacity.serving(facts["queue"])
+    reason = facts["reason"] or capacity.cause(facts["queue"], facts["tenant_id"] or TENANTLESS_SCOPE)
     return Explanation(
         subject=subject,
-        **facts | {"reason": facts["reason"] or capacity.cause(facts["queue"])},
+        **facts | {"reason": reason},
+        held_by_reserve=reason == "workers_full" and capacity.cause(facts["queue"]) != reason,
         ahead_is_exact=facts["ahead"] != AHEAD_LIMIT,
         workers=len(serving),
         threads=sum(worker.threads for worker in serving),
@@ -447,7 +453,11 @@ def _turn(why: Explanation) -> Iterator[str]:
     if why.reason == "no_worker":
         yield _("No worker serves the queue %s.") % _queue(why)
         return
-    if why.reason == "workers_full":
+    if why.held_by_reserve:
+        yield _(
+            "The tenant or its group has its share of the threads. The free ones are reserved for others."
+        )
+    elif why.reason == "workers_full":
         yield _("All workers of the queue %s are busy.") % _queue(why)
         if why.threads is not None:
             text = ngettext("They have %s thread.", "They have %s threads.", why.threads)

@@ -423,6 +423,7 @@ CREATE TABLE tenantfair_workerstatus (
     seen_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     settings_digest text,
     retention jsonb,
+    reserve integer DEFAULT 0 NOT NULL,
     CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (id)
 );
 

@@ -91,7 +91,7 @@ def _queue_unserved(problem: Problem, links: Links) -> Alert:
 
 def _stalled(problem: Problem, links: Links) -> Alert:
     text = (
-        _("All threads are busy, and a tenant has not been served for %s.")
+        _("All threads are busy or reserved, and a tenant has not been served for %s.")
         if problem.wait and problem.wait.cause == "workers_full"
         else _("A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”.")
     )

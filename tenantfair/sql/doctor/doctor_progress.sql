@@ -62,7 +62,7 @@ broken (kind, rank, example) AS (
         quote_literal(scope_key) || ' has ' || sum(number) || ' due runs, the first since '
         || date_trunc('second', min(since)) || ', in queue ' || string_agg(quote_literal(queue_name), ', ' ORDER BY queue_name)
     FROM waiting
-    WHERE NOT EXISTS (SELECT FROM served WHERE has_start)
+    WHERE NOT EXISTS (SELECT FROM served WHERE has_start) AND NOT tenants <@ %(borrowers)s::text[]
     GROUP BY scope_key
     UNION ALL
     SELECT

@@ -28,6 +28,7 @@ from tenantfair.monitoring import activity, workers
 from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.sparing import spare_leases
+from tenantfair.worker import crowding
 from tenantfair.worker.context import Context
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services.base import Service
@@ -69,7 +70,7 @@ class Reporter(Service):
         self._beat_at = self._prune_at = 0.0
         self._is_clean_exit = False
         self._finish_by = 0.0
-        self._has_warned_of_connections = False
+        self._has_warned_of_connections = self._has_warned_of_crowding = False
 
     def finish(self, *, is_clean: bool) -> None:
         """Let the thread store the remaining activity, delete the row if `is_clean`, and end."""
@@ -102,7 +103,11 @@ class Reporter(Service):
             self._attempt(self._prune)
             self._attempt(self._progress.sweep)
             # After its row is written, so that of workers that start together the last sees all.
-            self._attempt(self._check_connections)
+            if self._write_row not in self._failing:
+                self._attempt(self._check_connections)
+                # At first, the other processes of a supervisor have not reported their threads.
+                if self.config.supervisor_pid is None or now > self._started_at + _BEAT_SECONDS:
+                    self._attempt(self._check_crowding)
 
     def _on_stop(self) -> None:
         self._attempt(self._delete_row if self._is_clean_exit else self._write_row)
@@ -121,6 +126,7 @@ class Reporter(Service):
             queues=None if config.queues is None else list(config.queues),
             threads=config.concurrency,
             busy=config.concurrency - context.threads.free,
+            reserve=context.threads.kept,
             run_ids=[held.lease.run_id for held in context.leases.unconcluded()],
             is_listening=self._listener.hears.is_set() if self._listener else None,
             is_draining=context.state.dispatcher_wakeup.is_stopped or context.state.misfit is not None,
@@ -174,6 +180,11 @@ class Reporter(Service):
         if problem and not self._has_warned_of_connections:
             self.log.warning("connections_scarce", "%s", problem.message)
         self._has_warned_of_connections = problem is not None
+
+    def _check_crowding(self) -> None:
+        if not self._has_warned_of_crowding and (message := crowding.warning(self.config)):
+            self._has_warned_of_crowding = True
+            self.log.warning("threads_unprotected", "%s", message)
 
     def _attempt(self, job: Job) -> None:
         if time.monotonic() < self._denied_until.get(job, 0.0):

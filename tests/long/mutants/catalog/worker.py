@@ -174,6 +174,24 @@ MUTANTS = (
         "worker/loop/test_session_state.py::test_any_other_statement_may_change_it",
     ),
     Mutant(
+        "reserve-late-loans",
+        "Loans that arrive after their reservation has lapsed leave the reserve free.",
+        PythonFunction("tenantfair.worker.pool.ThreadShare.take", "not mine", "False"),
+        "worker/test_pool.py::test_late_loans_get_no_thread_of_the_reserve",
+    ),
+    Mutant(
+        "reserve-ahead",
+        "A lease that was claimed ahead gets no thread of the reserve.",
+        PythonFunction("tenantfair.worker.pool.ThreadShare.take", "if is_ahead or", "if"),
+        "worker/test_ahead.py::TestWorker::test_no_waiting_lease_gets_a_thread_of_the_reserve",
+    ),
+    Mutant(
+        "reserve-line",
+        "A database that the reserve holds back competes for the next thread that may be lent.",
+        PythonFunction("tenantfair.worker.pool.ThreadShare.release", "self.wants_loan", "False"),
+        "worker/test_pool.py::test_borrowers_on_two_databases_divide_the_threads_beyond_the_reserve",
+    ),
+    Mutant(
         "batch-all-databases",
         "A batch looks at every database again after its last task.",
         PythonFunction(

@@ -1,0 +1,79 @@
+"""A tenant that the workers' reserve holds back is not stalled, and is not told of a free thread."""
+
+from datetime import timedelta
+
+import pytest
+from django.utils import timezone
+
+from tenantfair import doctor, monitoring, policy, runs
+from tenantfair.claim import claim_due
+from tenantfair.models import Run, WorkerStatus
+from tests.support.monitoring.worker_rows import report_worker
+from tests.support.tasks import echo
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+def enqueue(tenant):
+    return runs.enqueue(echo, tenant_id=tenant, run_after=timezone.now() - timedelta(minutes=5))
+
+
+@pytest.fixture(autouse=True)
+def held_back(settings):
+    """The fourth run of a tenant that holds three threads of four."""
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
+    policy.synchronize()
+    *_, last = (enqueue("acme") for _ in range(4))
+    claim_due(4, reserve=1)
+    report_worker(busy=3, reserve=1)
+    return last
+
+
+def stalled():
+    """Return the tenant and cause of the health check's stall, and whether the doctor finds one."""
+    problems = monitoring.problems(thresholds=monitoring.Thresholds(max_stall=timedelta(microseconds=1)))
+    findings = doctor.examine(limits=doctor.Limits(stalled_after=0)).findings
+    waits = [(each.wait.scope_key, each.wait.cause) for each in problems if each.kind == "stalled"]
+    return waits, any(each.id == "stalled" for each in findings)
+
+
+@pytest.mark.parametrize("busy", [3, 4])
+def test_the_borrower_is_not_stalled_whether_the_reserve_is_in_use_or_not(busy):
+    WorkerStatus.objects.update(busy=busy)
+
+    assert stalled() == ([], False)
+    assert runs.explain_tenant("acme").held_by_reserve == (busy == 3)
+
+
+def test_the_explanation_names_the_reserve(held_back):
+    for why in (runs.explain(held_back), runs.explain_tenant("acme")):
+        assert why.reason == "workers_full"
+        assert why.sentence.endswith("The free ones are reserved for others.")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda: report_worker(busy=2, reserve=1),
+        lambda: report_worker(busy=3),
+        lambda: policy.configure("acme", weight=4),
+        lambda: (
+            Run.objects.filter(claim_token=None).update(queue_name="mail"),
+            WorkerStatus.objects.update(queues=["mail"]),
+        ),
+    ],
+    ids=["a thread to lend", "no reserve", "below its share", "below its share in that queue"],
+)
+def test_a_tenant_that_could_have_a_free_thread_is_stalled(held_back, change):
+    change()
+
+    assert stalled() == ([("acme", "awaiting_turn")], True)
+    assert runs.explain(held_back).reason == "awaiting_turn"
+
+
+@pytest.mark.parametrize(("parent", "cause"), [(None, "awaiting_turn"), ("acme", "workers_full")])
+def test_a_quiet_tenant_without_a_start_is_stalled(parent, cause):
+    policy.configure("quiet", parent=parent)
+    enqueue("quiet")
+
+    assert stalled() == ([("quiet", cause)], True)

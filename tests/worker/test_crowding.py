@@ -1,0 +1,60 @@
+"""A worker warns if one tenant's cap or weight covers the threads of all workers."""
+
+import pytest
+
+from tenantfair import policy
+from tenantfair.worker import Worker, crowding
+from tenantfair.worker.services.reporter import Reporter
+from tests.support.monitoring.worker_rows import report_worker
+from tests.support.worker_parts import worker_context
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+SLOTS = {"SHARE": "slots"}
+
+
+@pytest.mark.parametrize(
+    ("cap", "changes", "tenant", "queues", "words"),
+    [
+        (8, {}, {}, None, "8 runs in progress, and the live workers have 8 threads"),
+        (7, {}, {}, None, None),
+        (2, {}, {"cap": 9}, None, "lower the cap"),
+        (7, {}, {}, ["imports"], "of the queue 'imports' have 4 threads"),
+        (7, {"QUEUE_CAPS": {"imports": 3}}, {}, ["imports"], None),
+        (100, {"TENANT_MODE": "single"}, {}, None, None),
+        (100, SLOTS, {}, None, None),
+        (100, SLOTS, {"weight": 7}, None, None),
+        (100, SLOTS, {"weight": 8}, None, "weight or cap below 8"),
+        (100, SLOTS, {"weight": 8, "cap": 7}, None, None),
+        (100, SLOTS | {"RESERVE": 0}, {"weight": 8}, None, None),
+    ],
+)
+def test_the_limits_are_compared_with_all_live_threads(settings, cap, changes, tenant, queues, words):
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": cap} | changes
+    policy.synchronize()
+    if "weight" in tenant:
+        policy.configure("acme", weight=tenant["weight"])
+    if "cap" in tenant:
+        policy.put_override("acme", tenant["cap"])
+    report_worker(queues=queues)
+    report_worker(queues=["mail"])
+    report_worker(is_draining=True)
+
+    warning = crowding.warning(Worker(concurrency=4, queues=queues).config)
+
+    assert words in warning if words else warning is None
+
+
+@pytest.mark.parametrize(("supervisor_pid", "expected"), [(None, [1, 1]), (1, [0, 1])])
+def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog, supervisor_pid, expected):
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100}
+    policy.synchronize()
+    reporter = Reporter(worker_context(threads=10, supervisor_pid=supervisor_pid), None)
+
+    counts = []
+    for _ in range(2):
+        reporter._step()
+        counts.append(caplog.text.count("can keep all other tenants waiting"))
+        reporter._started_at, reporter._prune_at = reporter._started_at - 60, 0.0
+
+    assert counts == expected

@@ -6,6 +6,7 @@ import pytest
 
 from tenantfair import policy, runs
 from tenantfair.models import Batch, Run
+from tests.certify.scene import certified
 from tests.runs.batches.support import batch_of, named, row
 from tests.support.factories import LONG_AGO, claim
 
@@ -96,3 +97,14 @@ def test_a_stage_overtakes_any_queue_but_another_that_is_held_back(settings, que
     complete(lease)
 
     assert (row("next").wake_at < row("later").wake_at) is overtakes
+
+
+def test_stages_take_no_turn_from_another_tenant():
+    batch_of("a", then=[named("b"), named("c")])
+    batch_of("d", then=[])
+    batch_of(*"xyz", then=[], tenant_id="globex")
+    started = []
+
+    certificate = certified(lambda: started.extend(order_of_starts()))
+
+    assert (started, certificate.violations) == ([*"axbyczd"], [])

@@ -1,6 +1,6 @@
 """Mutants of batches."""
 
-from tests.long.mutants.mutant import Mutant, SqlFunction, SqlStatement
+from tests.long.mutants.mutant import Mutant, PythonFunction, SqlFunction, SqlStatement
 
 FLOW, COMMITS = "runs/batches/test_flow.py::", "runs/batches/test_commits.py::"
 
@@ -46,5 +46,11 @@ MUTANTS = (
         "Pruning keeps the results of a batch that can be retried.",
         SqlStatement("prunable_members", "WHERE earlier.is_retried", "WHERE false"),
         "runs/batches/test_pruning.py::test_a_retried_batch_reads_every_result",
+    ),
+    Mutant(
+        "chord-keeps-results",
+        "Pruning keeps the members of an open chord.",
+        PythonFunction("tenantfair.contrib.celery.pruning.still_needed", "task_id in unfinished", "False"),
+        "contrib/celery/test_pruning.py::test_a_chord_keeps_a_member_on_another_database",
     ),
 )

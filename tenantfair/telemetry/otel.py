@@ -9,7 +9,7 @@ import logging
 import sys
 import threading
 from collections.abc import Hashable, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
@@ -92,6 +92,12 @@ def end_span(attempt: Hashable, attributes: Attributes) -> None:
         span.end()
     except BaseException as error:  # the project's processors and exporters run here
         _warn(error)
+
+
+def uninstrumented() -> AbstractContextManager[object]:
+    """Return a context manager in which auto-instrumentation makes no spans."""
+    utils = sys.modules.get("opentelemetry.instrumentation.utils")
+    return getattr(utils, "suppress_instrumentation", nullcontext)()
 
 
 def flush(seconds: float) -> None:

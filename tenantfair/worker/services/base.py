@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
 from typing import ClassVar, Final
 
+from tenantfair.telemetry import otel
 from tenantfair.worker.connections import SharedConnection
 from tenantfair.worker.context import Context
 from tenantfair.worker.waiting import Wakeup, is_logged
@@ -109,7 +110,8 @@ class Service(ABC):
     def _main(self) -> None:
         databases = self.context.databases
         try:
-            with self.config.naming_database():
+            # Each poll would otherwise be a trace. Attempts are traced, since they have their own context.
+            with self.config.naming_database(), otel.uninstrumented():
                 self.run()
         except BaseException:  # a worker without one of its threads must not look alive
             if not self.is_essential:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from sentry_sdk.envelope import Envelope
 
-LONGEST_WAIT_SECONDS = 90
+LONGEST_WAIT_SECONDS = 180
 
 
 class Span(NamedTuple):

@@ -110,6 +110,17 @@ def test_quiet_tenants_are_served_during_a_flood_of_long_runs(shop, task, flags)
         verify(shop, flood + one_of_each(shop, "quiet-1", "quiet-2"))
 
 
+def test_a_tasks_queries_are_traced_and_the_workers_polls_are_not(shop):
+    with shop.worker():
+        verify(shop, shop.enqueue("traced", "book"))
+
+    spans = shop.collected.spans
+    attempts = {span.id for span in spans if span.name == "process default"}
+    assert any(span.name == "SELECT" and span.parent in attempts for span in spans)
+    statements = {span.attributes.get("db.statement", "") for span in spans}
+    assert [each for each in statements if "LISTEN" in each or "tenantfair_survey" in each] == []
+
+
 def test_a_time_limit_fails_only_the_late_runs(shop):
     with shop.worker():
         gate, neighbours = hold(shop, "limit", "punctual")

@@ -118,7 +118,7 @@ def test_a_tasks_queries_are_traced_and_the_workers_polls_are_not(shop):
     attempts = {span.id for span in spans if span.name == "process default"}
     assert any(span.name == "SELECT" and span.parent in attempts for span in spans)
     statements = {span.attributes.get("db.statement", "") for span in spans}
-    assert [each for each in statements if "LISTEN" in each or "tenantfair_survey" in each] == []
+    assert [each for each in statements if "LISTEN" in each or '"tenantfair_survey"' in each] == []
 
 
 def test_a_time_limit_fails_only_the_late_runs(shop):

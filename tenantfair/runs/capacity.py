@@ -67,7 +67,7 @@ def read_capacity(using: str | None = None) -> Capacity:
     workers = WorkerStatus.objects.using(databases.get(using).alias).claiming()
     return Capacity(
         tuple(
-            WorkerLoad(None if queues is None else frozenset(queues), *counts)
-            for queues, *counts in workers.values_list("queues", "threads", "busy", "reserve")
+            WorkerLoad(None if queues is None else frozenset(queues), threads, busy, reserve)
+            for queues, threads, busy, reserve in workers.values_list("queues", "threads", "busy", "reserve")
         )
     )

@@ -50,6 +50,7 @@ def test_every_installed_function_and_trigger_is_one_that_is_needed(alias: str) 
     assert [each for each in objects if each.fault] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["tf_shape", "select", "Tf-shape"])
 @pytest.mark.parametrize("installed_with", ["off", "on"])
 def test_the_shape_does_not_depend_on_how_names_are_quoted(name: str, installed_with: str) -> None:
@@ -253,6 +254,7 @@ def test_the_installed_bodies_are_those_of_the_shipped_files(alias: str) -> None
     assert schema.function_sources(Database(alias)) == shipped
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["migrations are off", "migrations ran"])
 def test_tables_made_without_migrations_get_their_triggers_and_their_policy_row(
     settings: Any, how: str
@@ -283,6 +285,7 @@ def unmigrated(settings: Any) -> Iterator[str]:
         yield found
 
 
+@pytest.mark.slow
 def test_a_complete_schema_without_a_recorded_migration_has_no_problem(unmigrated: str) -> None:
     runs.enqueue(tasks.add, args=[1], tenant_id="acme", using=unmigrated)
 
@@ -291,6 +294,7 @@ def test_a_complete_schema_without_a_recorded_migration_has_no_problem(unmigrate
     assert schema.pending_migrations(unmigrated) == []
 
 
+@pytest.mark.slow
 def test_an_incomplete_schema_without_a_recorded_migration_is_not_one_to_migrate(unmigrated: str) -> None:
     """Migrating would fail, since the tables are there; what is missing can be put back."""
     execute(unmigrated, "DROP TRIGGER tenantfair_run_updated ON tenantfair_run")
@@ -311,6 +315,7 @@ def test_tables_half_migrated_are_left_to_the_migrations() -> None:
         assert schema.pending_migrations(alias) == schema.shipped_migrations()[1:]
 
 
+@pytest.mark.slow
 def test_an_install_without_migrations_has_the_same_functions_triggers_and_tables(unmigrated: str) -> None:
     """Only the order of the columns differs, because migrations add new ones at the end."""
 

@@ -49,6 +49,7 @@ class InATestCase(TestCase):
             assert [outcome.lease.run_id for outcome in drain(queues=iter(["mail"]))] == [mail]
             assert [outcome.lease.run_id for outcome in drain()] == [other]
 
+    @pytest.mark.slow
     def test_goes_on_after_calls_that_only_park_tenants(self) -> None:
         policy.synchronize()
         for number in range(70):

@@ -120,6 +120,7 @@ def busy(request, settings):
     Run.objects.filter(status="running", claim_token=None, failures=0).update(wake_at=F("wake_at") - hour)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("busy")
 def test_no_page_that_the_admin_links_to_speaks_of_tenants(admin_client):
     pending, seen, found = ["/admin/tenantfair/"], set(), {}

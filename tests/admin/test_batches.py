@@ -72,6 +72,7 @@ def act(client, action, *chosen, url=LIST, **fields):
     return client.post(url, {"action": action, "_selected_action": chosen, **fields}, follow=True)
 
 
+@pytest.mark.slow
 def test_the_list_filters_by_state_tenant_and_id(staff):
     completed = batch_of({})
     drain()
@@ -97,6 +98,7 @@ def test_the_list_shows_the_progress_in_the_readers_language(staff):
         assert "offen acme 1 von 3 beendet, 1 gescheitert" in page_of(staff.get(LIST)).text
 
 
+@pytest.mark.slow
 def test_a_batchs_page_names_what_keeps_it_open_and_links_to_its_runs(staff):
     batch_id = batch_of({}, POISONED)
     queued, poisoned = Run.objects.order_by("pk")
@@ -193,6 +195,7 @@ def test_a_batch_is_found_and_cancelled_on_its_database(east, admin_client):
     assert "Cancelled." in page_of(history).text
 
 
+@pytest.mark.slow
 def test_a_list_reads_no_more_rows_than_its_pages_reach(staff, monkeypatch):
     monkeypatch.setattr(counts, "DEPTH", 60)
     ends = ({}, {"finished_at": Now()}, {"finished_at": Now(), "failed": 1})

@@ -99,6 +99,7 @@ def every_page(client: Client) -> Iterator[str]:
         yield response.content.decode()
 
 
+@pytest.mark.slow
 def test_a_strict_content_security_policy_refuses_nothing() -> None:
     from tests.support.admin_pages import Page
 
@@ -245,6 +246,7 @@ def test_who_may_change_the_policy_sees_what_they_change() -> None:
     assert page_of(staff.get("/admin/tenantfair/policy/", follow=True)).fields["max_active"] == ["10"]
 
 
+@pytest.mark.slow
 def test_a_search_finds_a_full_scope_behind_a_thousand_fuller_ones() -> None:
     with connection.cursor() as cursor:
         cursor.execute(MANY_IN_DEBT)
@@ -329,6 +331,7 @@ class TestStaffLimitedToTenants:
 
         assert "acme already has an override of 1." in page_of(response).text
 
+    @pytest.mark.slow
     def test_their_full_scope_is_found_behind_a_thousand_fuller_ones(self, staff: Client) -> None:
         with connection.cursor() as cursor:
             cursor.execute(MANY_IN_DEBT)

@@ -172,6 +172,7 @@ class TestEnqueue:
 
 @pytest.mark.django_db(transaction=True)
 class TestOptionsOfTheApi:
+    @pytest.mark.slow
     def test_the_options_of_a_tasks_backend_hold_for_its_runs(self) -> None:
         with scratch_domain("tf_backend") as alias:
             options = {"retry_limit": 7, "database": alias}
@@ -188,6 +189,7 @@ class TestOptionsOfTheApi:
                 assert runs.cancel_many(task=task, tenant_id="acme", dry_run=True).matched == 2
                 assert runs.cancel_many(task=task).changed == 2
 
+    @pytest.mark.slow
     def test_runs_of_several_databases_are_not_enqueued_together(self) -> None:
         with scratch_domain("tf_backend") as alias:
             with with_backends(default={}, gpu={"OPTIONS": {"database": alias}}):

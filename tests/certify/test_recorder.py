@@ -199,6 +199,7 @@ def ended() -> None:
     connections.close_all()
 
 
+@pytest.mark.slow
 def test_what_a_killed_recorder_leaves_stops_by_itself(backlogged_domain: ClaimDomain) -> None:
     a_recording(seconds=1.0)
     claim(backlogged_domain)
@@ -242,6 +243,7 @@ def test_table_that_stays_locked_is_not_waited_for(
     assert clean() is None or left(backlogged_domain) == []
 
 
+@pytest.mark.slow
 def test_claims_do_not_fail_while_a_recording_waits_for_a_table(backlogged_domain: ClaimDomain) -> None:
     """A host's long transaction holds the run table; claims wait behind the try, and get through."""
     writer = backlogged_domain.holding(
@@ -401,6 +403,7 @@ CREATE OPERATOR <> (LEFTARG = oid, RIGHTARG = regclass, FUNCTION = trap);
 """
 
 
+@pytest.mark.slow
 def test_no_overload_in_the_schema_is_called_by_what_runs_as_the_owner() -> None:
     """Who may create in the schema does not act by it as the owner."""
     with scratch_alias("tf_overloads") as alias:
@@ -421,6 +424,7 @@ def test_no_overload_in_the_schema_is_called_by_what_runs_as_the_owner() -> None
         assert execute("SELECT is_called FROM traps") == [(False,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{"server_side_binding": True}, {"pool": True}], ids=lambda found: next(iter(found))
 )

@@ -254,6 +254,7 @@ def test_e008_another_encoding(settings: Any) -> None:
             cursor.execute("DROP DATABASE tf_check_latin")
 
 
+@pytest.mark.slow
 @database
 def test_e009_missing_triggers(routed_alias: str) -> None:
     execute(routed_alias, "DROP TRIGGER tenantfair_run_updated ON tenantfair_run")
@@ -320,6 +321,7 @@ def test_options_of_tasks_that_cannot_work_are_left_to_their_own_check(settings:
     assert found() == {}
 
 
+@pytest.mark.slow
 @database
 def test_pending_migrations_are_no_finding_so_that_migrate_can_apply_them(settings: Any) -> None:
     with scratch_alias("tf_check") as alias:

@@ -141,6 +141,7 @@ def test_the_database_refuses_a_parent_that_has_a_parent(domain):
         domain.options("parent", group_key="other")
 
 
+@pytest.mark.slow
 def test_the_nudges_of_a_group_that_always_has_work_do_not_pile_up(domain):
     domain.group("parent", "a", "b")
     domain.queued("a", 100)

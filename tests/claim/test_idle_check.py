@@ -16,6 +16,7 @@ def worth_a_claim(session: Session) -> bool:
     return bool(session.execute("SELECT tenantfair_next_claim_at(%s, NULL) <= %s", [NOW, NOW]).fetchone()[0])
 
 
+@pytest.mark.slow
 def test_no_is_never_wrong(domain: ClaimDomain) -> None:
     """After random writes, whenever a claim gets anything, the check said yes; and both answers occur."""
     chance = random.Random(1)

@@ -98,6 +98,7 @@ def test_the_calls_end_when_their_time_is_over(monkeypatch: pytest.MonkeyPatch) 
     assert inspections(go_on()) == [BUDGET]
 
 
+@pytest.mark.slow
 def test_no_more_than_32_calls_are_made_at_once() -> None:
     idle((CALLS + 1) * BUDGET)
 

@@ -23,6 +23,7 @@ def measured_domain(db: None) -> Iterator[ClaimDomain]:
         yield found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", ["deep queue", "higher priority"])
 def test_pages_are_bounded_by_tenants_and_outcomes(measured_domain: ClaimDomain, shape: str) -> None:
     assert_bounded_with_any_statistics(measured_domain, SHAPES[shape], 20_000)

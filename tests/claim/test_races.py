@@ -26,6 +26,7 @@ def claim_together(domain: ClaimDomain, session: Session, together: Barrier) -> 
     return len(found.leases), set(found.dispositions) - {"grant"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("connections", [2, 4])
 def test_last_slot_goes_to_one_of_several_connections(domain: ClaimDomain, connections: int) -> None:
     domain.policy(cap=1)

@@ -169,6 +169,7 @@ def test_large_groups_that_share_slots_borrow_by_their_exact_counts(domain):
     assert domain.claim(4).scopes == ["b"] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_joining_a_larger_group_reads_no_more_rows(domain):
     def rows_read(members):

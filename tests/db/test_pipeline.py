@@ -217,6 +217,7 @@ def test_an_interrupted_wait_closes_the_session(session: Session, monkeypatch: p
     assert session.closed
 
 
+@pytest.mark.slow
 def test_what_the_socket_did_not_take_at_once_is_sent_later(session: Session) -> None:
     """More than any buffer holds, to a server that answers before it has read all of it."""
     text = "x" * 50_000_000

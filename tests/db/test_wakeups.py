@@ -88,6 +88,7 @@ def test_a_process_sends_one_wake_up_in_10_ms(ear, clock):
     assert heard == [1, 0, 1, 0]
 
 
+@pytest.mark.slow
 def test_a_wake_up_of_another_database_silences_none(ear):
     with scratch_domain("neighbour") as neighbour:
         wakeups.request(neighbour)

@@ -56,6 +56,7 @@ def queries(alias: str) -> None:
     assert doctor.examine(alias).findings == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{"server_side_binding": True}, {"pool": True}], ids=lambda found: next(iter(found))
 )
@@ -179,6 +180,7 @@ def test_work_that_a_full_scope_holds_back_is_not_stalled(alias: str) -> None:
     assert ids(doctor.examine(alias, Limits(stalled_after=0.0))) == {"stalled"}  # the tenantless run
 
 
+@pytest.mark.slow
 def test_claims_without_a_marker_are_sound_in_a_legacy_domain() -> None:
     with scratch_domain(SCHEMA) as alias, closing(connect_there()) as session:
         for state in ("queued", "claimed", "waiting"):
@@ -214,6 +216,7 @@ def test_a_random_life_leaves_no_finding(seed: int) -> None:
         assert doctor.examine().findings == ()
 
 
+@pytest.mark.slow
 def test_a_busy_domain_has_no_finding_at_any_moment() -> None:
     """Each look is one consistent snapshot, whatever commits meanwhile."""
     policy_in_force(max_active=1000)

@@ -160,6 +160,7 @@ def test_a_writer_of_a_new_tenant_commits_before_it(alias: str) -> None:
         assert_exact(observer)
 
 
+@pytest.mark.slow
 def test_migrating_to_nothing_works_afterwards(alias: str) -> None:
     doctor.reinstall(alias)
     migrate(alias, "zero")

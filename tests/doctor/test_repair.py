@@ -193,6 +193,7 @@ def repair_apart(alias: str) -> None:
         connections[alias].close()
 
 
+@pytest.mark.slow
 def test_repairs_beside_busy_sessions_leave_exact_counts() -> None:
     policy_in_force(max_active=1000)
     with sessions() as another:

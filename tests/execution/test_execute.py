@@ -161,6 +161,7 @@ class TestRaising:
 
         assert error["exception_class_path"].endswith(f".{type(tasks.RAISED[name]).__name__}")
 
+    @pytest.mark.slow
     def test_endless_recursion_is_one_failed_attempt(self) -> None:
         outcome = execute(lease_on(tasks.recurse))
 

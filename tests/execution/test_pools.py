@@ -152,6 +152,7 @@ def use_in_order(first: str, second: str) -> None:
     connections[second].ensure_connection()
 
 
+@pytest.mark.slow
 def test_tasks_that_use_small_pools_in_opposite_orders_take_turns_and_never_time_out(pooled):
     for alias in ("other", "third"):
         pooled({"min_size": 1, "timeout": 1}, alias)
@@ -181,6 +182,7 @@ def use_other_next() -> None:
     connections["other"].ensure_connection()
 
 
+@pytest.mark.slow
 def test_the_wait_for_another_tenants_turn_does_not_count_towards_the_time_limit(pooled):
     HAS_TURN.clear()
     pooled({"min_size": 1}, "other")
@@ -293,6 +295,7 @@ def test_a_stated_size_that_suffices_changes_nothing(pooled, caplog):
     assert caplog.records == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [{"max_waiting": 1}, {"timeout": 1.5}], ids=str)
 def test_tasks_wait_while_the_pool_opens_their_connections(pooled, limit):
     pooled({"min_size": 0, "max_size": THREADS, "connection_class": SlowConnection, **limit})
@@ -315,6 +318,7 @@ def test_the_pools_timeout_still_ends_the_wait_for_a_server_that_is_away(pooled,
         slot.run(connect)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pool", [True, {"max_size": THREADS}], ids=str)
 def test_a_connection_that_was_taken_before_the_start_is_missed_by_no_task(pooled, pool):
     pooled(pool)
@@ -340,6 +344,7 @@ def test_the_pool_that_replaces_a_discarded_one_grows_too(pooled):
     assert outcomes() == {("completed", 0, 1)}
 
 
+@pytest.mark.slow
 def test_two_workers_of_one_process_share_a_pool_for_both_and_the_last_restores_it(pooled):
     options = pooled(True)
     first, second = (Worker(concurrency=4, listen=False, interval=0.05) for _ in range(2))

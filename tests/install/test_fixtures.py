@@ -65,6 +65,7 @@ def assert_restored() -> None:
     assert tenants.count("globex") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", ["json", "jsonl", "xml"])
 def test_a_dump_of_the_app_loads(tmp_path: Path, suffix: str) -> None:
     populate()
@@ -74,6 +75,7 @@ def test_a_dump_of_the_app_loads(tmp_path: Path, suffix: str) -> None:
     assert_restored()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("first", MODELS)
 def test_the_order_of_the_models_does_not_matter(tmp_path: Path, first: str, step: int) -> None:
@@ -87,6 +89,7 @@ def test_the_order_of_the_models_does_not_matter(tmp_path: Path, first: str, ste
     assert_restored()
 
 
+@pytest.mark.slow
 def test_each_model_can_be_loaded_by_a_command_of_its_own(tmp_path: Path) -> None:
     populate()
     for label in MODELS:
@@ -100,6 +103,7 @@ def test_each_model_can_be_loaded_by_a_command_of_its_own(tmp_path: Path) -> Non
     assert_restored()
 
 
+@pytest.mark.slow
 def test_a_whole_project_loads_with_natural_keys(tmp_path: Path) -> None:
     populate()
     User.objects.create_user("operator").user_permissions.add(Permission.objects.get(codename="retry_run"))

@@ -46,6 +46,7 @@ def jobs(settings: Any) -> Iterator[str]:
         yield alias
 
 
+@pytest.mark.slow
 def test_a_domain_of_its_own_alias_works_from_end_to_end(jobs: str, admin_client: Client) -> None:
     result = for_tenant(echo, "acme").enqueue(1)
     parent = runs.enqueue(enqueue_another, args=[None], tenant_id="acme")
@@ -68,6 +69,7 @@ def test_a_domain_of_its_own_alias_works_from_end_to_end(jobs: str, admin_client
     assert not Run.objects.using("default").exists()
 
 
+@pytest.mark.slow
 def test_only_a_transaction_on_that_alias_takes_an_enqueue_back(jobs: str) -> None:
     with transaction.atomic():
         kept = runs.enqueue(echo, tenant_id="acme")

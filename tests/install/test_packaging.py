@@ -27,6 +27,7 @@ def files_below(*folders: str) -> set[str]:
     }
 
 
+@pytest.mark.slow
 def test_the_wheel_holds_nothing_but_the_package(wheel_names: set[str]) -> None:
     assert {name for name in wheel_names if not name.startswith("tenantfair/")} == set()
 

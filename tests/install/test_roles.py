@@ -53,6 +53,7 @@ def released(roles):
         yield alias
 
 
+@pytest.mark.slow
 def test_roles_keep_working_after_the_upgrade(released):
     execute(released, RELEASED_GRANTS)
     execute("default", "GRANT pg_read_all_stats TO tf_doctor")
@@ -83,6 +84,7 @@ def test_roles_keep_working_after_the_upgrade(released):
     assert runs.status(kept, tenant_id="acme", using=released).has_ended
 
 
+@pytest.mark.slow
 def test_batches_need_no_other_right_than_the_released_roles_have(released):
     execute(released, RELEASED_GRANTS + "GRANT SELECT, INSERT ON tenantfair_run TO tf_doctor")
     migrate(released)
@@ -100,6 +102,7 @@ def test_batches_need_no_other_right_than_the_released_roles_have(released):
     assert [outcome.lease.args for outcome in drain(using=released)] == [["a"], ["b"], ["next"]]
 
 
+@pytest.mark.slow
 def test_the_owner_keeps_working_when_another_role_has_migrated(released):
     execute(released, "RESET ROLE")
 

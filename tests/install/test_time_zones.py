@@ -35,6 +35,7 @@ def naive(request: pytest.FixtureRequest, settings: Any) -> Iterator[str]:
     connections["default"].close()
 
 
+@pytest.mark.slow
 def test_a_project_without_time_zones_works_from_end_to_end(naive: str, admin_client: Client) -> None:
     hour = timedelta(hours=1)
     past = runs.enqueue(echo, tenant_id="a", run_after=datetime.now() - hour)

@@ -83,6 +83,7 @@ def test_a_bad_selection_is_an_error(call):
             call(among=among)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("analyzed", ["before", "after"])
 def test_the_rows_read_do_not_grow_with_the_expired_leases(analyzed):
     def rows_read():

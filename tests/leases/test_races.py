@@ -126,6 +126,7 @@ def test_under_repeatable_read_a_reap_goes_on_after_the_claim_that_it_waited_for
     assert result(reaped).retried == 1
 
 
+@pytest.mark.slow
 def test_each_lease_goes_to_one_of_many_reapers_and_claims(domain):
     ids = [run_in("claimed", tenant_id=f"t{n % 5}", claim_attempts=n % 7).run_id for n in range(60)]
 

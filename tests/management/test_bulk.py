@@ -133,6 +133,7 @@ def test_a_removal_that_must_wait_exits_1_and_says_why(command):
     assert "2 runs still running" in err
 
 
+@pytest.mark.slow
 def test_with_many_databases_it_works_on_the_tenants_database_or_on_each(command, east):
     for tenant in ("emca", "echo", "edge"):
         runs.enqueue(add, args=[1], tenant_id=tenant)

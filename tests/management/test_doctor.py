@@ -206,11 +206,13 @@ def test_roles_that_may_create_in_the_schema_are_named_and_owners_are_not(alias:
     ]
 
 
+@pytest.mark.slow
 def test_a_role_that_may_not_read_exits_78(alias: str) -> None:
     with role(alias, "GRANT SELECT ON tenantfair_run TO tf_doctor"):
         run("--database", alias, expected=78)
 
 
+@pytest.mark.slow
 def test_a_role_that_may_only_read_can_look_but_not_repair() -> None:
     with scratch_domain(SCHEMA) as alias:
         policy.synchronize(using=alias)

@@ -146,6 +146,7 @@ def test_a_locked_table_ends_the_check_and_leaves_no_statement_waiting():
     assert error.startswith("cannot use the database: ")
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_a_server_that_never_answers_ends_the_check(monkeypatch):
     connection.close()

@@ -137,6 +137,7 @@ def test_a_legacy_domain_is_shown_and_says_so(settings: Any) -> None:
     assert [one["queued"] for one in scopes()] == [1]
 
 
+@pytest.mark.slow
 def test_another_database_is_shown_when_asked_for(initialised: None) -> None:
     with scratch_domain("tf_inspect") as alias:
         Policy.objects.using(alias).update(lease_seconds=77)

@@ -79,6 +79,7 @@ def test_runs_that_a_foreign_key_protects_are_skipped_and_counted() -> None:
     assert left == {runs[2].pk}
 
 
+@pytest.mark.slow
 def test_another_database_is_pruned_when_asked_for() -> None:
     finished_run()
     with scratch_domain("tf_prune") as alias:

@@ -62,6 +62,7 @@ def test_each_run_and_worker_is_counted_once():
     )
 
 
+@pytest.mark.slow
 def test_a_flood_is_counted_exactly_without_reading_it():
     add_runs("flood", 1500)
     add_runs("flood", 3, "scheduled")
@@ -74,6 +75,7 @@ def test_a_flood_is_counted_exactly_without_reading_it():
     ]
 
 
+@pytest.mark.slow
 def test_a_count_that_was_cut_short_says_so():
     add_runs("flood", 1100)
     add_runs("flood", 600, "scheduled")

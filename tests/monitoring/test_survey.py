@@ -72,6 +72,7 @@ def test_without_any_worker_a_new_tenant_is_found_behind_many_paused_ones():
     assert waits_by_cause()["no_worker"] == ("new", 10)
 
 
+@pytest.mark.slow
 def test_a_queue_without_a_worker_is_found_among_many_busy_tenants():
     report_worker(queues=["default"])
     add_runs(names("early"), 9, wake_at=ago(3600))

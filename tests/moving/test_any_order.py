@@ -73,6 +73,7 @@ def command(*arguments):
     return out.getvalue()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("enqueue", "options"),
     [(enqueue_by, dict), (enqueue_by, lambda: {"unique_key": uuid4()}), (enqueue_many_by, dict)],

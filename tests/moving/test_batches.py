@@ -95,6 +95,7 @@ def assert_sound():
         assert forwarding.pending(alias) == []
 
 
+@pytest.mark.slow
 def test_an_open_batch_takes_its_finished_members_along_and_an_ended_one_stays():
     ended = batch_of("x", then=[])
     finish_next()
@@ -169,6 +170,7 @@ def test_a_stage_that_the_last_running_member_starts_on_the_source_moves():
     assert (on(EAST), facts(batch_id)) == (["a", "next"], ("open", 1, 1, 1, 0, 0))
 
 
+@pytest.mark.slow
 def test_poisoned_and_sleeping_members_and_expired_leases_move():
     batch_id = runs.enqueue_batch(
         [named("poisoned"), named("expired"), named("later", run_after=timedelta(days=1))], tenant_id="acme"
@@ -186,6 +188,7 @@ def test_poisoned_and_sleeping_members_and_expired_leases_move():
     assert facts(batch_id) == ("cancelled", 0, 0, 0, 0, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1])
 def test_no_stage_starts_while_members_are_still_on_the_source(halfway, settings, order):
     settings.TENANTFAIR = settings.TENANTFAIR | {"DATABASES": list(BOTH[::order])}
@@ -214,6 +217,7 @@ def test_the_stage_starts_on_arrival_if_the_members_on_the_source_were_cancelled
     assert_sound()
 
 
+@pytest.mark.slow
 def test_a_member_on_the_target_adds_members_and_reads_all_others_during_the_handover():
     move()
     first = [NewRun(task=spread, args=["added"]), NewRun(task=collect)]
@@ -238,6 +242,7 @@ def test_no_member_is_added_behind_a_batch_that_leaves():
     assert (on("default"), on(EAST)) == ([], ["a", "b"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cancel", [runs.cancel_batch, lambda _: runs.cancel_many(tenant_id="acme")], ids=["batch", "tenant"]
 )
@@ -273,6 +278,7 @@ def test_a_reader_tells_apart_ids_that_overlap_when_packed(monkeypatch):
     assert [run.run_id for run in runs.batch_runs(batch_id)] == ids
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["_freeze_members", "_deliver", "_delete"])
 def test_a_killed_move_of_a_batch_can_be_reversed(step):
     batch_id = batch_of(*"abcde")
@@ -287,6 +293,7 @@ def test_a_killed_move_of_a_batch_can_be_reversed(step):
     assert_sound()
 
 
+@pytest.mark.slow
 def test_a_failed_batch_follows_its_tenant_when_it_is_retried():
     batch_id = batch_of(*"abc")
     finish_next(fails=True)
@@ -312,6 +319,7 @@ def test_a_failed_batch_moves_with_its_unfinished_report_and_reports_once():
     assert_sound()
 
 
+@pytest.mark.slow
 def test_a_failed_member_is_retried_on_the_target_before_the_rest_has_arrived():
     batch_id = batch_of(*"abc")
     for fails in (True, False, False):
@@ -336,6 +344,7 @@ def test_a_batch_that_is_enqueued_ahead_of_the_move_goes_to_the_tenant(first):
     assert (on("default"), on(EAST), facts(batch_id)[0]) == ([*first, "next"], [], "completed")
 
 
+@pytest.mark.slow
 def test_small_batches_share_shipments(monkeypatch):
     monkeypatch.setattr(transfer, "SHIPMENT_SIZE", 4)
     ids = [batch_of(*names) for names in ("a", "bc", "def", "g", "h")]
@@ -348,6 +357,7 @@ def test_small_batches_share_shipments(monkeypatch):
     assert_sound()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["tenantfair_run", "tenantfair_batch"])
 def test_a_foreign_key_keeps_a_batch_whole_on_the_source(table):
     batch_id = batch_of(*"ab")
@@ -376,6 +386,7 @@ def test_a_batch_whose_id_is_taken_on_the_target_stays():
     assert (on("default"), Batch.objects.using(EAST).get().unfinished) == (["a"], 1)
 
 
+@pytest.mark.slow
 def test_a_member_whose_id_is_taken_on_the_target_keeps_its_batch_open():
     run_id = runs.enqueue_many([named("theirs", tenant_id="globex")], using=EAST)[0]
     batch_id = runs.enqueue_batch(
@@ -391,6 +402,7 @@ def test_a_member_whose_id_is_taken_on_the_target_keeps_its_batch_open():
     assert facts(batch_id) == ("completed", 1, 0, 3, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["_deliver", "_delete"])
 def test_a_tenant_is_removed_with_a_half_moved_batch(step):
     batch_of(*"abcde")
@@ -464,6 +476,7 @@ def test_a_move_does_not_retry_a_refused_stage():
     assert (on(EAST), runs.get_batch(batch_id).stage_error) == (["a", "report"], "23514")
 
 
+@pytest.mark.slow
 def test_a_large_backlog_delays_no_other_tenant(monkeypatch):
     for tenant in ("acme", "globex", "late"):
         move(tenant)

@@ -58,6 +58,7 @@ def test_with_one_database_it_makes_no_query(db, django_assert_num_queries):
         forwarder.begin()
 
 
+@pytest.mark.slow
 def test_a_target_that_hangs_is_given_up_and_gets_the_run_later(east):
     context = worker_context()
     connections_of, forwarder = context.connections, forwarder_of(context)
@@ -97,6 +98,7 @@ def test_a_lease_that_an_outage_has_aged_is_left_to_its_worker(east):
     assert (runs.get(run_id).state, ids_on(east)) == ("completed", [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", [drain, lambda: Worker(until_idle=True, listen=False).run()])
 def test_a_batch_ends_only_when_late_runs_are_forwarded_and_done(east, work):
     move()
@@ -108,6 +110,7 @@ def test_a_batch_ends_only_when_late_runs_are_forwarded_and_done(east, work):
     assert not Run.objects.exists()
 
 
+@pytest.mark.slow
 def test_the_documented_grants_are_enough_to_move_and_to_forward(east, monkeypatch):
     roles = "shop_web, shop_worker, shop_admin, shop_doctor"
     grants = "".join(re.findall(r"```sql\n(.*?)```", ROLES, re.DOTALL))

@@ -332,6 +332,7 @@ def test_removing_a_tenant_from_its_former_database_leaves_it_on_the_new_one(eas
     assert [lease.run_id for lease in claim(east)] == [run_id]
 
 
+@pytest.mark.slow
 def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
     with cloned_domain("west") as west:
         also_listed(settings, west)
@@ -357,6 +358,7 @@ def test_a_tenant_moves_on_and_only_from_where_it_is(east, settings):
         assert [lease.run_id for lease in claim(west)] == [run_id]
 
 
+@pytest.mark.slow
 def test_the_hold_of_a_killed_move_does_not_outlast_a_move_elsewhere(east, settings):
     with cloned_domain("west") as west:
         also_listed(settings, west)
@@ -465,6 +467,7 @@ def test_bulk_actions_reach_the_runs_on_every_database_that_the_tenant_was_on(ea
     assert ids_on("default") == []
 
 
+@pytest.mark.slow
 def test_the_command_says_what_it_did_and_what_is_left(east):
     enqueue()
     leases = claim("default")

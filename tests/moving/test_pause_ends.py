@@ -110,6 +110,7 @@ def test_a_move_that_knows_no_end_drops_the_one_on_the_target():
     assert pause_on(EAST) == (True, None)
 
 
+@pytest.mark.slow
 def test_the_way_back_keeps_the_pause_without_its_end():
     move()
 

@@ -18,6 +18,7 @@ def homes():
     return found
 
 
+@pytest.mark.slow
 def test_both_maps_find_one_home_at_each_step_of_a_move(east):
     assert homes() == set(BOTH)
     enqueue()

@@ -59,6 +59,7 @@ def test_the_web_role_enqueues_reads_and_acts_on_many_runs(east, used):
         assert [runs.cancel_many(tenant_id=each).changed for each in ("acme", "early", "new")] == [3, 3, 2]
 
 
+@pytest.mark.slow
 def test_the_admin_role_sets_limits_prunes_and_removes(east, used):
     move("early", hold_only=True)
 
@@ -92,6 +93,7 @@ def test_the_doctor_role_examines_every_identity(east, used):
     assert {"identity_behind", "tenant_misplaced"} <= found
 
 
+@pytest.mark.slow
 def test_a_project_without_batches_needs_no_right_on_their_table(east, used):
     def change(role, rights):
         for alias in BOTH:

@@ -65,6 +65,7 @@ def ticks_of(tenant):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", ["unmoved", "held", "moved", "moved back"])
 def test_workers_that_disagree_about_the_map_fire_a_tick_once(tenants, stage):
     tenant, expected = next(tenants), []
@@ -95,6 +96,7 @@ def test_a_move_between_the_two_firings_of_a_tick_changes_nothing(tenants, order
     assert Run.objects.using("default" if there_and_back else EAST).filter(tick=tick).exists()
 
 
+@pytest.mark.slow
 def test_a_move_that_is_killed_while_it_begins_doubles_and_loses_no_tick(tenants):
     for point in range(3, 8):
         tenant = next(tenants)
@@ -191,6 +193,7 @@ def test_a_map_whose_database_is_down_stops_no_tenant_that_this_one_knows(tenant
     assert (ticks_of(tenant), ticks_of("new")) == ([tick, tick], [tick])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("threads_may_connect")
 def test_ticks_that_need_another_database_go_on_after_its_connections_are_lost(east, settings):
     entries = {"a": {"task": ECHO, "every": 0.1, "tenant": "acme"}}
@@ -211,6 +214,7 @@ def test_ticks_that_need_another_database_go_on_after_its_connections_are_lost(e
         until(lambda: all(now > then for now, then in zip(counts(), before, strict=True)), "both fire again")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("threads_may_connect")
 def test_a_database_that_does_not_answer_delays_no_row_of_another(east):
     def hang(sender, connection, **_):

@@ -68,6 +68,7 @@ def test_a_run_on_both_sides_is_changed_and_read_on_the_target(east):
     assert runs.get(signalled).pending_signals == ["go"]
 
 
+@pytest.mark.slow
 def test_a_frozen_run_can_be_read_but_not_changed(east, monkeypatch):
     run_id = enqueue()
     move_until("_deliver")
@@ -108,6 +109,7 @@ def test_a_half_moved_tenant_can_be_removed(east, step):
     assert not findings("default") | findings(east)
 
 
+@pytest.mark.slow
 def test_an_identity_that_is_behind_on_the_target_loses_nothing(east):
     taken = periodic("emca", using=east, enabled=False).pk
     Database(east).raw(f"ALTER TABLE tenantfair_periodictask ALTER id RESTART WITH {taken}")

@@ -304,6 +304,7 @@ def test_a_worker_sets_a_flood_aside_in_bulk_and_puts_back_what_no_resume_did(mo
         until(lambda: Run.objects.filter(status="completed").count() == 20, "all runs complete")
 
 
+@pytest.mark.slow
 def test_a_batch_worker_ends_beside_a_paused_task_and_runs_it_after_the_resume():
     policy.pause_task(report)
     enqueue(number=3)

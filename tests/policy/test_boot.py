@@ -162,6 +162,7 @@ def test_a_changed_start_waits_for_the_open_claim_and_then_goes_on(configured: A
     assert stored()["scan_ring_position"] == 5
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(
     ("damage", "remedy"),
@@ -392,6 +393,7 @@ def test_post_migrate_waits_for_nobody_who_writes_the_row() -> None:
         policy.restore_policy_row(using="default")
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_post_migrate_adds_no_row_before_the_domain_is_installed() -> None:
     with scratch_alias("tf_boot") as alias:

@@ -160,6 +160,7 @@ def test_an_edit_that_has_not_seen_the_resume_is_stale():
         policy.pause("acme", until="1h", expected_version=version)
 
 
+@pytest.mark.slow
 def test_a_member_whose_count_is_locked_holds_no_other_tenant_back():
     policy.configure("member", parent="group")
     overdue("a", "member", "z")

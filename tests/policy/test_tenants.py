@@ -161,6 +161,7 @@ def test_a_change_is_seen_by_every_other_connection_at_once(initialised: None) -
     assert seen == (3, 4)
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_two_schemas_have_nothing_in_common(initialised: None) -> None:
     with scratch_domain("tf_policy") as alias:
@@ -400,6 +401,7 @@ def test_the_settings_reach_the_policy_and_drain_obeys_them(settings):
     assert (found.share, found.rate, found.burst, found.queue_caps) == ("starts", None, None, {})
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_concurrent_regrouping_never_deadlocks_and_keeps_groups_one_level_deep(initialised):
     def regroup(seed):

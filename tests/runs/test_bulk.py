@@ -270,6 +270,7 @@ def test_a_locked_run_is_skipped_and_tried_again(other, released):
     assert entries().get().after["locked"] == done.locked
 
 
+@pytest.mark.slow
 @committed
 def test_a_tenant_whose_count_is_locked_holds_back_no_other(other):
     run_in("queued", tenant_id="held")

@@ -142,6 +142,7 @@ def test_many_threads_finish_runs_of_one_tenant(alias: str) -> None:
         assert cursor.fetchall() == [(0,)]
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_without_time_zones_naive_times_are_local(settings: Any) -> None:
     settings.USE_TZ = False

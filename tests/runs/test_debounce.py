@@ -71,6 +71,7 @@ def called(now=None):
     return [outcome.lease.args[0] for outcome in drain(now=now)]
 
 
+@pytest.mark.slow
 def test_a_hundred_enqueues_give_one_call_after_the_delay():
     assert len({for_tenant(reindex, "acme").enqueue(number).id for number in range(100)}) == 1
     run = Run.objects.get()

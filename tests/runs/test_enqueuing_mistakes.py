@@ -112,6 +112,7 @@ def test_arguments_that_do_not_fit_are_refused(name, args, kwargs):
     assert not Run.objects.exists()
 
 
+@pytest.mark.slow
 def test_arguments_far_past_the_limit_are_refused_before_they_are_copied():
     shared = [0]
     for _ in range(12):

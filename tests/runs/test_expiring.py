@@ -247,6 +247,7 @@ def test_a_failed_run_can_be_retried_after_its_time_and_an_expired_one_cannot():
 # The sweep
 
 
+@pytest.mark.slow
 def test_ten_thousand_runs_expire_at_a_rate_of_one_a_minute():
     policy.configure("acme", rate="1/m")
     backlog("acme", 10_000)
@@ -306,6 +307,7 @@ def test_a_tenant_that_the_projects_constraint_refuses_delays_no_other():
         transaction.set_rollback(True)
 
 
+@pytest.mark.slow
 def test_a_frozen_run_expires_on_the_target_of_its_move(east):
     run_id = enqueue(expires=PAST)
     move_until("_deliver")

@@ -226,6 +226,7 @@ def test_it_works_in_a_read_only_transaction_beside_held_locks(domain):
         holder.rollback()
 
 
+@pytest.mark.slow
 def test_it_reads_no_more_rows_of_a_longer_queue():
     def rows_read():
         query = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relid = %s::regclass"

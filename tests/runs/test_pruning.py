@@ -161,6 +161,7 @@ def test_an_idle_round_reads_none_of_the_runs_that_are_kept(pruned: str, kept: s
     assert read < 10
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("notes", ["NOT DEFERRABLE"], indirect=True)
 def test_a_round_tries_one_batch_of_the_protected_runs_and_all_new_ones(notes: str) -> None:

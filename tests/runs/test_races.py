@@ -268,6 +268,7 @@ def hold_count(session: Session, tenant: str) -> None:
     session.execute("SELECT tenantfair_fold()")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "make",
     [lambda lease: runs.Completed(lease, 1), lambda lease: runs.Failed(lease, ERROR)],
@@ -310,6 +311,7 @@ def test_the_last_resort_waits_for_no_locked_row(other: Session) -> None:
     assert runs.get(lease.run_id).state == "claimed"
 
 
+@pytest.mark.slow
 def test_finish_tries_what_was_blocked_one_by_one(other: Session, monkeypatch: pytest.MonkeyPatch) -> None:
     """A lock that a trigger of the host's waits for may be about one run of many."""
     monkeypatch.setattr(finishing, "_BUSY_SECONDS", 1.0)
@@ -333,6 +335,7 @@ def test_finish_tries_what_was_blocked_one_by_one(other: Session, monkeypatch: p
     assert accepted == {leases[0].run_id, leases[2].run_id}
 
 
+@pytest.mark.slow
 def test_finish_stores_what_is_free_before_it_tries_what_is_blocked(
     other: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -472,6 +475,7 @@ def row_of(run_id: UUID) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 def test_rivals_at_one_run_leave_one_consistent_state(observer: Session) -> None:
     """One that they leave one after the other, in some order in which each gets the answer that it got."""
     policy_in_force(max_active=1)
@@ -501,6 +505,7 @@ def insisting(work: Callable[[], Any]) -> Callable[[], Any]:
     return insist
 
 
+@pytest.mark.slow
 def test_of_an_abandon_and_a_steal_exactly_one_takes_effect(observer: Session) -> None:
     policy_in_force(max_active=1)
     for _ in range(10):
@@ -512,6 +517,7 @@ def test_of_an_abandon_and_a_steal_exactly_one_takes_effect(observer: Session) -
         Run.objects.all().delete()
 
 
+@pytest.mark.slow
 def test_of_two_that_end_a_claim_exactly_one_takes_effect(observer: Session) -> None:
     """A completion against a cancel; an abandon against a steal and two cancels are told of beside."""
     for _ in range(10):
@@ -530,6 +536,7 @@ def test_of_two_that_end_a_claim_exactly_one_takes_effect(observer: Session) -> 
         Run.objects.all().delete()
 
 
+@pytest.mark.slow
 def test_of_two_cancels_one_takes_effect_and_both_return_what_it_left(observer: Session) -> None:
     """Equal views have equal times: the second wrote nothing."""
     for _ in range(10):

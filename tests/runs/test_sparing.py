@@ -157,6 +157,7 @@ class TestWorkers:
 
         assert not is_taken_over()
 
+    @pytest.mark.slow
     def test_a_batch_waits_for_the_runs_of_a_dead_worker(self, settings):
         settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_SECONDS": 3}
         silent_for(100)

@@ -229,6 +229,7 @@ def test_a_run_that_finishes_between_the_insert_and_the_lookup_frees_its_key(mon
     assert runs.get(enqueue("k")).state == "queued"
 
 
+@pytest.mark.slow
 @concurrent
 def test_64_concurrent_enqueues_of_one_key_give_one_run():
     def in_transaction():
@@ -292,6 +293,7 @@ def test_a_wait_for_a_key_ends_at_the_shorter_timeout(other, settings, own, sett
     assert "secret" not in f"{raised.value} {raised.value.__cause__}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("second", "timeout"), [("acme", 3600), ("east", 0.05)])
 def test_keys_in_opposite_orders_end_in_an_error_that_both_transactions_survive(
     east,
@@ -331,6 +333,7 @@ def test_a_retry_does_not_wait_for_the_transaction_that_took_its_key(other):
         runs.retry(failed)
 
 
+@pytest.mark.slow
 @concurrent
 def test_a_batch_outlives_a_deadlock_with_keys_in_another_order(other):
     session, until_it_is_waited_for = other

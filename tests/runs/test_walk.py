@@ -141,6 +141,7 @@ class Walk:
             assert partition.schedule.unfinished_count == unfinished.get(partition.scope_key, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.django_db
 @pytest.mark.parametrize("seed", range(2))
 def test_the_cap_holds_after_every_step(seed: int) -> None:

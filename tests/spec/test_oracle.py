@@ -47,6 +47,7 @@ def test_without_options_the_bound_has_the_published_numbers(others, walk, misse
     assert wait.bound == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [2, 3, 4])
 def test_frozen_rings_keep_the_three_formulas_and_reach_them(size):
     """Every small ring of busy and of locked tenants, at each cursor, budget, demand and number of misses."""
@@ -73,6 +74,7 @@ def test_frozen_rings_keep_the_three_formulas_and_reach_them(size):
     assert reached >= set(product(range(1, size), (1, 2)))
 
 
+@pytest.mark.slow
 def test_a_tenant_beyond_the_laps_end_needs_the_extra_round():
     witness = ModelWitness()
     witness.enqueue("old", 2)

@@ -221,6 +221,7 @@ def domains(conn: Session) -> Iterator[tuple[str, str]]:
         yield here, "tf_hosts"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("constraints", ["SET CONSTRAINTS ALL DEFERRED", "SET CONSTRAINTS ALL IMMEDIATE"])
 def test_each_domain_of_one_transaction_counts_for_itself(
     conn: Session, domains: tuple[str, str], constraints: str
@@ -254,6 +255,7 @@ def test_each_domain_of_one_transaction_counts_for_itself(
     assert found() == [{"a": 0}, {"a": 0}]
 
 
+@pytest.mark.slow
 def test_what_one_domain_has_not_noted_yet_is_not_noted_in_another(
     conn: Session, domains: tuple[str, str]
 ) -> None:

@@ -286,6 +286,7 @@ def test_repeatable_read_host_gets_40001_at_commit_at_worst(
     assert_exact(other)
 
 
+@pytest.mark.slow
 def test_rivals_over_a_few_tenants_never_deadlock_and_count_exactly(session: Another, conn: Session) -> None:
     """8 sessions, 200 transactions each, over 5 random tenants of 12 that change all the time."""
 

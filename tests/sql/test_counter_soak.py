@@ -28,6 +28,7 @@ def session(transactional_db: None) -> Iterator[Callable[..., Session]]:
         yield another
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_recount_after_a_random_life(session: Callable[..., Session], seed: int) -> None:
     lives = [in_background(live, session(), random.Random(name)) for name in (seed, -seed)]

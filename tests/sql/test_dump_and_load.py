@@ -23,6 +23,7 @@ def fill() -> None:
     policy.put_override("tenant queued", 3)
 
 
+@pytest.mark.slow
 def test_a_fixture_without_the_ring_is_loaded_exactly(tmp_path: Path) -> None:
     fill()
     before = {run.pk: (run.run_id, run.scope_key, run.status) for run in Run.objects.all()}

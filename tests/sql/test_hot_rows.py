@@ -32,6 +32,7 @@ def updates(conn: Session, table: str) -> tuple[int, int]:
     ).fetchone()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["tenantfair_policy", "tenantfair_partition", "tenantfair_schedule"])
 def test_hot_rows_are_rewritten_in_place(conn: Session, table: str) -> None:
     policy.put_default(CALLS)

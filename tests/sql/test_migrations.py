@@ -66,6 +66,7 @@ def test_a_fresh_install_equals_the_committed_snapshot(empty: str) -> None:
     assert dump(empty).splitlines() == SNAPSHOT.read_text(encoding="utf-8").splitlines()
 
 
+@pytest.mark.slow
 @database
 def test_two_installs_are_equal_whatever_their_schemas_are_called(empty: str) -> None:
     migrate(empty)
@@ -74,6 +75,7 @@ def test_two_installs_are_equal_whatever_their_schemas_are_called(empty: str) ->
         assert schema.problems(other) == []
 
 
+@pytest.mark.slow
 @database
 def test_triggers_removed_and_installed_again_count_what_changed_meanwhile(empty: str) -> None:
     migrate(empty)
@@ -92,6 +94,7 @@ def test_triggers_removed_and_installed_again_count_what_changed_meanwhile(empty
     assert query(empty, ring)[3] == ("later", 4, 1)
 
 
+@pytest.mark.slow
 @database
 def test_back_to_zero_leaves_nothing_and_forward_again_is_a_fresh_install(empty: str) -> None:
     migrate(empty)
@@ -105,6 +108,7 @@ def test_back_to_zero_leaves_nothing_and_forward_again_is_a_fresh_install(empty:
     assert dump(empty) == before
 
 
+@pytest.mark.slow
 @database
 def test_back_to_the_tables_alone_keeps_the_runs(empty: str) -> None:
     migrate(empty)
@@ -120,6 +124,7 @@ def test_back_to_the_tables_alone_keeps_the_runs(empty: str) -> None:
     }
 
 
+@pytest.mark.slow
 @database
 def test_a_failing_migration_leaves_nothing_of_itself(empty: str) -> None:
     migrate(empty, "0001")
@@ -144,6 +149,7 @@ def dump_without_policy(alias: str) -> list[str]:
     return [line for line in dump(alias).splitlines() if not line.startswith("-- ROW")]
 
 
+@pytest.mark.slow
 @database
 def test_everything_is_in_the_schema_that_was_migrated(empty: str) -> None:
     before = objects_of("default")
@@ -161,6 +167,7 @@ def test_everything_is_in_the_schema_that_was_migrated(empty: str) -> None:
     assert elsewhere == []
 
 
+@pytest.mark.slow
 @database
 def test_a_domain_needs_nothing_in_public(empty: str) -> None:
     """Another search path at run time does not lead the functions astray either."""
@@ -176,6 +183,7 @@ def test_a_domain_needs_nothing_in_public(empty: str) -> None:
     assert policy.inspect("acme", using=empty).unfinished == 1
 
 
+@pytest.mark.slow
 @database
 def test_two_domains_in_one_database_do_not_meet(empty: str) -> None:
     migrate(empty)
@@ -287,6 +295,7 @@ def test_installing_the_triggers_waits_for_an_insert_in_flight(empty: str) -> No
             migrating.execute(sql.install("tenantfair_run_unfinished.v1"))
 
 
+@pytest.mark.slow
 @database
 def test_installing_again_counts_what_was_in_flight(empty: str) -> None:
     """Writers are waited for first: no run is too late for the count and too early for a trigger."""

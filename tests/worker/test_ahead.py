@@ -246,6 +246,7 @@ class TestWorker:
 
         assert [len(run.worker_ids) for run in runs.batch_runs(batch)] == [1] * 4
 
+    @pytest.mark.slow
     def test_a_waiting_lease_gets_the_place_of_an_abandoned_thread(self, gate, settings):
         settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 0.1}
         policy_in_force()
@@ -283,6 +284,7 @@ class TestWorker:
 
         assert [(run.status, len(run.worker_ids)) for run in Run.objects.all()] == [("completed", 1)] * 70
 
+    @pytest.mark.slow
     def test_the_certificate_holds_for_claims_ahead_and_leases_given_back(self, gate, clock):
         def play():
             self.enqueue(gate, 1)

@@ -58,6 +58,7 @@ def new_sessions_read_only():
             session.execute(f"ALTER DATABASE {database} RESET default_transaction_read_only")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "database", [{}, {"CONN_MAX_AGE": None}, {"OPTIONS": {"pool": {"min_size": 0, "max_size": 2}}}], ids=str
 )
@@ -151,6 +152,7 @@ def connect_unless_open(self):
             self.connect()
 
 
+@pytest.mark.slow
 def test_a_running_task_that_loses_its_connection_costs_nothing():
     queue(WRITE, gate="lost")
     with running(Worker(listen=False, interval=0.05)), connection.cursor() as cursor:
@@ -184,6 +186,7 @@ def test_a_run_that_meets_an_outage_at_every_start_is_excused_ten_times():
     assert excused == [True] * 10 + [False] * 2
 
 
+@pytest.mark.slow
 def test_a_full_disk_stops_claims_until_there_is_space(caplog):
     """An event trigger stands in for the disk: it refuses the table with which the worker looks for space."""
     with connection.cursor() as cursor:

@@ -66,6 +66,7 @@ def test_a_session_keeps_no_list_of_its_statements_in_debug_mode(settings: Any) 
         assert list(own.queries_log) == []
 
 
+@pytest.mark.slow
 @without_autovacuum()
 def test_plans_made_on_an_empty_table_stay_right_when_it_has_grown() -> None:
     """Without a single row read in order: the statements of a session are planned before there is work."""

@@ -78,6 +78,7 @@ def test_a_task_that_has_returned_before_the_cut_completes(patient, cut_off, nam
         signals.task_finished.disconnect(hold_up)
 
 
+@pytest.mark.slow
 def test_a_task_that_was_blocked_does_not_go_on_after_its_run_is_given_back(cut_off, name):
     run = cut_off(worker_tasks.blocked)
     GATES[name].set()

@@ -71,6 +71,7 @@ def raising(error):
     return interfere
 
 
+@pytest.mark.slow
 def test_the_command_serves_the_databases_that_it_is_given_or_else_all(monkeypatch):
     batch = ("tenantfair_worker", "--batch", "--no-listen", "--verbosity=0")
     enqueue("acme", "e")
@@ -103,6 +104,7 @@ def test_a_batch_ends_only_when_no_task_has_left_work_on_another_database(caplog
     assert all(record.getMessage().startswith(f"[{record.database}] Run ") for record in settled)
 
 
+@pytest.mark.slow
 def test_max_tasks_counts_the_starts_on_all_databases():
     enqueue("acme", "e", each=6)
 
@@ -111,6 +113,7 @@ def test_max_tasks_counts_the_starts_on_all_databases():
     assert completed("default") + completed(EAST) == 7
 
 
+@pytest.mark.slow
 def test_one_database_can_fill_the_worker_and_each_then_sees_it_full():
     held = [runs.enqueue(meet, args=["fills the worker"], tenant_id="e") for _ in range(2)]
     with running(worker(concurrency=2, worker_id="both")) as code:
@@ -128,6 +131,7 @@ def test_one_database_can_fill_the_worker_and_each_then_sees_it_full():
     assert not WorkerStatus.objects.using(EAST).exists()
 
 
+@pytest.mark.slow
 def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(settings, monkeypatch):
     settings.TENANTFAIR |= {"SHARE": "slots", "DEFAULT_MAX_ACTIVE_RUNS": 10}
     # On a busy machine a claim could outlast its reservation.
@@ -170,6 +174,7 @@ def test_long_runs_on_two_databases_leave_one_reserve_that_serves_both(settings)
         until(lambda: completed(EAST) == 9, "the runs that were held back complete")
 
 
+@pytest.mark.slow
 def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():
     (late,) = enqueue("e")
     granted, answer = threading.Event(), threading.Event()
@@ -189,6 +194,7 @@ def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():
         until(lambda: completed(EAST), "it runs on the free thread")
 
 
+@pytest.mark.slow
 def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(monkeypatch):
     monkeypatch.setattr("tenantfair.worker.databases._AWAY_SECONDS", 0.2)
     enqueue("e1", "e2", each=2)
@@ -213,6 +219,7 @@ def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(m
     assert mine._close(LONGEST_WAIT_SECONDS)
 
 
+@pytest.mark.slow
 def test_a_batch_that_cannot_reach_one_database_finishes_the_other_and_says_so(monkeypatch):
     monkeypatch.setattr(DatabaseState, "is_away", property(lambda self: self.config.using == EAST))
     enqueue("acme", "e")
@@ -227,6 +234,7 @@ def test_a_batch_that_cannot_reach_one_database_finishes_the_other_and_says_so(m
     assert (completed("default"), completed(EAST)) == (1, 0)
 
 
+@pytest.mark.slow
 def test_a_database_that_does_not_fit_is_left_out_until_it_does(caplog):
     misfit = raising(SchemaMismatch(["a column is missing"], "Migrate."))
 

@@ -67,6 +67,7 @@ def worker(settings, monkeypatch):
     return Worker(interval=0.05, worker_id="idle", listen=False)
 
 
+@pytest.mark.slow
 def test_two_services_have_connections_of_their_own_only_while_there_is_a_lease(worker):
     with running(worker):
         until(lambda: sessions() == 3, "the worker has connected")
@@ -77,6 +78,7 @@ def test_two_services_have_connections_of_their_own_only_while_there_is_a_lease(
     until(lambda: sessions() == 0, "all are closed")
 
 
+@pytest.mark.slow
 def test_a_server_that_fills_up_under_an_idle_worker_costs_no_lease(worker, monkeypatch):
     def refuse(*_, **__):
         raise psycopg.OperationalError("sorry, too many clients already")

@@ -182,6 +182,7 @@ def test_a_start_during_an_outage_does_not_take_silent_workers_for_gone(start, s
     assert (run_until_idle(), cap()) == (0, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_a_rolling_deployment_and_its_rollback(settings, monkeypatch, impatient):
     monkeypatch.setattr(reporter, "_BEAT_SECONDS", 0.05)

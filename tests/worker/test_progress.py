@@ -105,6 +105,7 @@ def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
         assert runs.wait(run_id, timeout=0) == runs.Status(id=run_id, state="cancelled")
 
 
+@pytest.mark.slow
 def test_no_progress_of_a_removed_tenant_is_left():
     run_id, gate = start(worker_tasks.report_in_thread)
     with running(worker()):
@@ -135,6 +136,7 @@ def test_the_fifo_engine_shows_progress_too(settings):
         complete(run_id, gate)
 
 
+@pytest.mark.slow
 def test_progress_is_stored_on_the_database_of_its_run(east, django_db_blocker):
     run_id, gate = start(tenant_id="east")
     with django_db_blocker.unblock(), running(worker()):
@@ -238,6 +240,7 @@ def test_a_sweep_deletes_the_rows_of_ended_attempts_and_waits_for_no_lock():
     assert count_statements(writer.sweep) == 0
 
 
+@pytest.mark.slow
 def test_a_worker_that_reports_nothing_sweeps_only_after_a_dead_one():
     Progress.objects.create(claim_token=uuid4(), run_id=uuid4(), done=1)
     runs.enqueue(worker_tasks.thread_name, tenant_id="acme")

@@ -32,6 +32,7 @@ def completed():
     return sorted(Run.objects.filter(status="completed").values_list("queue_name", flat=True))
 
 
+@pytest.mark.slow
 def test_a_batch_ends_when_its_own_queues_are_drained():
     for name in ("default", "mail", "imports") * 2:
         enqueue(queue_name=name)

@@ -13,6 +13,7 @@ from tests.support.worker_parts import NEVER, hold, until, worker_context
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
+@pytest.mark.slow
 def test_a_heartbeat_follows_the_domain_to_a_shorter_lease() -> None:
     policy_in_force(lease_seconds=1)
     context = worker_context(heartbeat_seconds=NEVER)

@@ -128,12 +128,14 @@ def test_an_edit_that_makes_room_wakes_an_idle_worker(settings, hold, release):
         until(Run.objects.filter(status="completed").exists, "a run is completed")
 
 
+@pytest.mark.slow
 def test_a_run_that_is_due_before_the_next_poll_wakes_an_idle_worker():
     with idle_worker():
         enqueue(run_after=timedelta(seconds=0.3))
         until(Run.objects.filter(status="completed").exists, "the run is completed")
 
 
+@pytest.mark.slow
 def test_a_batch_leaves_throttled_and_paused_runs_queued():
     policy.configure("a", rate="1/d", burst=2)
     policy.pause("b")

@@ -71,6 +71,7 @@ def count(name: str, **labels: str) -> float:
     return metrics.snapshot().get((name, tuple(labels.items())), 0)
 
 
+@pytest.mark.slow
 def test_a_batch_worker_runs_everything_due_and_ends() -> None:
     due = [
         queue("add", 1, module="support.tasks", tenant_id=tenant)
@@ -108,6 +109,7 @@ def test_a_limit_of_tasks_starts_no_more() -> None:
     assert set(Run.objects.exclude(status="completed").values_list("claim_attempts", flat=True)) == {0}
 
 
+@pytest.mark.slow
 def test_idle_threads_are_used_again() -> None:
     ids = [queue("thread_name").run_id for _ in range(12)]
 
@@ -117,6 +119,7 @@ def test_idle_threads_are_used_again() -> None:
     assert names <= {"tenantfair-task-1", "tenantfair-task-2"}
 
 
+@pytest.mark.slow
 def test_bad_runs_get_outcomes_of_their_own_and_strand_no_neighbour(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(random, "uniform", lambda low, high: high)  # else a retry may be due at once
     bad = {
@@ -149,6 +152,7 @@ def test_bad_runs_get_outcomes_of_their_own_and_strand_no_neighbour(monkeypatch:
     assert not Run.objects.filter(claim_token__isnull=False).exists()
 
 
+@pytest.mark.slow
 def test_a_run_with_an_unknown_argument_says_why_it_waits_and_fails_in_the_end() -> None:
     run_id = run_in("queued", kwargs={"language": "en"}).run_id
 
@@ -278,6 +282,7 @@ def test_a_locked_row_keeps_only_its_own_outcome_waiting(other: Session, observe
     assert code.result(timeout=5) == EXIT_DRAINED
 
 
+@pytest.mark.slow
 def test_an_outcome_survives_the_loss_of_every_session_of_the_worker(other: Session) -> None:
     first = queue("thread_name")
     with running(Worker(interval=0.05, worker_id="loses its sessions")):
@@ -376,6 +381,7 @@ def test_a_worker_one_of_whose_threads_has_died_ends_and_says_so(
     ] == [("CRITICAL", "service_died")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("service", [Heartbeat, Listener])
 def test_a_drained_worker_does_not_wait_for_what_has_nothing_to_lose(
     service: type, monkeypatch: pytest.MonkeyPatch
@@ -489,6 +495,7 @@ def test_an_observer_that_fails_spoils_nothing(caplog: pytest.LogCaptureFixture)
     assert not [record for record in caplog.records if record.levelno == logging.CRITICAL]
 
 
+@pytest.mark.slow
 def test_the_health_file_is_kept_fresh(tmp_path: Path) -> None:
     file = tmp_path / "health"
     with running(Worker(interval=NEVER, health_file=file)):

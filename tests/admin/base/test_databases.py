@@ -40,6 +40,7 @@ def twins(east):
         Run.objects.using(alias).update(id=7)
 
 
+@pytest.mark.slow
 def test_every_link_of_a_database_stays_on_it(admin_client):
     WorkerStatus.objects.using(EAST).create(worker_id="w", host="box", pid=1, version="1", threads=4)
     admin_client.post(url("periodictask_add"), {**NIGHTLY, "tenant": "emca"}, follow=True)
@@ -155,6 +156,7 @@ def test_a_new_row_is_saved_on_its_tenants_database(admin_client):
     assert not PeriodicTask.objects.using(EAST).exists()
 
 
+@pytest.mark.slow
 def test_a_search_leads_to_the_database_that_has_the_result(admin_client):
     run_id = str(Run.objects.using(EAST).get().run_id)
     tenants = url("partition_changelist")
@@ -171,6 +173,7 @@ def test_a_search_leads_to_the_database_that_has_the_result(admin_client):
         assert database_shown(admin_client.get(runs_url(f"?q={term}"), follow=True)) == "default"
 
 
+@pytest.mark.slow
 def test_a_database_that_is_down_is_named_and_breaks_no_other_page(admin_client):
     policy.pause_domain(using=EAST)
     text = page_of(admin_client.get(url("dashboard_changelist"))).text

@@ -130,6 +130,7 @@ def test_a_search_for_a_tenant_forgives_spaces_case_and_typing_errors(operator: 
     assert listed(operator, partitions_url(f"?q={quote(term)}")) == ["acme"]
 
 
+@pytest.mark.slow
 def test_a_run_is_found_by_what_the_list_shows_of_its_id(operator: Client) -> None:
     created = [run_in(state) for state in ("failed", "failed", "completed", "queued")]
     shown = [word for word in page_of(operator.get(runs_url())).words if word.startswith("…")]
@@ -141,6 +142,7 @@ def test_a_run_is_found_by_what_the_list_shows_of_its_id(operator: Client) -> No
     assert listed(operator, runs_url(f"?q={quote(shown[-1])}&state=queued")) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("character", ["\u200b", "\u202e", "\u2066", "\ufeff", "\u00ad"], ids=ascii)
 def test_invisible_characters_are_shown_escaped(operator: Client, character: str) -> None:
     text = f"ac{character}me"

@@ -29,6 +29,7 @@ def texts(client, run):
     return [page_of(client.get(url)).text for url in (run_url(run.pk), partition_url("acme"))]
 
 
+@pytest.mark.slow
 def test_both_pages_give_the_reason_and_what_would_help(run):
     client = person(*EVERYTHING)
     for text in texts(client, run):

@@ -68,6 +68,7 @@ def test_all_three_report_the_same(admin_client):
     assert [each.labels[0] for each in samples if each.gauge in gauges and each.value] == KINDS
 
 
+@pytest.mark.slow
 def test_each_line_names_its_cause_as_text_and_leads_to_it(admin_client):
     trouble("acme")
 

@@ -218,6 +218,7 @@ class TestFigures:
         assert {label: int(tile.value) for label, tile in found.items()} == expected
         assert {label: len(listed(staff, tile.url)) for label, tile in found.items()} == expected
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("minutes", [1, 3 * 24 * 60], ids=["just now", "days ago"])
     def test_dead_workers_and_failures_that_they_never_counted(self, staff: Client, minutes: int) -> None:
         worker_status(seen_at=ago(seconds=90))

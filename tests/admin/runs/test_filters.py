@@ -49,6 +49,7 @@ def run_at(state, when, **columns):
     return run_in(state, **{"enqueued_at": ago(days=9), column: when}, **columns)
 
 
+@pytest.mark.slow
 def test_every_combination_selects_exactly_the_runs_that_match(reader):
     columns = {"task_path": "shop.pay", "queue_name": "mail", "errors": REFUSED}
     wanted = {"scope_key": "acme", "task": "shop.pay", "queue": "mail", "error": "shop.Refused"}

@@ -45,6 +45,7 @@ def found(client, **query):
     return list(show(client, **query).context["cl"].result_list)
 
 
+@pytest.mark.slow
 def test_payloads_are_searched_only_for_those_who_may_see_them(reader, trusted):
     wanted, _ = run_in("failed", **WANTED), run_in("failed")
 

@@ -74,6 +74,7 @@ def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
     assert policy.list_scopes(10) == []
 
 
+@pytest.mark.slow
 def test_the_page_sets_a_backlog_quota_and_shows_that_it_is_reached(staff):
     Run.objects.create(tenant_id="acme", task_path="t.t", wake_at=timezone.now())
     for version, (typed, quota) in enumerate([("2", 2), ("1", 1), ("Unlimited", policy.UNLIMITED)], 1):
@@ -182,6 +183,7 @@ def test_the_policy_page_pauses_the_domain_and_queues(staff):
     assert (found.paused, found.paused_queues) == (False, ("default",))
 
 
+@pytest.mark.slow
 def test_every_page_says_what_is_paused(staff):
     run = Run.objects.create(tenant_id="acme", task_path="t.t", wake_at=timezone.now())
     urls = [ACME, run_url(run.pk), runs_url(), partitions_url(), OVERVIEW_URL, POLICY_URL]

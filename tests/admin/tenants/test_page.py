@@ -169,6 +169,7 @@ def as_browsers_do(link: str) -> str:
 
 
 class TestAddresses:
+    @pytest.mark.slow
     @pytest.mark.parametrize("scope_key", ["", *AWKWARD])
     def test_every_scope_is_reached_from_the_list_changed_and_found_in_the_log(
         self, editor: Client, scope_key: str

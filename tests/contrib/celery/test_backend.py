@@ -72,6 +72,7 @@ def test_an_extended_result_names_the_call_and_its_children():
     assert [child.get() for child in result.children] == [0, 1]
 
 
+@pytest.mark.slow
 def test_what_is_too_large_is_left_out_unless_it_is_the_value(settings):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 4000}
     parent, value, error = stored.send.delay(100), stored.text.delay(4000), stored.text.delay(40_000, True)
@@ -148,6 +149,7 @@ def test_a_run_that_ends_unknown_to_celery_ends_the_wait_for_it_and_for_its_chai
             result.get()
 
 
+@pytest.mark.slow
 def test_an_expired_task_revokes_the_rest_of_its_chain():
     last = chain(echo.s(1).set(expires=-1), echo.s())()
     drain()
@@ -218,6 +220,7 @@ def test_a_revoke_reaches_what_follows(signature):
     assert (fresh(last).ready(), calls) == (True, [])
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(transaction=True)
 def test_others_see_a_state_that_is_set_inside_a_transaction():
     gate, seen = str(uuid4()), []

@@ -80,6 +80,7 @@ def test_a_chord_that_is_refused_leaves_no_run(error):
     assert not Batch.objects.exists()
 
 
+@pytest.mark.slow
 def test_members_may_retry_ignore_their_result_nest_be_replaced_and_add_others():
     members = [
         stored.second_time.s(1),
@@ -198,6 +199,7 @@ def test_members_may_belong_to_tenants_on_several_databases(east, settings, cele
     assert sorted(tenant for tenant, _ in calls) == ["acme", "east", "reports"]
 
 
+@pytest.mark.slow
 def test_a_chord_goes_on_after_its_tenant_has_moved(east, settings, celery_project):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "CELERY": celery_project}
     result = chord([echo.s(1), stored.second_time.s(2)], total.s())()

@@ -21,6 +21,7 @@ def pages(client):
     return "".join(page_of(client.get(run_url(run.pk))).text for run in Run.objects.all())
 
 
+@pytest.mark.slow
 def test_a_task_that_has_used_up_its_retries_shows_no_argument(admin_client, caplog):
     chord([stored.pay.signature(args=[9], **HIDDEN)], stored.echo.s())()
     drain(now=timedelta(hours=1))

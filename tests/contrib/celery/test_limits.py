@@ -66,6 +66,7 @@ def test_a_retry_makes_no_room_for_them(small):
     assert "InvalidPayload" in runs.get(result.id).errors[0]["traceback"]
 
 
+@pytest.mark.slow
 def test_a_large_chord_is_joined_and_its_body_may_retry(small, any_backend):  # noqa: F811
     result = chord([text.si(100) for _ in range(90)], stored.grow.s(0))()
     drain(now=LATER)

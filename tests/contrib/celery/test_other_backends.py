@@ -45,6 +45,7 @@ def test_a_worker_announces_a_run_that_it_poisons():
     assert [type(each.result) for each in (last.parent, last)] == [WorkerLostError] * 2
 
 
+@pytest.mark.slow
 def test_an_operators_retry_of_a_poisoned_run_does_not_expire():
     result = echo.apply_async([1], expires=-1)
     poison_in_worker(result)

@@ -69,6 +69,7 @@ def other(east, settings, celery_project):
     return east
 
 
+@pytest.mark.slow
 def test_a_chord_is_sent_awaited_and_joined_while_another_database_is_down(other):
     with down(other):
         result = chord([chain(echo.s(1), stored.second_time.s(), echo.s()), echo.s(2)], total.s())()

@@ -38,6 +38,7 @@ def test_it_ends_when_a_step_has(any_backend, end):  # noqa: F811
     assert any_backend == "disabled" or result.ready()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["chain", "group"])
 def test_a_chord_around_it_fails_when_a_step_is_cancelled(any_backend, how):  # noqa: F811
     result = chord([become.s(how, "a", "b")], echo.s())()
@@ -47,6 +48,7 @@ def test_a_chord_around_it_fails_when_a_step_is_cancelled(any_backend, how):  # 
     assert (type(result.result), unended()) == (ChordError, 0)
 
 
+@pytest.mark.slow
 @BACKENDS
 def test_it_outwaits_a_slow_step(any_backend):  # noqa: F811
     result = become.delay("chain", "a", "b")
@@ -91,6 +93,7 @@ def test_the_last_step_of_a_stopped_task_does_not_run(stop):
     assert (len(drain()), runs.get(result.id).state) == (1, "cancelled")
 
 
+@pytest.mark.slow
 def test_a_repeated_step_does_not_run_the_last_one_again():
     become.delay("chain", "a", "b")
     runs.finish([stored.attempt()])

@@ -18,6 +18,7 @@ def found(client, query):
     return len(client.get(runs_url(query)).context["cl"].result_list)
 
 
+@pytest.mark.slow
 def test_its_page_and_the_search_show_and_hide_the_same_arguments(admin_client):
     with tenant("acme"):
         note.apply_async(["Müller"], {"card": "hunter2"}, kwargsrepr="{'card': '***'}")

@@ -71,6 +71,7 @@ def test_an_unknown_id_is_awaited_until_its_run_has_come_and_gone():
         result.get(on_interval=Run.objects.all().delete)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("threads", "cap", "other_tenant", "refusal"),
     [(2, 1, "acme", "only slot"), (1, 2, "acme", "only thread"), (2, 1, "other", None), (2, 2, "acme", None)],

@@ -36,6 +36,7 @@ def sleep_in_a_process():
         process.wait()
 
 
+@pytest.mark.slow
 def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settings, monkeypatch):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 600, "DEFAULT_TIMEOUT": 1}
     monkeypatch.setattr(timeouts, "_INTERRUPT_SHARE", 0)
@@ -48,6 +49,7 @@ def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settin
     assert not any(map(exists, PIDS))
 
 
+@pytest.mark.slow
 def test_the_processes_of_an_abandoned_thread_end(settings, monkeypatch):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 0.1}
     monkeypatch.setattr(timeouts, "_INTERRUPT_SHARE", math.inf)

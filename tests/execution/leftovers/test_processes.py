@@ -136,6 +136,7 @@ def test_a_stop_kills_the_process_and_frees_the_task_that_waits_for_it(attempts,
     assert not sleeper.is_running
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", FORGETTING)
 def test_a_forgotten_process_has_ended_before_the_outcome_is_given(attempts, sleeper, how):
     attempts.run(lambda: [FORGETTING[how](sleeper), sleeper.until_started()][1])
@@ -143,6 +144,7 @@ def test_a_forgotten_process_has_ended_before_the_outcome_is_given(attempts, sle
     assert not sleeper.is_running
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_detached", [False, True])
 def test_a_failed_attempt_leaves_no_copy_beside_its_retry(attempts, sleeper, caplog, is_detached):
     def fail():
@@ -173,6 +175,7 @@ def test_what_is_left_running_on_purpose_outlives_a_normal_end(attempts, sleeper
     assert sleeper.is_running
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["returns", "raises", "is stopped"])
 def test_a_helper_and_a_pool_in_globals_outlive_the_attempt_that_started_them(attempts, sleeper, end):
     has_started = threading.Event()
@@ -229,6 +232,7 @@ def test_a_stop_spares_the_processes_of_the_host_and_of_another_attempt(attempts
         attempts.result()
 
 
+@pytest.mark.slow
 def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
     attempts, make_sleeper, monkeypatch
 ):

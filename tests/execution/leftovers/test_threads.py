@@ -216,6 +216,7 @@ def test_a_job_never_runs_in_the_transaction_of_another_attempt(attempts, monkey
         assert written() == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_stop_ends_the_query_of_another_thread_and_that_thread_serves_on(attempts, kind):
     shared = KINDS[kind]()  # not the fixture, which a global of pytest leads to

@@ -146,6 +146,7 @@ def test_a_loop_is_found_behind_any_number_of_other_runs(monkeypatch):
     assert found()["retry_loop"].scope_key == "zzz"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flood", "columns", "kind"),
     [

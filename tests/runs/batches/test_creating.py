@@ -135,6 +135,7 @@ def test_a_generator_that_raises_or_a_rollback_leaves_nothing():
     assert not Batch.objects.exists()
 
 
+@pytest.mark.slow
 def test_only_a_few_chunks_of_a_generator_are_in_memory(monkeypatch):
     monkeypatch.setattr(creating, "_CHUNK_ROWS", 10)
     kinds = (NewRun, Columns, type(for_tenant(echo, "acme")))

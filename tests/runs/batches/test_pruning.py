@@ -247,6 +247,7 @@ def test_a_round_reads_no_member_of_an_open_batch():
     assert read < 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_analyzed", [True, False])
 def test_a_large_batch_is_pruned_in_one_pass(is_analyzed):
     large_batch(3000)

@@ -59,6 +59,7 @@ def test_the_loop_is_a_choice_and_takes_only_coroutines(configure, setting, flag
     assert Run.objects.get(run_id=unknown).claim_abandons >= 1
 
 
+@pytest.mark.slow
 def test_many_run_at_once_without_threads_and_each_in_its_own_context():
     expected = [[f"tenant {number}", ("de", "fr")[number % 2], 0] for number in range(40)]
     ids = [enqueue(tasks.meet, 40, language, tenant=tenant) for tenant, language, _ in expected]
@@ -80,6 +81,7 @@ def test_the_concurrency_bounds_threads_and_coroutines_together():
         assert [end_of(run_id) for run_id in ids] == [["completed"]] * 8
 
 
+@pytest.mark.slow
 def test_a_modules_client_works_from_run_to_run():
     ids = [enqueue(tasks.echo, text, tenant=text) for text in "abc"]
 
@@ -109,6 +111,7 @@ def test_no_run_ends_another(how, end):
         assert end_of(neighbour) == ["completed"]
 
 
+@pytest.mark.slow
 def test_checkpoints_retries_yields_and_enqueues():
     run_id = enqueue(tasks.in_steps)
 
@@ -147,6 +150,7 @@ def test_a_time_limit_cancels_it_and_its_query(monkeypatch):
     assert (code.result(), tasks.value_of(sleeps)) == (EXIT_DRAINED, 0)
 
 
+@pytest.mark.slow
 def test_one_that_ignores_its_cancellation_is_abandoned_and_the_loop_goes_on(configure, caplog):
     configure(STOP_GRACE=0.1)
     neighbour, stuck = enqueue(tasks.wait, held := gate()), enqueue(tasks.ignore_cancellation, deaf := gate())
@@ -161,6 +165,7 @@ def test_one_that_ignores_its_cancellation_is_abandoned_and_the_loop_goes_on(con
     assert (len(records(caplog, "task_stuck")), tasks.SEEN) == (1, ["loop"])
 
 
+@pytest.mark.slow
 def test_the_loss_of_its_run_cancels_it():
     run_id = enqueue(tasks.wait, held := gate())
 
@@ -172,6 +177,7 @@ def test_the_loss_of_its_run_cancels_it():
     assert (code.result(), end_of(run_id)) == (EXIT_DRAINED, ["cancelled"])
 
 
+@pytest.mark.slow
 def test_what_it_has_forgotten_ends_before_its_outcome():
     run_id = enqueue(tasks.forget)
     seen = []
@@ -191,6 +197,7 @@ def test_one_runs_jobs_do_not_keep_threads_from_another():
     assert list(map(end_of, ids)) == [["completed"]] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("age", "options", "most_sessions"),
     [(0, {}, 12), (None, {}, 4), (0, {"pool": {"min_size": 2}}, 2)],
@@ -222,6 +229,7 @@ def test_a_transaction_left_open_fails_the_attempt():
     assert end_of(run_id) == ["failed", "tenantfair.exceptions.TransactionLeftOpen"]
 
 
+@pytest.mark.slow
 def test_one_loop_serves_several_databases(east, configure, django_db_blocker):  # noqa: F811
     configure(EVENT_LOOP=True)
     ids = [enqueue(tasks.echo, tenant, tenant=tenant) for tenant in ("acme", "east")]
@@ -261,6 +269,7 @@ def test_a_receiver_that_keeps_nothing_in_its_thread_does_not_keep_the_thread(mo
     assert (list(map(end_of, ids)), started) == ([["completed"]] * 5, ["tenantfair-sync"] * 5)
 
 
+@pytest.mark.slow
 def test_a_backends_own_methods_surround_a_call_that_is_still_on_the_loop(settings):
     settings.TASKS = {"default": {"BACKEND": f"{tasks.__name__}.Wrapping"}}
     ids = [enqueue(tasks.where), enqueue(tasks.read_locals), enqueue(slow_tasks.coroutine, gate())]

@@ -84,6 +84,7 @@ def rig(configure, monkeypatch):
     assert rig.host.join(LONGEST_WAIT_SECONDS)
 
 
+@pytest.mark.slow
 def test_it_is_named_and_uses_up_only_its_own_time(caplog):
     blocked, first, second = gate(), gate(), gate()
     neighbours = [enqueue(tasks.wait, first), enqueue(tasks.wait_within_own_limit, second)]
@@ -108,6 +109,7 @@ def test_it_is_named_and_uses_up_only_its_own_time(caplog):
     assert "tasks.block blocks the event loop, at " in named.getMessage()
 
 
+@pytest.mark.slow
 def test_a_cancelled_neighbour_is_not_taken_for_stuck_and_a_loop_that_stays_blocked_is_replaced(
     configure, caplog
 ):
@@ -131,6 +133,7 @@ def test_a_cancelled_neighbour_is_not_taken_for_stuck_and_a_loop_that_stays_bloc
     assert (len(records(caplog, "loop_abandoned")), records(caplog, "task_stuck")) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["to_thread", "sync_to_async"])
 @pytest.mark.parametrize("is_wrapped", [False, True])
 def test_a_stranded_run_is_given_back_only_once_no_thread_works_for_it(rig, settings, how, is_wrapped):
@@ -149,6 +152,7 @@ def test_a_stranded_run_is_given_back_only_once_no_thread_works_for_it(rig, sett
     assert until(lambda: rig.release().get("busy"), "it is given back") is Released
 
 
+@pytest.mark.slow
 def test_a_block_in_a_transport_makes_all_runs_suspects_before_they_are_given_back(rig):
     neighbour = rig.launch("acme", tasks.wait, waiting := gate())
     GATES.wait(f"{waiting} reached")
@@ -158,6 +162,7 @@ def test_a_block_in_a_transport_makes_all_runs_suspects_before_they_are_given_ba
     assert sorted(rig.marks) == [("acme", "suspected"), ("bad", "suspected")]
 
 
+@pytest.mark.slow
 def test_a_shared_task_does_not_count_against_the_ended_run_that_has_created_it(rig):
     rig.launch("creator", tasks.leave_blocking_client, gate(), waiting := gate())
     until(lambda: rig.outcomes, "the creator ends")
@@ -167,6 +172,7 @@ def test_a_shared_task_does_not_count_against_the_ended_run_that_has_created_it(
     assert rig.marks == [("user", "suspected")]
 
 
+@pytest.mark.slow
 def test_late_checks_blame_nobody_but_still_end_a_lasting_block(rig, monkeypatch, caplog):
     clock = SimpleNamespace(monotonic=itertools.count().__next__)
     monkeypatch.setattr("tenantfair.worker.loop.host.time", clock)

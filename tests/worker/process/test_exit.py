@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from tenantfair.worker.process import exit
 
 WITHOUT_THE_EARLY_HOOK = """
@@ -18,6 +20,7 @@ exit.limit_exit(78, time.monotonic())
 """
 
 
+@pytest.mark.slow
 def test_a_thread_is_cut_off_without_the_hook_that_runs_before_threads_are_joined():
     done = subprocess.run([sys.executable, "-c", WITHOUT_THE_EARLY_HOOK], check=False, timeout=30)
 

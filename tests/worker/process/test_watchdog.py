@@ -48,6 +48,7 @@ def test_cpu_time_grows_for_a_process_that_computes_and_stands_for_a_stopped_one
         assert [cpu_time(process.pid) for _ in range(50)] == [stopped] * 50
 
 
+@pytest.mark.slow
 def test_a_silent_worker_that_computes_has_its_leases_kept() -> None:
     """This process plays the worker that never renews; it is busy, since the test polls."""
     lease = claimed_lease()
@@ -64,6 +65,7 @@ def test_a_silent_worker_that_computes_has_its_leases_kept() -> None:
         watchdog.stop()
 
 
+@pytest.mark.slow
 def test_a_watchdog_connects_with_the_parameters_that_hold_by_then() -> None:
     """Credentials that last for minutes: those of the start lead nowhere when the watchdog connects."""
     connections_of = WorkerConnections("default", "rotates")

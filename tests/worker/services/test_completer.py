@@ -93,6 +93,7 @@ def states() -> dict[str | None, str]:
     return {run.tenant_id: runs.get(run.run_id).state for run in Run.objects.all()}
 
 
+@pytest.mark.slow
 def test_a_held_count_keeps_only_its_own_tenants_outcomes_waiting() -> None:
     """A host's transaction that has folded holds the count of its tenant until it ends."""
     for name in ("held", "neighbour"):

@@ -213,6 +213,7 @@ def test_claims_that_are_refused_for_more_than_5_s_are_an_error_once(
     assert alarms(at=67.1) == alarm
 
 
+@pytest.mark.slow
 def test_a_claim_refused_by_a_held_policy_row_is_made_again_once_it_is_free(other: Session) -> None:
     run_in("queued")
     hold_policy(other)

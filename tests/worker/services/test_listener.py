@@ -229,6 +229,7 @@ def listening(alias: str = "default") -> Iterator[tuple[Listener, threading.Sema
         ended.result(timeout=LONGEST_WAIT_SECONDS)
 
 
+@pytest.mark.slow
 def test_only_the_domains_own_wake_ups_are_heard() -> None:
     with scratch_domain("neighbour") as neighbour, sessions() as another:
         ear, session = Ear(another()), another()

@@ -38,6 +38,7 @@ def finished(status, days, count=1):
     )
 
 
+@pytest.mark.slow
 def test_a_batch_worker_fires_what_is_due_runs_it_and_ends(settings):
     configure(
         settings,
@@ -65,6 +66,7 @@ def test_a_slow_callable_stops_neither_claims_nor_other_ticks(settings):
         until(lambda: completed("slow"), "the slow entry fires")
 
 
+@pytest.mark.slow
 def test_ticks_go_on_after_the_connection_is_lost():
     row(every=1)
     with running(Worker(interval=0.05, worker_id="cut")), connection.cursor() as cursor:
@@ -77,6 +79,7 @@ def test_ticks_go_on_after_the_connection_is_lost():
         until(lambda: Run.objects.count() > before, "the next tick fires")
 
 
+@pytest.mark.slow
 def test_a_key_function_that_hangs_stops_only_its_own_ticks(settings):
     GATES["open"].set()
     slowly = f"{HERE}.keyed_slowly"
@@ -109,6 +112,7 @@ def test_a_receiver_of_deletions_that_hangs_stops_no_tick(settings):
         post_delete.disconnect(hang, sender=Run)
 
 
+@pytest.mark.slow
 def test_a_batch_worker_that_replaces_another_fires_no_later_tick(settings):
     configure(settings, a=daily(every=3600))
     fire_due(using="default", now=LONG_AGO - timedelta(seconds=1))
@@ -121,6 +125,7 @@ def test_a_batch_worker_that_replaces_another_fires_no_later_tick(settings):
     assert [age > timedelta(hours=2) for age in ages] == [True, True]
 
 
+@pytest.mark.slow
 def test_a_session_from_a_read_only_time_is_replaced(settings, caplog):
     configure(settings, a=daily(every=0.1))
     database = connection.ops.quote_name(connection.settings_dict["NAME"])
@@ -145,6 +150,7 @@ def test_a_session_from_a_read_only_time_is_replaced(settings, caplog):
         until(lambda: Run.objects.count() > before, "the next tick fires")
 
 
+@pytest.mark.slow
 def test_ticks_that_a_lock_held_up_fire_within_seconds_of_its_end(settings, monkeypatch, caplog):
     seconds = itertools.count()
     monkeypatch.setattr(from_settings, "time", SimpleNamespace(monotonic=lambda: next(seconds)))
@@ -183,6 +189,7 @@ def test_the_error_of_a_receiver_of_deletions_is_logged_at_a_bounded_length(sett
     assert len(caplog.text) < 50_000
 
 
+@pytest.mark.slow
 def test_workers_side_by_side_prune_each_state_by_its_own_age(settings):
     ages = {"completed": timedelta(days=1), "failed": 10 * 86_400, "cancelled": None}
     settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": ages}
@@ -198,6 +205,7 @@ def test_workers_side_by_side_prune_each_state_by_its_own_age(settings):
     assert left == {("completed", 0), ("failed", 2), ("cancelled", 999)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("retention", "left"), [(None, 450), ({"completed": 0}, 0)])
 def test_a_batch_worker_prunes_to_the_end_but_only_if_asked(settings, retention, left):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": retention}

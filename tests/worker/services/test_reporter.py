@@ -128,6 +128,7 @@ def test_a_batch_worker_stores_its_activity_at_exit(monkeypatch):
     }
 
 
+@pytest.mark.slow
 def test_locked_tables_delay_no_work_and_lose_no_count(caplog):
     runs = [quick_run() for _ in range(3)]
     with ExitStack() as stack:
@@ -179,6 +180,7 @@ def test_a_write_whose_answer_was_lost_is_not_counted_twice(monkeypatch):
     assert (total("starts"), total("completed")) == (2, 2)
 
 
+@pytest.mark.slow
 def test_a_role_without_rights_works_and_is_told_the_grant_once(monkeypatch, caplog):
     monkeypatch.setattr(reporter, "_DENIED_SECONDS", 0)
     with connection.cursor() as cursor:

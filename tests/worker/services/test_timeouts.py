@@ -37,6 +37,7 @@ def events(caplog):
     return [getattr(record, "event", None) for record in caplog.records]
 
 
+@pytest.mark.slow
 def test_tasks_that_can_be_stopped_fail_at_their_limit_however_they_end(configure, caplog):
     configure(DEFAULT_MAX_ACTIVE_RUNS=4, STOP_GRACE=3)
     tasks = [slow_tasks.coroutine, slow_tasks.cooperative, slow_tasks.swallows_errors, slow_tasks.query]
@@ -51,6 +52,7 @@ def test_tasks_that_can_be_stopped_fail_at_their_limit_however_they_end(configur
     assert "task_stuck" not in events(caplog)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["timeout", "cancel"])
 def test_a_stuck_thread_is_abandoned_and_its_late_end_changes_nothing(configure, caplog, reason):
     configure(STOP_GRACE=0.1, DEFAULT_TIMEOUT=0.05 if reason == "timeout" else None)
@@ -73,6 +75,7 @@ def test_a_stuck_thread_is_abandoned_and_its_late_end_changes_nothing(configure,
     assert events(caplog).count("run_failed") == (reason == "timeout")
 
 
+@pytest.mark.slow
 def test_a_failure_whose_receiver_outlasts_the_grace_is_reported_once(configure, caplog):
     configure(STOP_GRACE=1)
     gate, heard = str(uuid4()), []
@@ -95,6 +98,7 @@ def test_a_failure_whose_receiver_outlasts_the_grace_is_reported_once(configure,
     assert events(caplog).count("run_failed") == 1
 
 
+@pytest.mark.slow
 def test_a_stuck_task_cannot_block_its_own_failure_by_locking_its_run(configure):
     configure(STOP_GRACE=0.1)
     gate = str(uuid4())
@@ -107,6 +111,7 @@ def test_a_stuck_task_cannot_block_its_own_failure_by_locking_its_run(configure)
     assert (errors(stuck), Run.objects.get(run_id=stuck).state) == ([TIMEOUT], None)
 
 
+@pytest.mark.slow
 def test_a_stuck_task_cannot_block_its_own_failure_by_a_lock_that_a_receiver_needs(configure):
     configure(STOP_GRACE=0.1)
     gate = str(uuid4())
@@ -128,6 +133,7 @@ def test_a_stuck_task_cannot_block_its_own_failure_by_a_lock_that_a_receiver_nee
     assert GATES[f"{gate} received"].is_set()
 
 
+@pytest.mark.slow
 def test_a_query_that_an_interrupted_task_makes_to_clean_up_is_not_cancelled(configure, monkeypatch):
     def cancel_late(target):
         with connection.cursor() as cursor:

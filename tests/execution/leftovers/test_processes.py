@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import multiprocessing
 import os
 import signal
@@ -57,6 +58,13 @@ class Sleeper:
     def end(self) -> None:
         if self._pid is not None and self.is_running:
             os.kill(self._pid, signal.SIGKILL)
+
+
+@pytest.fixture(autouse=True)
+def _collect_forgotten_processes():
+    """Let their objects warn here, where that is ignored. The warning would fail a later test."""
+    yield
+    gc.collect()
 
 
 @pytest.fixture

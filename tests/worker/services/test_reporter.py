@@ -180,7 +180,6 @@ def test_a_write_whose_answer_was_lost_is_not_counted_twice(monkeypatch):
     assert (total("starts"), total("completed")) == (2, 2)
 
 
-@pytest.mark.slow
 def test_a_role_without_rights_works_and_is_told_the_grant_once(monkeypatch, caplog):
     monkeypatch.setattr(reporter, "_DENIED_SECONDS", 0)
     with connection.cursor() as cursor:

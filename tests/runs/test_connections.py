@@ -11,7 +11,7 @@ import pytest
 from django.db import connections, transaction
 from psycopg import IsolationLevel
 
-from tenantfair import runs
+from tenantfair import runs, schema
 from tenantfair.claim.records import Lease
 from tenantfair.exceptions import InvalidRun, RunBusy, RunExists
 from tenantfair.models import Run
@@ -43,6 +43,18 @@ def alias(request: pytest.FixtureRequest) -> Iterator[str]:
         connections[name].close()
         if close_pool is not None:
             close_pool()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_migrations_run(kind: str) -> None:
+    with scratch_alias("runs_migrated", **KINDS[kind]) as alias:
+        try:
+            migrate(alias)
+            assert schema.problems(alias) == []
+        finally:
+            connections[alias].close()
+            connections[alias].close_pool()
 
 
 def claimed(alias: str, run_id: uuid.UUID) -> Lease:

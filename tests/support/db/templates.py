@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from django.db import connection, connections
-from psycopg import sql
+from psycopg import errors, sql
 
 from tests.support.db.domains import alias_to, migrate
 from tests.support.db.rows import connect
@@ -44,7 +44,11 @@ def _create(database: str, template: str) -> None:
 
 
 def _drop(database: str) -> None:
-    _administer("DROP DATABASE IF EXISTS {} WITH (FORCE)", database)
+    try:
+        _administer("DROP DATABASE IF EXISTS {} WITH (FORCE)", database)
+    except errors.InsufficientPrivilege:
+        # An ordinary user may not force autovacuum out. A plain DROP ends it.
+        _administer("DROP DATABASE {}", database)
 
 
 def _administer(statement: str, *databases: str) -> None:

@@ -104,6 +104,8 @@ def test_a_queue_has_its_depth_wait_and_workers_even_behind_a_flood(monkeypatch)
 
 @pytest.mark.parametrize("limited", [[], ["run", "partition"]])
 def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, limited):
+    # Dead rows of earlier tests, and autovacuum's count of them, would decide which index looks cheapest.
+    connection.cursor().execute("TRUNCATE tenantfair_run")
     serve(settings, PAGES, limited)
     monkeypatch.setattr(breakdown, "WINDOW", 20)
     flood(300)

@@ -294,6 +294,9 @@ def run_machines(machines: int, length: int, number: int, **more_settings: Any) 
             settings=hypothesis.settings(
                 max_examples=machines,
                 stateful_step_count=length,
+                # The proof calls this without pytest, and so without the tests' profile.
+                deadline=None,
+                database=None,
                 print_blob=True,
                 report_multiple_bugs=False,
                 suppress_health_check=list(hypothesis.HealthCheck),

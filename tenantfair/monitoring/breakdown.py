@@ -15,7 +15,7 @@ from django.db import models
 from django.db.models import F, Q, QuerySet
 
 from tenantfair.db import Database
-from tenantfair.db.plans import index_scans_only
+from tenantfair.db.plans import index_scans_only, without_indexes
 from tenantfair.models import Run
 from tenantfair.monitoring.loads import Count, Wait
 from tenantfair.runs.states import IS_RETRYING, SLICES, State
@@ -130,6 +130,9 @@ def _grouped(
     index = SLICES[state]
     if scope_keys is None:
         window = index.of(runs, None)
+    elif len(scope_keys) == 1:
+        # If the planner saw an equality on the tenant, it could take the order from the primary key.
+        window = index.of(without_indexes(runs) if runs.query.where else runs, *scope_keys)
     else:
         order = index.scope_order
         order = order if order[0].endswith("scope_key") else ("scope_key", *order)

@@ -103,14 +103,17 @@ def test_a_queue_has_its_depth_wait_and_workers_even_behind_a_flood(monkeypatch)
 
 
 @pytest.mark.parametrize("limited", [[], ["run", "partition"]])
-def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, limited):
-    # Dead rows of earlier tests, and autovacuum's count of them, would decide which index looks cheapest.
+@pytest.mark.parametrize("analyzed_after", range(3))
+def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, limited, analyzed_after):
+    # The dead rows and the statistics of earlier tests must not decide which index looks cheapest.
     connection.cursor().execute("TRUNCATE tenantfair_run")
     serve(settings, PAGES, limited)
     monkeypatch.setattr(breakdown, "WINDOW", 20)
-    flood(300)
-    flood(300, wake_at=None, status="completed", finished_at=LONG_AGO)
-    flood(300, wake_at=Now() + timedelta(days=1))
+    finished = {"wake_at": None, "status": "completed", "finished_at": LONG_AGO}
+    for number, columns in enumerate([finished, {}, {"wake_at": Now() + timedelta(days=1)}]):
+        flood(300, **columns)
+        if number == analyzed_after:
+            connection.cursor().execute("ANALYZE tenantfair_run")
     client = person(*VIEW)
 
     with CaptureQueriesContext(connection) as queries:

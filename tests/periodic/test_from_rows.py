@@ -116,6 +116,8 @@ def test_full_clean_names_each_wrong_field():
 def test_an_idle_look_reads_a_few_pages_of_many_rows():
     later = timezone.now() + timedelta(days=1)
     with connection.cursor() as cursor:
+        # The first look would also step over the index entries of rows that earlier tests rolled back.
+        cursor.execute("TRUNCATE tenantfair_periodictask")
         cursor.execute(
             "INSERT INTO tenantfair_periodictask"
             " (tenant, name, task, cron, timezone, missed, args, kwargs, enabled, last_error, check_at)"
@@ -172,6 +174,7 @@ def test_a_backlog_that_was_found_late_is_skipped_whole():
 
 def test_a_batch_reads_a_few_pages_however_many_rows_are_due():
     with connection.cursor() as cursor:
+        cursor.execute("TRUNCATE tenantfair_periodictask")
         cursor.execute(
             "INSERT INTO tenantfair_periodictask"
             " (tenant, name, task, cron, timezone, missed, args, kwargs, enabled, last_error)"

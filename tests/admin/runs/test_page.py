@@ -374,7 +374,8 @@ class TestActions:
 
     def test_too_many_at_once_are_refused(self, operator: Client) -> None:
         run = run_in("queued")
-        fields = {"action": "cancel_runs", "_selected_action": [run.pk, *range(MAX_CHOSEN)], "post": "yes"}
+        chosen = list(range(run.pk, run.pk + MAX_CHOSEN + 1))
+        fields = {"action": "cancel_runs", "_selected_action": chosen, "post": "yes"}
 
         answered = operator.post(runs_url(), fields, follow=True)
 

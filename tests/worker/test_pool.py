@@ -118,6 +118,19 @@ def test_claims_on_two_databases_lend_all_but_one_reserve():
     assert (other.reserve(3), other.lendable) == (3, 1)
 
 
+def test_a_late_grant_for_the_reserve_gets_only_free_threads(clock):
+    late, other = shares(ThreadPool(4, None, shares_slots=True))
+    late.kept = other.kept = 2
+    other.take(other.reserve(2))
+    other.release()
+    assert (late.reserve(ALL), late.lendable) == (2, 0)
+    clock.now += 2.1
+    assert other.take(other.reserve(1)) == 1
+    other.release()
+
+    assert late.take(2) == 1
+
+
 def test_late_loans_get_no_thread_of_the_reserve(clock):
     late, other = shares(ThreadPool(4, None, shares_slots=True))
     late.kept = other.kept = 1

@@ -139,7 +139,7 @@ MUTANTS = (
         "threads-late-grant",
         "A late grant starts no more tasks than there are free threads.",
         PythonFunction("tenantfair.worker.pool.ThreadShare.take", "min(count, pool._unreserved())", "count"),
-        "worker/test_pool.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
+        "worker/test_pool.py::test_a_late_grant_for_the_reserve_gets_only_free_threads",
     ),
     Mutant(
         "ahead-overdue",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal
@@ -15,7 +16,7 @@ from django.db import models
 from django.db.models import F, Q, QuerySet
 
 from tenantfair.db import Database
-from tenantfair.db.plans import index_scans_only, without_indexes
+from tenantfair.db.plans import index_scans_only, without_indexes, without_sorts
 from tenantfair.models import Run
 from tenantfair.monitoring.loads import Count, Wait
 from tenantfair.runs.states import IS_RETRYING, SLICES, State
@@ -81,7 +82,8 @@ def read(
 ) -> Breakdown:
     """Group `runs`. A queryset that is limited to some tenants needs their `scope_keys` to stay bounded."""
     found = Breakdown()
-    with index_scans_only(runs.db):
+    # With statistics from before a flood, the planner might sort all of it instead.
+    with index_scans_only(runs.db), without_sorts(runs.db) if scope_keys is None else nullcontext():
         for state, word in _COUNTED_AS.items():
             retrying = models.Count("pk", filter=IS_RETRYING)
             rows = _grouped(by, runs, state, scope_keys, retrying=retrying)

@@ -1,6 +1,7 @@
 """The pages of tasks and queues add up a bounded number of the visible runs, and pause one by a button."""
 
 import re
+from contextlib import nullcontext
 from datetime import timedelta
 
 import pytest
@@ -10,7 +11,7 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.html import strip_tags
 
 from tenantfair import policy
-from tenantfair.db.plans import index_scans_only
+from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.models import AuditEntry, Run
 from tenantfair.monitoring import breakdown
 from tests.admin.test_every_page import PAGES, serve
@@ -120,7 +121,7 @@ def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, lim
         assert "lower bound" in client.get(TASKS).text
 
     reads = [each["sql"] for each in queries if "GROUP BY" in each["sql"]]
-    with index_scans_only("default"):
+    with index_scans_only("default"), nullcontext() if limited else without_sorts("default"):
         assert max(map(most_rows_read, reads)) == 20
 
 

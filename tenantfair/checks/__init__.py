@@ -227,7 +227,7 @@ def check_deployment(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[
         detail = "TENANTFAIR['RETENTION'] has no age for completed runs, so they are never deleted"
         messages.append(_warning("tenantfair.W009", detail))
     if settings.default_timeout is None:
-        detail = "TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a task that hangs keeps its thread for good"
+        detail = "TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a task that hangs never frees its thread"
         messages.append(_warning("tenantfair.W010", detail))
     if psycopg.pq.__impl__ == "python":
         detail = "psycopg runs in pure Python, which slows all queries of the project"

@@ -28,7 +28,7 @@ from tenantfair.monitoring import activity, workers
 from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.sparing import spare_leases
-from tenantfair.worker import crowding
+from tenantfair.worker import starvation
 from tenantfair.worker.context import Context
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services.base import Service
@@ -70,7 +70,7 @@ class Reporter(Service):
         self._beat_at = self._prune_at = 0.0
         self._is_clean_exit = False
         self._finish_by = 0.0
-        self._has_warned_of_connections = self._has_warned_of_crowding = False
+        self._has_warned_of_connections = self._has_warned_of_starvation = False
 
     def finish(self, *, is_clean: bool) -> None:
         """Let the thread store the remaining activity, delete the row if `is_clean`, and end."""
@@ -107,7 +107,7 @@ class Reporter(Service):
                 self._attempt(self._check_connections)
                 # At first, the other processes of a supervisor have not reported their threads.
                 if self.config.supervisor_pid is None or now > self._started_at + _BEAT_SECONDS:
-                    self._attempt(self._check_crowding)
+                    self._attempt(self._check_starvation)
 
     def _on_stop(self) -> None:
         self._attempt(self._delete_row if self._is_clean_exit else self._write_row)
@@ -181,9 +181,9 @@ class Reporter(Service):
             self.log.warning("connections_scarce", "%s", problem.message)
         self._has_warned_of_connections = problem is not None
 
-    def _check_crowding(self) -> None:
-        if not self._has_warned_of_crowding and (message := crowding.warning(self.config)):
-            self._has_warned_of_crowding = True
+    def _check_starvation(self) -> None:
+        if not self._has_warned_of_starvation and (message := starvation.warning(self.config)):
+            self._has_warned_of_starvation = True
             self.log.warning("threads_unprotected", "%s", message)
 
     def _attempt(self, job: Job) -> None:

@@ -24,7 +24,7 @@ def _require_read_only_mounts():
     probe = [*READ_ONLY, sys.executable, "-c", "import tempfile; tempfile.gettempdir()"]
     said = subprocess.run(probe, check=False, capture_output=True).stderr if shutil.which("unshare") else b""
     if b"No usable temporary directory" not in said:
-        pytest.skip("unshare cannot make the mounts read-only here")
+        pytest.skip("needs unshare, and the right to make mounts read-only in a private namespace")
 
 
 @pytest.mark.parametrize("mode", ["--event-loop", "--reload", "--processes=1"])

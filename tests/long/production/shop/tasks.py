@@ -77,6 +77,6 @@ def overrun(context):
     begin(context)
     try:
         while True:
-            time.sleep(0.05)
+            time.sleep(0.05)  # the work that the time limit interrupts
     finally:
         log.info("ended")

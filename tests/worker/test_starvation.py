@@ -3,7 +3,7 @@
 import pytest
 
 from tenantfair import policy
-from tenantfair.worker import Worker, crowding
+from tenantfair.worker import Worker, starvation
 from tenantfair.worker.services.reporter import Reporter
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import worker_context
@@ -40,7 +40,7 @@ def test_the_limits_are_compared_with_all_live_threads(settings, cap, changes, t
     report_worker(queues=["mail"])
     report_worker(is_draining=True)
 
-    warning = crowding.warning(Worker(concurrency=4, queues=queues).config)
+    warning = starvation.warning(Worker(concurrency=4, queues=queues).config)
 
     assert words in warning if words else warning is None
 

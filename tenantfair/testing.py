@@ -213,7 +213,7 @@ def _batches_at(
             _BATCH, using=database.alias, now=now, allow_in_transaction=True, queues=queues
         )
         for run in batch.poisoned:
-            report_poisoned(logger, run, "drain")
+            report_poisoned(logger, run, "drain", using=database.alias)
         aside.finish(aside.set_aside_behind(database, set(map(aside.Lane.of, batch.set_aside))))
         yield batch.leases
         if batch.call.outcomes:

@@ -162,7 +162,7 @@ def _end(
                 )
             )
     _record(database, actions)
-    transaction.on_commit(partial(_report, poisoned, policy), using=database.alias)
+    transaction.on_commit(partial(_report, poisoned, policy, database.alias), using=database.alias)
     # The freed slots may let other runs start.
     wakeups.request(database.alias)
     return tuple(actions)
@@ -184,8 +184,8 @@ def _record(database: Database, actions: Sequence[ReapedLease]) -> None:
     audit.record_each("reap", changes, using=database.alias)
 
 
-def _report(poisoned: Sequence[Poisoned], policy: DefaultPolicy) -> None:
+def _report(poisoned: Sequence[Poisoned], policy: DefaultPolicy, using: str) -> None:
     for run in poisoned:
-        report_poisoned(logger, run, None)
+        report_poisoned(logger, run, None, using=using)
         if policy.mode == "tenant_fair":
             metrics.increment("tenantfair_admission_releases_total", reason="poison")

@@ -100,7 +100,7 @@ def test_a_failed_or_poisoned_run_is_one_event_and_only_the_integration_adds_its
 
     execute(lease_on(tasks.fails, "is retried"))
     execute(failed)
-    report_poisoned(logging.getLogger("tenantfair.worker"), poisoned, "w1")
+    report_poisoned(logging.getLogger("tenantfair.worker"), poisoned, "w1", using="default")
 
     assert [(e["tags"]["tenantfair.run_id"], e["tags"].get("tenantfair.tenant")) for e in events] == [
         (str(failed.run_id), tenant),

@@ -25,7 +25,7 @@ from typing import Final
 
 from django.db import Error
 
-from tenantfair import claim, frameworks, metrics
+from tenantfair import claim, metrics
 from tenantfair.claim.records import ClaimBatch, Preference
 from tenantfair.db import sqlstates, wakeups
 from tenantfair.exceptions import (
@@ -304,10 +304,6 @@ class Dispatcher(Service):
     def _start(self, batch: ClaimBatch, asked_at: float) -> None:
         """Launch what was granted. Raise `_Pause` if a lease that had a thread could not be started."""
         context = self.context
-        for run in batch.poisoned:
-            report_poisoned(logger, run, self.config.worker_id)
-            context.activity.count_poisoned(run)
-            context.notify("run_poisoned", run=run)
         # No lease passes one that waits.
         count = self._threads.take(0 if self._ahead else len(batch.leases), is_ahead=self._is_ahead)
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
@@ -323,9 +319,10 @@ class Dispatcher(Service):
             for held in surplus:
                 self._completer.give_back(held)
         for run in batch.poisoned:
-            if (framework := frameworks.owner(run.task_path)) is not None:
-                with context.connections.deadline(DISPATCHER):
-                    framework.on_poisoned(run.run_id, context.database.alias)
+            with context.connections.deadline(DISPATCHER):
+                report_poisoned(logger, run, self.config.worker_id, using=self.config.using)
+            context.activity.count_poisoned(run)
+            context.notify("run_poisoned", run=run)
         if not have_started:
             raise _Pause
 

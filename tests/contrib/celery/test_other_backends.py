@@ -5,8 +5,11 @@ from datetime import timedelta
 import pytest
 from celery import chain, chord
 from celery.exceptions import ChordError, WorkerLostError
+from django.db.models.functions import Now
 
-from tenantfair import runs
+from tenantfair import leases, policy, runs
+from tenantfair.claim import claim_due
+from tenantfair.contrib.celery import ends
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
@@ -38,9 +41,34 @@ def poison_in_worker(result):
         Worker(concurrency=1, interval=0.05, until_idle=True).run()
 
 
-def test_a_worker_announces_a_run_that_it_poisons():
+def poison_in_drain(result):
+    Run.objects.filter(run_id=result.id).update(claim_attempts=100)
+    drain()
+
+
+def poison_in_reap(result):
+    policy.synchronize()
+    policy.put_reaper(enabled=True, dry_run_only=False)
+    claim_due(1)
+    Run.objects.filter(run_id=result.id).update(claim_attempts=100, claimed_at=Now() - timedelta(hours=1))
+    assert leases.reap("operator").dead_lettered == 1
+    drain()
+
+
+def test_a_failed_announcement_does_not_hide_the_next_poisoned_run(monkeypatch, caplog):
+    monkeypatch.setattr(ends, "note_poisoned", lambda *_: 1 / 0)
+    for number in range(2):
+        echo.delay(number)
+    Run.objects.update(claim_attempts=100)
+    drain()
+    errors = [each.event for each in caplog.records if each.levelname == "ERROR"]
+    assert errors == ["run_poisoned", "receiver_left"] * 2
+
+
+@pytest.mark.parametrize("poison_it", [poison_in_worker, poison_in_drain, poison_in_reap])
+def test_a_poisoned_run_is_announced(poison_it):
     last = chain(echo.s(1), echo.s())()
-    poison_in_worker(last.parent)
+    poison_it(last.parent)
     assert runs.get(last.parent.id).state == "poisoned"
     assert [type(each.result) for each in (last.parent, last)] == [WorkerLostError] * 2
 

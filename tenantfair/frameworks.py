@@ -2,7 +2,8 @@
 
 A package names a subclass of `Framework` in the entry point group `tenantfair.frameworks`. The entry point's
 name, in capitals, becomes a key of `TENANTFAIR`, and a project enables the framework by setting that key.
-Its runs have the task path `<entry point's name>:<task's name>`.
+Its runs have the task path `<entry point's name>:<task's name>`. It limits the size of their results and
+states itself.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class Framework:
         """Handle the final failure of a run. Its task may have been killed, and know nothing of it."""
 
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
-        """Handle a run that a claim has poisoned. Claims wait for it, so it must call no task or hook."""
+        """Handle a run that a claim or a reap has poisoned. Claims wait for it, so it must call no hook."""
 
     def still_needed(self, runs: QuerySet[Any]) -> set[int]:
         """Return the primary keys of those of its finished `runs` that pruning must keep for other work."""

@@ -17,6 +17,7 @@ from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final, NoReturn
 
+from tenantfair import frameworks
 from tenantfair.conf import MOST_PAYLOAD_BYTES, Settings, get_settings
 from tenantfair.exceptions import InvalidPayload
 
@@ -36,20 +37,21 @@ def lifted_size_limit() -> Iterator[None]:
         _is_lifted.reset(before)
 
 
-def current_limits() -> Settings:
-    """Return the settings, with the size limit that applies to the caller."""
+def current_limits(task_path: str = "") -> Settings:
+    """Return the settings, with the size limit for the caller. Other frameworks have their own."""
     settings = get_settings()
-    return replace(settings, max_payload_bytes=MOST_PAYLOAD_BYTES) if _is_lifted.get() else settings
+    is_lifted = _is_lifted.get() or frameworks.is_foreign(task_path)
+    return replace(settings, max_payload_bytes=MOST_PAYLOAD_BYTES) if is_lifted else settings
 
 
-def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
+def encode(value: object, *, what: str, limits: Settings | None = None, task_path: str = "") -> str:
     """Return `value` as JSON text. Raises `InvalidPayload`, naming `what`, if it cannot be stored unchanged.
 
     It refuses NaN and infinities, U+0000, lone surrogates, types JSON does not know, nesting beyond the
     depth limit and text beyond the size limit. Tuples become lists, as in `django.tasks`. `limits` saves
     reading the settings again for each of many values.
     """
-    limits = limits or current_limits()
+    limits = limits or current_limits(task_path)
     flat = _flat(value, limits.max_payload_bytes)
     if flat is not None:
         return flat
@@ -69,9 +71,9 @@ def encode(value: object, *, what: str, limits: Settings | None = None) -> str:
     return text
 
 
-def normalize(value: object, *, what: str) -> Any:
+def normalize(value: object, *, what: str, task_path: str = "") -> Any:
     """Return `value` as it will come back out of the database; the checks are those of `encode`."""
-    return None if value is None else json.loads(encode(value, what=what))
+    return None if value is None else json.loads(encode(value, what=what, task_path=task_path))
 
 
 def require_bounded(value: object, *, what: str) -> None:

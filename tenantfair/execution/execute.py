@@ -279,7 +279,7 @@ class _Execution:
             # Use the current lease: this exception may have rolled back a block with checkpoints.
             return replace(ended.outcome, lease=self.attempt.lease)
         try:
-            value = payloads.normalize(value, what="result")
+            value = payloads.normalize(value, what="result", task_path=self.attempt.lease.task_path)
         except BaseException as error:  # a value's own code runs here, and may raise anything
             return self._fail(error)
         change(

@@ -334,7 +334,9 @@ def _converted(outcome: Outcome) -> Write:
     lease = outcome.lease
     match outcome:
         case Completed(result=result):
-            return _row(lease, "completed", result=payloads.encode(result, what="result"))
+            return _row(
+                lease, "completed", result=payloads.encode(result, what="result", task_path=lease.task_path)
+            )
         case Failed(error=error):
             return _row(lease, "failed", error=_error(error))
         case Retry(error=error, state=state, consumed=consumed):
@@ -382,7 +384,7 @@ def _row(
         claim_token=lease.claim_token,
         kind=kind,
         checkpoint_seq=lease.checkpoint_seq if saves else None,
-        saved_state=payloads.encode(state, what="state") if saves else None,
+        saved_state=payloads.encode(state, what="state", task_path=lease.task_path) if saves else None,
         result=result,
         error=error,
         due_at=due_at,

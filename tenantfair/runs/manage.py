@@ -98,7 +98,7 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
     def decide(run: Run, state: State) -> Changes:
         if run.finished_at is not None:
             raise RunNotActive(run.run_id, state)
-        kept: dict[str, Any] = {"pending_signals": _pending([*run.pending_signals, payload])}
+        kept: dict[str, Any] = {"pending_signals": _pending([*run.pending_signals, payload], run.task_path)}
         return {**kept, **QUEUED} if state == "waiting" else kept
 
     return _change(run_id, using, decide)
@@ -124,11 +124,11 @@ def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
     return _change(run_id, using, decide)
 
 
-def _pending(signals: Sequence[Any]) -> Cast:
+def _pending(signals: Sequence[Any], task_path: str) -> Cast:
     """Return the column's new value. Raises `InvalidPayload` if the signals are too many or too large."""
     if len(signals) > MAX_SIGNALS:
         raise InvalidPayload(f"{MAX_SIGNALS} signals are pending already")
-    limits = payloads.current_limits()
+    limits = payloads.current_limits(task_path)
     encoded = [payloads.encode(payload, what="signal", limits=limits) for payload in signals]
     size, limit = sum(map(payloads.size_of, encoded)), limits.max_payload_bytes
     if size > limit:

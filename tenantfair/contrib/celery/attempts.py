@@ -5,6 +5,7 @@ A run keeps its first message as its argument. After `retry()` or `replace()` it
 
 from __future__ import annotations
 
+import logging
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NoReturn
@@ -18,11 +19,13 @@ from tenantfair.contrib.celery.messages import UNLOCK, Message, latest_message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
-from tenantfair.exceptions import InvalidPayload, StaleClaim, TaskTimeout
+from tenantfair.exceptions import StaleClaim, TaskTimeout
 from tenantfair.execution import RunContext, UnknownTask, refusals
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.resolve import require_allowed_module
 from tenantfair.runs.outcomes import Route
+
+logger = logging.getLogger("celery.app.trace")
 
 # A broker would deliver it again at once, for as long as the task rejects it.
 _REQUEUE_DELAY: Final = timedelta(seconds=1)
@@ -89,6 +92,11 @@ def execute(context: RunContext, first: Any) -> Any:
     if traced.state != states.FAILURE or attempt.is_failure_handled:
         # Celery has acted on this end, so it stands even if it came a moment after the limit.
         control.lift_limit()
+    has_failed = attempt.is_failure_handled and attempt.next_message is None
+    if has_failed and isinstance(traced.error, task.throws or ()):
+        # The task has done what it was written to do, so its run completes and nobody is alarmed.
+        logger.info("Task %s[%s] raised expected: %r", task.name, message.task_id, traced.error)
+        return attempt.result or {"status": states.FAILURE}
     return _conclude(attempt, traced)
 
 
@@ -136,7 +144,7 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
         _go_on(attempt, attempt.message, traced.error, delay=_REQUEUE_DELAY)
     if traced.state == states.IGNORED and attempt.replacement is not None:
         state = {"message": (attempt.context.state or {}).get("message"), "steps": attempt.replacement}
-        _await_last_step(attempt, _to_save(attempt, state))
+        _await_last_step(attempt, state)
     # A task may raise `Retry` without calling `retry()`. Celery then never runs it again.
     if traced.error is not None and traced.state != states.IGNORED:
         raise traced.error
@@ -181,22 +189,10 @@ def _go_on(
     is_retry = not message.is_celerys_own and message.nesting == attempt.message.nesting
     # Failures are not counted beyond the run's limit, because Celery's `max_retries` decides.
     if error is None or not is_retry or lease.failures >= lease.retry_limit:
-        saved = _to_save(attempt, state)
         raise AttemptEnded(
-            runs.Snoozed(running.lease, delay=delay, state=saved, consumed=running.taken, route=route)
+            runs.Snoozed(running.lease, delay=delay, state=state, consumed=running.taken, route=route)
         )
     cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
-    saved = _to_save(attempt, state | {"failures": lease.failures + 1})
+    saved = state | {"failures": lease.failures + 1}
     record = errors.error_record(errors.from_task(cause if isinstance(cause, BaseException) else error))
     raise AttemptEnded(runs.Retry(running.lease, record, delay, saved, running.taken, route))
-
-
-def _to_save(attempt: current.Attempt, state: dict[str, Any]) -> Any:
-    """Return the state for an outcome. If it is too large for that, as with a long chain, save it now."""
-    try:
-        payloads.encode(state, what="state")
-    except InvalidPayload:
-        with payloads.lifted_size_limit():
-            attempt.context.checkpoint(state)
-        return runs.UNSET
-    return state

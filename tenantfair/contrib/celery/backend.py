@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import math
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -14,7 +15,10 @@ from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostErr
 from celery.result import ResultSet, result_from_tuple
 from kombu.exceptions import EncodeError
 
+from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import canvas, chords, current, internals, replacing, results, waiting
+from tenantfair.contrib.celery.messages import PREFIX
+from tenantfair.contrib.celery.options import size_limit
 from tenantfair.contrib.celery.transport import outside_event_loop
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
@@ -66,11 +70,14 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if (attempt := current.of_task(task_id)) is None:
             outside_event_loop(partial(results.write_notes, [task_id], self._fitted(meta)))
             return
-        attempt.result = self._fitted(meta | {"added_to_chord": attempt.added_to_chord})
+        is_progress = state not in states.READY_STATES and state != states.RETRY
+        # A worker writes the progress of all its tasks in one statement, so that has the limit of any run.
+        limit = get_settings().max_payload_bytes if is_progress else None
+        attempt.result = self._fitted(meta | {"added_to_chord": attempt.added_to_chord}, limit)
         # Readers learn of the end from the run's outcome, because the attempt may still lose its run.
-        if state not in states.READY_STATES and state != states.RETRY:
+        if is_progress:
             meter = attempt.context.running.monitor.meter
-            detail = payloads.encode(attempt.result, what="result")
+            detail = payloads.encode(attempt.result, what="result", task_path=PREFIX)
             meter.latest = progress.checked(0, None, str(state))._replace(detail=detail)
 
     def _forget(self, task_id: str) -> None:
@@ -181,8 +188,9 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if request.group and (attempt is None or attempt.context.batch_id is None):
             chords.wake_join(canvas.join_id(request.group))
 
-    def _fitted(self, meta: dict[str, Any]) -> results.Stored:
-        """Return `meta` within `MAX_PAYLOAD_BYTES`. Celery fails a task whose result raises `EncodeError`."""
+    def _fitted(self, meta: dict[str, Any], limit: int | None = None) -> results.Stored:
+        """Return `meta` within the size limit. Celery fails a task whose result raises `EncodeError`."""
+        limit = limit or size_limit()
         choices = [meta, {name: value for name, value in meta.items() if name not in _DISPENSABLE}]
         if meta["status"] in states.EXCEPTION_STATES:
             error = self.exception_to_python(meta["result"])
@@ -190,15 +198,17 @@ class Backend(BaseBackend):  # type: ignore[misc]
             choices.append({"status": meta["status"], "result": self.prepare_exception(short)})
         for choice in choices:
             try:
-                payloads.encode(stored := self._pack(choice), what="the result")
+                payloads.encode(stored := self._pack(choice, limit), what="the result", task_path=PREFIX)
             except InvalidPayload as error:
                 problem = error
             else:
                 return stored
         raise EncodeError(str(problem))
 
-    def _pack(self, meta: dict[str, Any]) -> results.Stored:
-        if isinstance(encoded := self.encode(meta), str):
+    def _pack(self, meta: dict[str, Any], limit: float = math.inf) -> results.Stored:
+        if len(encoded := self.encode(meta)) > limit:
+            raise InvalidPayload(f"the result has {len(encoded)} bytes, and MAX_PAYLOAD_BYTES is {limit}")
+        if isinstance(encoded, str):
             return {"status": meta["status"], "text": encoded}
         return {"status": meta["status"], "base64": base64.b64encode(encoded).decode()}
 

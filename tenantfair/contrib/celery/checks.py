@@ -19,6 +19,7 @@ from tenantfair.models import Run
 # Celery's settings that have no effect, with what to use instead.
 _SETTINGS: Final = {
     "task_default_rate_limit": "Give tenants a rate with TENANTFAIR['DEFAULT_RATE'].",
+    "task_send_sent_event": "Events are dropped. The admin and the metrics show what they would.",
     "worker_concurrency": "Start the worker with --concurrency.",
     "worker_max_memory_per_child": "Start the worker with --max-rss.",
     "worker_max_tasks_per_child": "Start the worker with --max-tasks.",
@@ -61,7 +62,6 @@ def _broker(app: Celery) -> Iterator[CheckMessage]:
         return
     for is_wrong, detail, hint in (
         (conf.task_protocol != 2, "task_protocol is not 2", "Remove the setting."),
-        (conf.task_send_sent_event, "task_send_sent_event needs a broker for events", "Remove the setting."),
         (str(conf.result_backend).startswith("rpc"), "rpc:// needs a broker", f'Use "{options.URL}".'),
     ):
         if is_wrong:
@@ -129,5 +129,8 @@ def check_tenants(aliases: Sequence[str]) -> Iterator[CheckMessage]:
         tenants += (tenant for path, tenant in newest if path.startswith(PREFIX))
     if len(tenants) >= _SMALLEST_SAMPLE and (without := tenants.count(None)) * 2 > len(tenants):
         detail = f"{without} of the {len(tenants)} newest Celery runs have no tenant, so they share one cap"
-        hint = f"Make a tenant current where tasks are sent, or set {options.SETTING}['TENANT']."
+        hint = (
+            f"Make a tenant current where tasks are sent, or set {options.SETTING}['TENANT']."
+            " With django-tenants, put DjangoTenantsBackend into TASKS."
+        )
         yield Warning(detail, hint=hint, id="tenantfair.W206")

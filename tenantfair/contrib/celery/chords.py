@@ -26,7 +26,7 @@ from tenantfair.conf import MOST_PAYLOAD_BYTES
 from tenantfair.contrib.celery import canvas, current, publishing, results
 from tenantfair.contrib.celery.exceptions import ResultLost
 from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message
-from tenantfair.contrib.celery.transport import outside_event_loop
+from tenantfair.contrib.celery.transport import with_database
 from tenantfair.core import payloads
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
 from tenantfair.runs.new import Preparation
@@ -95,7 +95,7 @@ def _send(chord: _Chord, messages: list[Message]) -> None:
         send(join.name, (members, unsent, chord.body), task_id=join_id, countdown=_LONGEST_PAUSE)
         send(wake.name, (join_id, True))
         send(wake.name, (join_id, False))
-    outside_event_loop(partial(_insert, messages, *(each for each in own if each.name.startswith(OWN_TASKS))))
+    with_database(partial(_insert, messages, *(each for each in own if each.name.startswith(OWN_TASKS))))
 
 
 def _insert(messages: list[Message], joining: Message, on_success: Message, on_failure: Message) -> None:
@@ -110,17 +110,16 @@ def _insert(messages: list[Message], joining: Message, on_success: Message, on_f
     earlier = found[joining.task_id].run
     if earlier is not None and publishing.is_repeated(joining, runs.get(earlier.run_id, using=earlier.alias)):
         return
-    with transaction.atomic(using=alias), publishing.quota_of(messages):
+    with transaction.atomic(using=alias), publishing.quota_of(messages), payloads.lifted_size_limit():
         counted = {}
         for message, run in zip(messages, new, strict=True):
             is_new = found[message.task_id].run is None and run.run_id not in counted
-            if is_new and run.tenant_id == tenant and not publishing.needs_room(message):
+            if is_new and run.tenant_id == tenant:
                 counted[run.run_id] = run
             else:
                 publishing.insert(message, run)
         runs.enqueue_batch(counted.values(), then=[own[1]], on_failure=own[2], tenant_id=tenant)
-        with payloads.lifted_size_limit():
-            publishing.insert(joining, own[0])
+        publishing.insert(joining, own[0])
 
 
 def wake_join(join_id: str) -> results.Row | None:

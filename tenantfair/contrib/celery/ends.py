@@ -14,6 +14,7 @@ from celery import Celery, Task, shared_task, states
 from celery.app.task import Context
 from celery.exceptions import WorkerLostError
 from celery.result import result_from_tuple
+from django.db.models import Case, TextField, Value, When
 from kombu import serialization
 
 from tenantfair import databases, runs
@@ -34,7 +35,13 @@ _ANNOUNCE: Final = f"{OWN_TASKS}announce_poisoned"
 def among(task_ids: Iterable[str], *wanted: State) -> dict[str, State]:
     """Return the state of each task whose run is in a `wanted` one, from the databases that answer."""
     ids = {run_id_of(task_id): task_id for task_id in task_ids}
-    rows = Run.objects.annotate(end=STATE_EXPRESSION).filter(run_id__in=ids, end__in=wanted, moving_to=None)
+    # A run completes if its task raises an error that `throws` names.
+    end = Case(
+        When(result__status=states.FAILURE, then=Value("failed")),
+        default=STATE_EXPRESSION,
+        output_field=TextField(),
+    )
+    rows = Run.objects.annotate(end=end).filter(run_id__in=ids, end__in=wanted, moving_to=None)
     found: dict[UUID, State] = {}
     with suppress(DatabasesUnavailable):
         using = run_defaults(task_named(_ANNOUNCE)).database

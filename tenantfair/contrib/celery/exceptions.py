@@ -1,8 +1,12 @@
-"""The errors of Celery on tenantfair."""
+"""The errors of Celery on tenantfair. Where a broker raises an error too, ours is also of that class."""
 
 from __future__ import annotations
 
-from tenantfair.exceptions import TenantFairError
+from celery.exceptions import TimeoutError as CeleryTimeoutError
+from django import db
+from kombu.exceptions import EncodeError, OperationalError
+
+from tenantfair.exceptions import BacklogFull, InvalidPayload, TenantFairError, WaitRefused
 
 
 class NotSupported(TenantFairError):
@@ -17,3 +21,23 @@ class ResultLost(TenantFairError):
             f"task {self.args[0]} has no result: it is ignored or forgotten, the run has been pruned, or the"
             " transaction that sent the task was rolled back"
         )
+
+
+class ResultLostTimeout(ResultLost, CeleryTimeoutError):  # type: ignore[misc]
+    """`ResultLost` in a wait with a timeout."""
+
+
+class WaitRefusedTimeout(WaitRefused, CeleryTimeoutError):  # type: ignore[misc]
+    """`WaitRefused` in a wait with a timeout."""
+
+
+class MessageTooLarge(InvalidPayload, EncodeError):  # type: ignore[misc]
+    """A task was not sent, because its arguments or its headers exceed the size limit."""
+
+
+class BrokerBacklogFull(BacklogFull, OperationalError):  # type: ignore[misc]
+    """A task was not sent, because its tenant is at its quota."""
+
+
+class BrokerUnavailable(db.OperationalError, OperationalError):  # type: ignore[misc]
+    """The database cannot be reached, or takes no writes."""

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 from django.db.models import QuerySet
 
 from tenantfair import databases, schema
-from tenantfair.contrib.celery.messages import PREFIX, latest_message, run_id_of
+from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run, WorkerStatus
@@ -55,6 +55,26 @@ def queue_length(queue: str) -> int:
         return [queued.filter(SLICES[state].rows).values("pk")[:MOST_COUNTED].count() for state in _DUE]
 
     return min(sum(_everywhere(count)), MOST_COUNTED)
+
+
+def due_messages(queue: str, start: int, end: int) -> list[Message]:
+    """Return the queue's due messages from `start` to `end`, where 0 is the newest and -1 the oldest."""
+    most = min(-start, MOST_COUNTED) if max(start, end) < 0 else MOST_COUNTED
+
+    def oldest(alias: str) -> list[tuple[Any, int, str]]:
+        if not schema.has_tables(alias):
+            return []
+        rows = Run.objects.using(alias).filter(queue_name=queue, task_path__startswith=PREFIX)
+        due = (rows.filter(SLICES[state].rows).order_by("wake_at", "pk") for state in _DUE)
+        return [(*key, alias) for each in due for key in each.values_list("wake_at", "pk")[:most]]
+
+    wanted = sorted(_everywhere(oldest))[:most][::-1][start : end + 1 or None]
+    found = {}
+    for alias in {alias for _, _, alias in wanted}:
+        rows = Run.objects.using(alias).filter(pk__in=[pk for _, pk, home in wanted if home == alias])
+        for pk, args, state in rows.values_list("pk", "args", "state"):
+            found[pk, alias] = latest_message(args[0], state)
+    return [found[pk, alias] for _, pk, alias in wanted if (pk, alias) in found]
 
 
 def _ping(nodes: Nodes, **_: Any) -> Answers:

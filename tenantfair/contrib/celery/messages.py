@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any, Final
 from uuid import NAMESPACE_OID, UUID, uuid5
@@ -15,6 +15,7 @@ from celery.utils.saferepr import saferepr
 from kombu import compression, serialization
 from kombu.exceptions import KombuError
 from kombu.utils import json as kombu_json
+from kombu.utils.encoding import ensure_bytes
 
 from tenantfair.contrib.celery.options import NAME
 
@@ -27,6 +28,9 @@ UNLOCK: Final = "celery.chord_unlock"
 
 _JSON: Final = "application/json"
 _REPR_CHARACTERS: Final = 1024
+# The header in which the options are stored. A worker of 0.3 cannot load a message that has a new key.
+_OPTIONS: Final = "tenantfair_options"
+_PERSISTENT: Final = 2
 
 
 def run_id_of(task_id: object) -> UUID:
@@ -50,22 +54,55 @@ class Message:
     reply_to: str | None = None
     # The attempt, or else the call, that has sent it. A repetition has the same.
     sender: str | None = None
+    # Its other properties: the options of `apply_async()` that Celery passes on to a broker.
+    options: Mapping[str, Any] = field(default_factory=dict)
 
     @classmethod
     def load(cls, stored: Mapping[str, Any]) -> Message:
         """Return the message that `stored()` has given. It does not decode the body."""
-        fields = dict(stored, headers=kombu_json.loads(stored["headers"]))
+        headers = dict(kombu_json.loads(stored["headers"]))
+        fields = dict(stored, options=headers.pop(_OPTIONS, {}), headers=headers)
         if "base64" in fields:
             fields["body"] = base64.b64decode(fields.pop("base64"))
         return cls(**fields)
 
     def stored(self) -> dict[str, Any]:
         """Return the message as JSON values."""
-        # As text, because headers may hold what jsonb cannot: dates, UUIDs and U+0000.
-        stored = dict(vars(self), headers=kombu_json.dumps(self.headers))
+        stored = dict(vars(self), headers=self.stored_headers())
+        del stored["options"]
         if not isinstance(self.body, str):
             stored["base64"] = base64.b64encode(stored.pop("body")).decode()
         return stored
+
+    def stored_headers(self) -> str:
+        """Return the headers and options as text, since jsonb cannot hold dates, UUIDs and U+0000."""
+        options = {name: _storable(value) for name, value in self.options.items()}
+        return str(kombu_json.dumps({**self.headers, _OPTIONS: options} if options else self.headers))
+
+    @property
+    def properties(self) -> dict[str, Any]:
+        """The message's properties, as Redis delivers them."""
+        return {
+            "correlation_id": self.task_id,
+            "reply_to": self.reply_to or "",
+            "delivery_mode": _PERSISTENT,
+            "delivery_info": {"exchange": "", "routing_key": self.queue},
+            "priority": self.priority or 0,
+            "body_encoding": "base64",
+            "delivery_tag": str(self.run_id),
+            **self.options,
+        }
+
+    def as_in_redis(self) -> bytes:
+        """Return the message as an item of a queue in Redis."""
+        item = {
+            "body": base64.b64encode(ensure_bytes(self.body)).decode(),
+            "content-encoding": self.content_encoding,
+            "content-type": self.content_type,
+            "headers": self.headers,
+            "properties": self.properties,
+        }
+        return str(kombu_json.dumps(item)).encode()
 
     @property
     def task_id(self) -> str:
@@ -113,6 +150,11 @@ class Message:
         """Return a copy with some headers changed."""
         return replace(self, headers={**self.headers, **changes})
 
+    def with_properties(self, properties: Mapping[str, Any]) -> Message:
+        """Return a copy that also keeps those of the sent `properties` which do not follow from the rest."""
+        known = self.properties | {"delivery_info": {}, "priority": self.priority}
+        return replace(self, options=dict(item for item in properties.items() if item not in known.items()))
+
     def decode(self, app: Celery) -> tuple[Any, Any, dict[str, Any]]:
         """Return args, kwargs and the canvas. Raises `ContentDisallowed` unless the app accepts them."""
         body = self.body
@@ -153,6 +195,15 @@ class Message:
 def latest_message(first: Any, state: Any) -> Message:
     """Return the last message that a run has received, from its argument and its state."""
     return Message.load((state or {}).get("message") or first)
+
+
+def _storable(value: object) -> object:
+    """Return `value`, or its text if JSON cannot hold it."""
+    try:
+        kombu_json.dumps(value)
+    except (TypeError, ValueError):
+        return _text(value)
+    return value
 
 
 def _text(value: object) -> str:

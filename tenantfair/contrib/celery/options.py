@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from inspect import unwrap
+from typing import Any, Final, TypeAlias
 
 from celery import Celery
+from django.conf import settings
 from django.utils.module_loading import import_string
 
-from tenantfair.conf import get_settings
+from tenantfair import conf
+from tenantfair.core.task_options import signature_of
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.quantities import shown
 from tenantfair.spelling import unknown_keys
@@ -18,6 +21,10 @@ SETTING: Final = "TENANTFAIR['CELERY']"
 URL: Final = "tenantfair://"
 
 _KEYS: Final = ("APP", "TENANT", "FIRST_PRIORITY")
+_DEFAULT_SIZE_LIMIT: Final = 16 * 1024 * 1024
+
+# It takes a task's name, args and kwargs, and a dictionary with its "options" and "headers".
+_TenantFunction: TypeAlias = Callable[[str, Any, Any, dict[str, Any]], Any]
 
 
 def get_app() -> Celery:
@@ -27,12 +34,26 @@ def get_app() -> Celery:
     return app
 
 
-def tenant_function() -> Callable[[str, Any, Any], Any] | None:
-    """Return the function that names the tenant of a task's name, args and kwargs, if there is one."""
-    function: Callable[[str, Any, Any], Any] | None = _imported("TENANT")
-    if not (function is None or callable(function)):
+def tenant_function() -> _TenantFunction | None:
+    """Return the function that names a task's tenant, if there is one."""
+    if (function := _imported("TENANT")) is None:
+        return None
+    if not callable(function):
         raise ConfigurationError(f"{SETTING}['TENANT'] must be the dotted path of a function")
-    return function
+    wanted = {"options", "headers"} & set(list(signature_of(unwrap(function)).parameters)[3:])
+    try:
+        signature_of(function).bind("name", (), {}, **dict.fromkeys(wanted))
+    except TypeError as error:
+        raise ConfigurationError(
+            f"{SETTING}['TENANT'] must take (name, args, kwargs), and may take options and headers: {error}"
+        ) from None
+    return lambda name, args, kwargs, more: function(name, args, kwargs, **{key: more[key] for key in wanted})
+
+
+def size_limit() -> int:
+    """Return how many bytes a task's arguments, its headers or its result may have, as Celery writes them."""
+    is_set = "MAX_PAYLOAD_BYTES" in getattr(settings, conf.SETTING, {})
+    return conf.get_settings().max_payload_bytes if is_set else _DEFAULT_SIZE_LIMIT
 
 
 def first_priority() -> str | None:
@@ -44,7 +65,7 @@ def first_priority() -> str | None:
 
 
 def _options() -> dict[str, Any]:
-    options = get_settings().frameworks.get(NAME, {})
+    options = conf.get_settings().frameworks.get(NAME, {})
     if unknown := unknown_keys(options, _KEYS):
         raise ConfigurationError(f"{SETTING}: {unknown}")
     return options

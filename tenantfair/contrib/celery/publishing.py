@@ -9,17 +9,16 @@ from functools import partial
 from typing import Final
 from uuid import UUID, uuid5
 
-from kombu.exceptions import KombuError
-
 from tenantfair import databases, runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import current, options, replacing, revoking
+from tenantfair.contrib.celery.exceptions import MessageTooLarge
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
-from tenantfair.exceptions import DatabasesUnavailable, InvalidPayload, RunExists, RunNotFound
+from tenantfair.exceptions import DatabasesUnavailable, RunExists, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import backlog
@@ -54,23 +53,11 @@ def publish(message: Message) -> None:
 
 def insert(message: Message, run: runs.NewRun) -> None:
     """Create `run`, unless `message` is a repetition, or is for a run that exists."""
-    with payloads.lifted_size_limit() if needs_room(message) else nullcontext(), quota_of([message]):
+    with payloads.lifted_size_limit(), quota_of([message]):
         try:
             create(run)
         except RunExists:
             _publish_again(message, run)
-
-
-def needs_room(message: Message) -> bool:
-    """Return whether `message` may exceed `MAX_PAYLOAD_BYTES`, because it carries a chord or a chain."""
-    # Only a long body is worth decoding. Storing it can double its length.
-    if len(message.body) < get_settings().max_payload_bytes // 2:
-        return False
-    if message.is_join or _is_from_join():
-        return True
-    with suppress(KombuError):  # the app need not accept what it sends
-        return bool(message.decode(options.get_app())[2].get("chain"))
-    return False
 
 
 def quota_of(messages: Iterable[Message]) -> AbstractContextManager[None]:
@@ -87,13 +74,15 @@ def _is_from_join() -> bool:
 
 
 def _require_own_arguments_fit(message: Message) -> None:
-    """Raise `InvalidPayload` if the arguments alone exceed `MAX_PAYLOAD_BYTES`."""
-    limit, app = get_settings().max_payload_bytes, options.get_app()
+    """Raise `MessageTooLarge` if the headers, or the arguments without the canvas, exceed the limit."""
+    limit, app = options.size_limit(), options.get_app()
+    if (size := len(message.stored_headers())) > limit:
+        raise MessageTooLarge(f"headers and options have {size} bytes, and MAX_PAYLOAD_BYTES is {limit}")
     if len(message.body) <= limit or (size := message.own_size(app)) <= limit:
         return
     # A chord's body may retry with all of the results that it was given.
     if (attempt := current.of_task(message.task_id)) is None or size > attempt.message.own_size(app):
-        raise InvalidPayload(f"args and kwargs have {size} bytes together, the limit is {limit}")
+        raise MessageTooLarge(f"args and kwargs have {size} bytes, and MAX_PAYLOAD_BYTES is {limit}")
 
 
 def is_repeated(message: Message, other: runs.RunView) -> bool:
@@ -140,7 +129,8 @@ def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> T
     is_projects = message is not None and not message.is_celerys_own
     if tenant is None and message and is_projects and (function := options.tenant_function()):
         args, kwargs, _ = message.decode(options.get_app())
-        tenant = function(message.name, args, kwargs)
+        given = {**message.options, "queue": message.queue, "priority": message.priority}
+        tenant = function(message.name, args, kwargs, {"options": given, "headers": dict(message.headers)})
     return TENANTLESS if tenant is None or tenant == "" else tenant
 
 

@@ -74,14 +74,15 @@ def hostname() -> str:
 def request_of(task: Task, message: Message, *, is_redelivered: bool = False) -> dict[str, Any]:
     """Return the fields of `task.request`. It decodes the message."""
     args, kwargs, canvas = message.decode(task.app)
-    properties = {"correlation_id": message.task_id, "reply_to": message.reply_to}
+    properties = message.properties
     return {
         **message.headers,
         **canvas,
-        **properties,
+        "correlation_id": properties["correlation_id"],
+        "reply_to": properties["reply_to"],
         "args": args,
         "kwargs": kwargs,
-        "properties": {**properties, "priority": message.priority},
+        "properties": properties,
         "hostname": hostname(),
         "is_eager": False,
         "delivery_info": {

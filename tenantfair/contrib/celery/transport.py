@@ -14,11 +14,12 @@ from django.db import OperationalError, connections
 from kombu import serialization
 from kombu.transport import virtual
 
-from tenantfair.contrib.celery import control, current, inspection
-from tenantfair.contrib.celery.exceptions import NotSupported
+from tenantfair.contrib.celery import control, current, inspection, options
+from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
+from tenantfair.exceptions import BacklogFull
 
 T = TypeVar("T")
 
@@ -35,9 +36,11 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if exchange.endswith(_MAILBOX):
             self._command(message)
             return
+        if exchange == options.get_app().conf.event_exchange:
+            return  # as with a broker to which no monitor listens; a system check says so
         if "task" not in message["headers"]:
             raise NotSupported(
-                "tenantfair:// carries only Celery's tasks, with task_protocol = 2. Give events and other"
+                "tenantfair:// carries only Celery's tasks, with task_protocol = 2. Give other"
                 " messages a broker of their own"
             )
         properties = message["properties"]
@@ -52,7 +55,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             reply_to=properties.get("reply_to") or None,
             sender=uuid4().hex,
         )
-        _with_database(partial(publish, task))
+        with_database(partial(publish, task.with_properties(properties)))
 
     def basic_consume(self, queue: str, *args: Any, **kwargs: Any) -> None:
         """Let the sender of a control command read its replies. Nothing else can be consumed."""
@@ -90,7 +93,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         kind, encoding = message["content-type"], message["content-encoding"]
         # This process has just serialized it, so even a pickle is safe.
         command = serialization.loads(message["body"], kind, encoding, accept=[kind])
-        answers = _with_database(partial(control.execute, command))
+        answers = with_database(partial(control.execute, command))
         if reply_to := command.get("reply_to"):
             queue = f"{reply_to['routing_key']}.{reply_to['exchange']}"
             _replies.set([(self._reply(answer, kind), queue) for answer in reversed(answers)])
@@ -123,6 +126,11 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     Channel = Channel
     driver_type = driver_name = "tenantfair"
 
+    @property
+    def default_connection_params(self) -> dict[str, Any]:
+        """Nothing, or kombu would warn that the URL has no host."""
+        return {}
+
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         """Deliver the next reply to a control command. All are there already, so it never waits."""
         if not (replies := _replies.get(None)):
@@ -133,14 +141,39 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 class _RedisClient:
     def llen(self, queue: str) -> int:
         """Return the number of the queue's due runs."""
-        return _with_database(partial(inspection.queue_length, queue))
+        return with_database(partial(inspection.queue_length, queue))
+
+    def lrange(self, queue: str, start: int, end: int) -> list[bytes]:
+        """Return the due messages from `start` to `end`. As in Redis, 0 is the newest and -1 the oldest."""
+        found = with_database(partial(inspection.due_messages, queue, start, end))
+        return [message.as_in_redis() for message in found]
+
+    def lindex(self, queue: str, index: int) -> bytes | None:
+        """Return one due message, or None."""
+        return next(iter(self.lrange(queue, index, index)), None)
+
+    def ping(self) -> bool:
+        """Return True if the database answers."""
+        with_database(inspection.live_nodes)
+        return True
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise AttributeError(f"tenantfair:// is no Redis, and its client has llen() but no {name}")
+        raise AttributeError(
+            f"tenantfair:// is no Redis: its client has llen(), lindex(), lrange() and ping(), but no {name}"
+        )
 
 
-def _with_database(function: Callable[[], T]) -> T:
-    return outside_event_loop(partial(_reconnecting, function))
+def with_database(function: Callable[[], T]) -> T:
+    """Return `function()`, which does a broker's work. A refusal or an outage is also a broker's error."""
+    try:
+        return outside_event_loop(partial(_reconnecting, function))
+    except BacklogFull as error:
+        raise BrokerBacklogFull(error.tenant_id, error.max_backlog) from None
+    except OperationalError as error:
+        # In a task, Celery would handle a broker's error, where the worker repeats the attempt.
+        if current.attempt.get() is None and sqlstates.is_unavailable(error):
+            raise BrokerUnavailable(*error.args) from error.__cause__
+        raise
 
 
 def _reconnecting(function: Callable[[], T]) -> T:

@@ -16,10 +16,10 @@ from celery.result import GroupResult
 
 from tenantfair import databases
 from tenantfair.contrib.celery import canvas, current, results
-from tenantfair.contrib.celery.exceptions import ResultLost
+from tenantfair.contrib.celery.exceptions import ResultLost, ResultLostTimeout, WaitRefusedTimeout
 from tenantfair.contrib.celery.transport import outside_event_loop
 from tenantfair.db import Database
-from tenantfair.exceptions import RunNotFound
+from tenantfair.exceptions import RunNotFound, WaitRefused
 from tenantfair.runs import watching
 
 # A poll reads only the first unfinished members of a group. Runs start about in order, so little is lost.
@@ -43,6 +43,7 @@ def poll(
     """Yield each `AsyncResult` with what is found, whenever that changes, until all are ready.
 
     `group` has them as members, or is None. Raises Celery's `TimeoutError`, `WaitRefused` or `ResultLost`.
+    With a timeout, the last two are also a `TimeoutError`, which is what the caller is prepared for.
     """
     deadline = None if timeout is None else time.monotonic() + timeout
     pauses = watching.pauses()
@@ -57,7 +58,7 @@ def poll(
         for n, result in window.items():
             outcome = results.outcome(*(found[task_id] for task_id in (result.id, *before[n])))
             if outcome.is_discarded or (outcome.is_absent and result.id in known):
-                raise ResultLost(result.id)
+                raise (ResultLost if timeout is None else ResultLostTimeout)(result.id)
             if outcome.run is not None:
                 known.add(result.id)
             if outcome.is_ready:
@@ -69,7 +70,11 @@ def poll(
             continue
         if on_interval is not None:
             on_interval()
-        outside_event_loop(partial(_require_possible, left[first], [left[first].id, *before[first]], found))
+        lineage = [left[first].id, *before[first]]
+        try:
+            outside_event_loop(partial(_require_possible, left[first], lineage, found))
+        except WaitRefused as refusal:
+            raise (refusal if timeout is None else WaitRefusedTimeout(*refusal.args)) from None
         pause = next(pauses)
         if deadline is not None and (pause := min(pause, deadline - time.monotonic())) <= 0:
             raise CeleryTimeoutError("The operation timed out.")

@@ -29,6 +29,7 @@ def test_a_project_without_tasks_setting_has_no_message(settings):
         ({"APP": "shop.celery.app"}, "cannot be imported"),
         ({"APP": 3}, "must be a dotted path"),
         ({"TENANT": "tests.contrib.celery.project.calls"}, "must be the dotted path of a function"),
+        ({"TENANT": "os.path.basename"}, "must take (name, args, kwargs)"),
         ({"TENNANT": "x"}, "TENANT"),
         ({"FIRST_PRIORITY": "redis"}, "'highest' or 'lowest'"),
     ],
@@ -44,7 +45,7 @@ def test_a_bad_option_is_named(celery_project, options, said):
     [
         ("broker_write_url", "memory://", "W201"),
         ("task_protocol", 1, "E202"),
-        ("task_send_sent_event", True, "E202"),
+        ("task_send_sent_event", True, "W203"),
         ("result_backend", "rpc://", "E202"),
         ("worker_max_tasks_per_child", 10, "W203"),
         ("task_queues", [Broadcast("all")], "W203"),

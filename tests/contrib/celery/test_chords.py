@@ -75,7 +75,7 @@ def test_a_chord_that_is_refused_leaves_no_run(error):
     policy.synchronize()
     policy.configure("acme", max_backlog=3)
     with pytest.raises(error):
-        chord([*numbers(2), echo.si("x" * 300_000 if error is InvalidPayload else 2)], total.s())()
+        chord([*numbers(2), echo.si("x" * 2**24 if error is InvalidPayload else 2)], total.s())()
     assert not Run.objects.exists()
     assert not Batch.objects.exists()
 

@@ -104,7 +104,7 @@ def test_a_queues_length_is_the_number_of_its_due_runs():
         assert channel.queue_declare("mail", durable=True).message_count == 1
         assert app.amqp.queues["celery"](channel).queue_declare(passive=True).message_count == 2
         with pytest.raises(AttributeError, match="is no Redis"):
-            channel.client.lrange("celery", 0, -1)
+            channel.client.delete("celery")
 
 
 def test_databases_are_joined_and_one_that_is_down_is_left_out(east, settings, celery_project):

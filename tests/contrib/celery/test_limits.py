@@ -63,7 +63,7 @@ def test_a_chain_makes_no_room_for_a_tasks_own_arguments(small):
 def test_a_retry_makes_no_room_for_them(small):
     result = stored.grow.delay("", 5000)
     drain(now=LATER)
-    assert "InvalidPayload" in runs.get(result.id).errors[0]["traceback"]
+    assert "MessageTooLarge" in runs.get(result.id).errors[0]["traceback"]
 
 
 @pytest.mark.slow

@@ -145,7 +145,7 @@ def test_the_quota_and_the_payload_limit_refuse_at_the_call():
     policy.configure("acme", max_backlog=1)
     with tenant("acme"):
         with pytest.raises(InvalidPayload):
-            note.delay("x" * 300_000)
+            note.delay("x" * 2**24)
         note.delay()
         with pytest.raises(BacklogFull):
             note.delay()
@@ -187,3 +187,24 @@ def test_a_coroutine_may_call_delay():
             return note.delay()
 
     assert runs.get(asyncio.run(view()).id).tenant_id == "acme"
+
+
+def by_option(name, args, kwargs, options):
+    return options["MessageGroupId"]
+
+
+def by_both(name, args, kwargs, *, headers, options):
+    return f"{headers['shop']}-{options['queue']}"
+
+
+def wrapped(*args, **kwargs):
+    return f"{len(args)}-{len(kwargs)}"
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"), [("by_option", "a"), ("by_both", "b-mail"), ("wrapped", "3-0")]
+)
+def test_the_tenant_function_gets_the_options_and_headers_that_it_names(celery_project, name, expected):
+    celery_project["TENANT"] = f"{__name__}.{name}"
+    mail.apply_async(MessageGroupId="a", headers={"shop": "b"})
+    assert Run.objects.get().tenant_id == expected

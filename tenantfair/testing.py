@@ -32,7 +32,7 @@ from tenantfair.execution.isolation import SharedCaches
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
 from tenantfair.policy import aside, pause_ends
-from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, expiring, follow_ups
+from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, upkeep
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff
@@ -77,7 +77,6 @@ def drain(
     until = _moment(now, Database(aliases[0]))
     for alias in aliases:
         policy.synchronize(using=alias)
-        aside.finish(aside.put_back(Database(alias)))
         if until is not None:
             periodic.fire_due(using=alias, now=until)
     outcomes: list[Outcome] = []
@@ -205,10 +204,8 @@ def _batches_at(
             database.execute("fold_counts")
         # Never before the real clock, by which the runs that tasks enqueue are due.
         now = moment if moment is not None and moment > database.now() else None
-        pause_ends.resume_all(database, now)
-        follow_ups.create_all(database)
-        if expiring.expire_all(database, now):
-            continue  # it may have freed a key
+        if sum(each.finish(database, now) for each in upkeep.PASSES):
+            continue  # a batch may go on now, or a follow-up be late
         batch = claim.claim_due(
             _BATCH, using=database.alias, now=now, allow_in_transaction=True, queues=queues
         )

@@ -25,18 +25,13 @@ def seconds_to_next(database: Database, now: datetime) -> float:
     return math.inf if seconds is None else seconds
 
 
-def resume_all(database: Database, now: datetime | None = None) -> None:
-    """End the pauses that are over at `now`, or else by the database's clock."""
-    if seconds_to_next(database, now or database.now()) <= 0:
-        for _ in resume_in_batches(database, now):
-            pass
-
-
 def resume_in_batches(database: Database, now: datetime | None = None) -> Iterator[None]:
-    """Do what `resume_all()` does, and yield after each batch.
+    """End the pauses that are over at `now`, or else by the database's clock, and yield after each batch.
 
     A tenant that another transaction has locked is left to a later call, which sees that transaction's edit.
     """
+    if seconds_to_next(database, now or database.now()) > 0:
+        return
     partitions = Partition.objects.using(database.alias)
     due = partitions.filter(paused_until__lte=now or Now(), moving_from=None).order_by("paused_until")
     size = _BATCH_TENANTS

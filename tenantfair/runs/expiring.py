@@ -21,13 +21,8 @@ _BATCH_RUNS: Final = 500
 _PAGE_TENANTS: Final = 256
 
 
-def expire_all(database: Database, now: datetime | None = None) -> int:
-    """Cancel the runs that are late at `now`, or else by the database's clock, and return their number."""
-    return sum(expire_in_batches(database, now))
-
-
 def expire_in_batches(database: Database, now: datetime | None = None) -> Iterator[int]:
-    """Do what `expire_all()` does; yield after each short step how many runs it has cancelled.
+    """Cancel the runs that are late at `now`, or by the database's clock; yield each short step's number.
 
     Each round gives every tenant one batch, in a transaction of its own. So a tenant delays no other by its
     backlog, a locked count, or an error of the project's triggers, which is raised at the end.

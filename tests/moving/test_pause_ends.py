@@ -31,7 +31,7 @@ def pause_on(alias):
 
 def reach_the_end():
     for alias in BOTH:
-        pause_ends.resume_all(Database(alias), END)
+        list(pause_ends.resume_in_batches(Database(alias), END))
 
 
 def test_the_pause_ends_on_the_target_with_the_rights_of_a_worker():

@@ -80,7 +80,7 @@ def test_a_pause_by_a_writer_that_knows_no_end_is_not_lifted(values):
     for value in values:
         DATABASE.raw(f"UPDATE tenantfair_partition SET paused = {value}")
 
-    pause_ends.resume_all(DATABASE)
+    list(pause_ends.resume_in_batches(DATABASE))
 
     assert paused() == {"acme"}
 
@@ -90,7 +90,7 @@ def test_the_pause_of_a_removal_has_no_end():
     overdue("acme")
 
     assert not removal_step("acme", limit=10).removed
-    pause_ends.resume_all(DATABASE)
+    list(pause_ends.resume_in_batches(DATABASE))
 
     assert paused() == {"acme"}
 
@@ -144,8 +144,8 @@ def test_an_edit_under_way_is_not_waited_for_and_wins():
 
     with connect() as other, other.transaction():
         other.execute("UPDATE tenantfair_partition SET paused = true WHERE scope_key = 'acme'")
-        pause_ends.resume_all(DATABASE)
-    pause_ends.resume_all(DATABASE)
+        list(pause_ends.resume_in_batches(DATABASE))
+    list(pause_ends.resume_in_batches(DATABASE))
 
     assert paused() == {"acme"}
 
@@ -154,7 +154,7 @@ def test_an_edit_that_has_not_seen_the_resume_is_stale():
     overdue("acme")
     version = policy.inspect("acme").override_version
 
-    pause_ends.resume_all(DATABASE)
+    list(pause_ends.resume_in_batches(DATABASE))
 
     with pytest.raises(StaleVersion):
         policy.pause("acme", until="1h", expected_version=version)
@@ -167,9 +167,9 @@ def test_a_member_whose_count_is_locked_holds_no_other_tenant_back():
 
     with connect() as other, other.transaction():
         other.execute("SELECT FROM tenantfair_schedule WHERE scope_key = 'member' FOR UPDATE")
-        pause_ends.resume_all(DATABASE)
+        list(pause_ends.resume_in_batches(DATABASE))
         assert paused() == {"member"}
-    pause_ends.resume_all(DATABASE)
+    list(pause_ends.resume_in_batches(DATABASE))
 
     assert not paused()
 
@@ -191,7 +191,7 @@ def test_a_role_that_cannot_read_the_tenants_finds_no_end():
 
     with transaction.atomic():
         DATABASE.raw("CREATE ROLE reads_no_tenants; SET LOCAL ROLE reads_no_tenants")
-        pause_ends.resume_all(DATABASE)
+        list(pause_ends.resume_in_batches(DATABASE))
         transaction.set_rollback(True)
 
     assert paused() == {"acme"}

@@ -96,7 +96,7 @@ def work():
 
 
 def sweep():
-    expiring.expire_all(DATABASE)
+    sum(expiring.expire_in_batches(DATABASE))
 
 
 def unfinished(tenant):
@@ -181,7 +181,7 @@ def test_the_fifo_engine_does_not_call_a_late_run(settings):
 
 @pytest.mark.parametrize("event_loop", [False, True])
 def test_a_worker_cancels_the_late_runs_that_it_claims(monkeypatch, event_loop):
-    monkeypatch.setattr(expiring, "expire_all", lambda database: 0)
+    monkeypatch.setattr("tenantfair.runs.upkeep.PASSES", ())
     before = metrics.snapshot().get(EXPIRED, 0)
     late = [runs.enqueue(each, tenant_id="acme", expires=PAST) for each in (notify, notify_async)]
     run_until_idle(event_loop=event_loop)
@@ -289,9 +289,9 @@ def test_the_sweep_passes_locked_runs_and_counts():
     with connect() as other, other.transaction():
         other.execute("SELECT FROM tenantfair_run WHERE run_id = %s FOR UPDATE", [locked])
         other.execute("SELECT FROM tenantfair_schedule WHERE scope_key = 'a' FOR UPDATE")
-        expiring.expire_all(DATABASE)
+        sum(expiring.expire_in_batches(DATABASE))
         assert list(map(unfinished, "abc")) == [2, 1, 0]
-    assert expiring.expire_all(DATABASE) == 3
+    assert sum(expiring.expire_in_batches(DATABASE)) == 3
 
 
 def test_a_tenant_that_the_projects_constraint_refuses_delays_no_other():
@@ -302,7 +302,7 @@ def test_a_tenant_that_the_projects_constraint_refuses_delays_no_other():
             "ALTER TABLE tenantfair_run ADD CHECK (tenant_id <> 'a' OR finished_at IS NULL)"
         )
         with pytest.raises(IntegrityError):
-            expiring.expire_all(DATABASE)
+            sum(expiring.expire_in_batches(DATABASE))
         assert list(map(unfinished, "ab")) == [1, 0]
         transaction.set_rollback(True)
 
@@ -311,7 +311,7 @@ def test_a_tenant_that_the_projects_constraint_refuses_delays_no_other():
 def test_a_frozen_run_expires_on_the_target_of_its_move(east):
     run_id = enqueue(expires=PAST)
     move_until("_deliver")
-    assert expiring.expire_all(DATABASE) == 0
+    assert sum(expiring.expire_in_batches(DATABASE)) == 0
     move()
     assert ids_on(east) == [run_id]
     drain()

@@ -6,7 +6,7 @@ import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -27,8 +27,8 @@ from tenantfair.moving.route import Route
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
-from tenantfair.policy import aside, pause_ends
-from tenantfair.runs import expiring, follow_ups, pruning
+from tenantfair.policy import aside
+from tenantfair.runs import pruning, upkeep
 from tenantfair.sql import statement
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
@@ -50,6 +50,8 @@ _PRUNE_ROUND_SECONDS: Final = (1.0, 60.0)
 _FORWARD_ROUND_SECONDS: Final = 2.0
 _PASS_STEP_SECONDS: Final = 0.1
 _NO_NEXT_ROW: Final = "SELECT NULL AS clock, NULL AS check_at"
+# Without a look, follow-ups are asked for all the same, and the other passes wait.
+_NOT_LOOKED: Final = {"is_read_only": False, "has_absorbed": True}
 
 
 @dataclass(slots=True)
@@ -61,20 +63,18 @@ class Job:
     failures: int = 0
 
 
-class Pass:
-    """Work that comes in batches, and is done for a short time at each step."""
+class _InSteps:
+    """Does work that comes in batches for a short time at each call."""
 
-    def __init__(self, begin: Callable[[], Iterator[object]]) -> None:
+    def __init__(self, begin: Callable[[], Iterable[object]]) -> None:
         self._begin = begin
         self._batches: Iterator[object] | None = None
 
-    def step(self, *, has_work: bool) -> float:
-        """Go on with the pass, or begin one if there is work. Return the seconds until the next step."""
-        if not (has_work or self._batches):
-            return math.inf
+    def __call__(self) -> float:
+        """Go on with the pass, or begin one. Return the seconds until the next step."""
         # Cleared first, so that an error ends the pass.
         batches, self._batches = self._batches, None
-        batches = batches or self._begin()
+        batches = batches or iter(self._begin())
         until = time.monotonic() + _PASS_STEP_SECONDS
         for _ in batches:
             if time.monotonic() >= until:
@@ -107,20 +107,12 @@ class Maintenance(Service):
         self._entries_job = Job("Firing periodic tasks", lambda: self._entries.fire(self._began_at))
         self._rows_job = Job("Firing periodic tasks", self._fire_rows)
         self._prune_job = Job("Pruning", self._retention.step)
-        follow_up = Pass(lambda: follow_ups.create_in_batches(context.database))
-        expire = Pass(lambda: expiring.expire_in_batches(context.database))
-        lanes = context.state.paused_lanes
-        set_aside = Pass(lambda: aside.set_aside_behind(context.database, lanes))
-        put_back = Pass(lambda: aside.put_back(context.database))
-        resume = Pass(lambda: pause_ends.resume_in_batches(context.database))
+        database, lanes = context.database, context.state.paused_lanes
         self._jobs = [
             self._entries_job,
             self._rows_job,
-            Job("Creating follow-ups", lambda: follow_up.step(has_work=self._may_have_absorbed)),
-            Job("Expiring runs", lambda: expire.step(has_work=self._has_late)),
-            Job("Pausing tasks", lambda: set_aside.step(has_work=bool(lanes))),
-            Job("Resuming tasks", lambda: put_back.step(has_work=self._has_aside)),
-            Job("Resuming tenants", lambda: resume.step(has_work=self._has_due_pause)),
+            *map(self._upkeep_job, upkeep.PASSES),
+            Job("Pausing tasks", _InSteps(lambda: aside.set_aside_behind(database, lanes))),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
             Job("Surveying the tenants", self._survey),
@@ -128,10 +120,8 @@ class Maintenance(Service):
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + jittered(_SURVEY_DELAY)
-        # What the last look has found. Without one, expiry waits, and each other job asks for itself.
-        self._is_read_only = False
-        self._may_have_absorbed = True
-        self._has_late = self._has_aside = self._has_due_pause = False
+        # What the last look has found.
+        self._found: Mapping[str, Any] = _NOT_LOOKED
         self._rows_due_at = 0.0
         self._has_caught_up = False
         # In a worker that ends when idle, the database's time at the start. No later tick fires.
@@ -160,7 +150,7 @@ class Maintenance(Service):
             return
         self._attempt(self._look_job)
         # Entries that failed on a read-only session would back off beyond the end of the outage.
-        pauses = [] if self._is_read_only else [self._attempt(job) for job in self._jobs]
+        pauses = [] if self._found["is_read_only"] else [self._attempt(job) for job in self._jobs]
         self._next_step_in = min([*pauses, longest])
 
     def _attempt(self, job: Job) -> float:
@@ -188,10 +178,8 @@ class Maintenance(Service):
     # In a worker that ends when idle
 
     def _step_until_idle(self) -> None:
-        self._attempt(Job("Expiring runs", self._expire_all))
-        self._attempt(Job("Creating follow-ups", self._follow_up_all))
-        self._attempt(Job("Resuming tasks", lambda: aside.finish(aside.put_back(self.context.database))))
-        self._attempt(Job("Resuming tenants", lambda: pause_ends.resume_all(self.context.database)))
+        for each in upkeep.PASSES:
+            self._attempt(Job(each.title, partial(each.finish, self.context.database)))
         if self._has_caught_up:
             self._forward_all()
         else:
@@ -213,12 +201,6 @@ class Maintenance(Service):
             if pause and not any(ticker.is_waiting and not job.failures for ticker, job in jobs):
                 break
 
-    def _expire_all(self) -> None:
-        expiring.expire_all(self.context.database)
-
-    def _follow_up_all(self) -> None:
-        follow_ups.create_all(self.context.database)
-
     def _find_start(self) -> None:
         now = self.context.database.now()
         began = self.config.began_at
@@ -237,21 +219,20 @@ class Maintenance(Service):
 
     # Jobs
 
+    def _upkeep_job(self, work: upkeep.Pass) -> Job:
+        begin = partial(work.batches, self.context.database, None)
+        return Job(work.title, _InSteps(lambda: begin() if self._found.get(work.when) else ()))
+
     def _look(self) -> None:
         """Find out in one statement which jobs have work.
 
         It fails on a read-only connection, and on a deaf one sooner than the long deadline of a job would.
         """
-        self._is_read_only, self._may_have_absorbed, self._rows_due_at = False, True, 0.0
-        self._has_late = self._has_aside = self._has_due_pause = False
+        self._found, self._rows_due_at = _NOT_LOOKED, 0.0
         with self.context.connections.deadline("maintenance thread"):
-            if (found := self._read_look()) is None:
-                self._is_read_only, _ = self.context.database.one("read_only")
-            else:
-                self._is_read_only, self._may_have_absorbed = found["is_read_only"], found["has_absorbed"]
-                self._has_late, self._has_aside = found["has_late"], found["has_aside"]
-                self._has_due_pause = found["has_due_pause"]
-        if self._is_read_only:
+            found = self._read_look()
+            self._found = found or _NOT_LOOKED | {"is_read_only": self.context.database.one("read_only")[0]}
+        if self._found["is_read_only"]:
             raise read_only_error()
         if found is not None and self._may_fire_rows:
             self._rows_due_at = time.monotonic() + self._rows.rest(found["clock"], found["check_at"])

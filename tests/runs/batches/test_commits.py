@@ -482,7 +482,7 @@ def test_an_on_failure_run_that_the_project_refuses_is_named_and_can_be_retried(
     "end_all",
     [
         pytest.param(lambda: runs.cancel_many(task=echo), id="cancel_many"),
-        pytest.param(lambda: expiring.expire_all(Database("default")), id="expiry"),
+        pytest.param(lambda: sum(expiring.expire_in_batches(Database("default"))), id="expiry"),
     ],
 )
 def test_a_commit_that_ends_many_runs_inserts_the_stages_of_a_few_batches_of_one_tenant(session, end_all):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
@@ -13,7 +13,7 @@ from django.db import DatabaseError
 from tenantfair import databases
 from tenantfair.claim.decode import another_shape, was_contended, without_zones
 from tenantfair.claim.engines import TenantFair, get_engine
-from tenantfair.claim.observe import Observation, Summary, summarize
+from tenantfair.claim.observe import Observation, summarize
 from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
@@ -86,12 +86,6 @@ def _claim_once(
     database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool
 ) -> ClaimBatch:
     connection = database.connection
-
-    def read(columns: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> tuple[ClaimBatch, Summary, bool]:
-        answer = Answer(columns, rows if connection.timezone is not None else without_zones(rows))
-        batch = engine.decode(answer, demand=demand)
-        return batch, summarize(batch), was_contended(answer)
-
     with Observation(using=database.alias, engine=engine, demand=demand) as observation:
         own = connection.get_autocommit()
         if not own and not allow_in_transaction:
@@ -100,7 +94,7 @@ def _claim_once(
         unflushed = own and get_settings().claim_commits == "asynchronous"
         params = {**plan.params, "own": own, "unflushed": unflushed}
         try:
-            batch, summary, contended = prepared.read(connection, plan.sql, params, read)
+            columns, rows = prepared.fetch(connection, plan.sql, params)
         except DatabaseError as error:
             state = sqlstates.sqlstate(error)
             if state == sqlstates.UNDEFINED_COLUMN:
@@ -108,7 +102,10 @@ def _claim_once(
             if state in _REFUSALS:
                 raise ClaimUnavailable(_REFUSALS[state]) from error
             raise
-        if contended and not unflushed:
+        answer = Answer(columns, rows if connection.timezone is not None else without_zones(rows))
+        batch = engine.decode(answer, demand=demand)
+        summary = summarize(batch)
+        if was_contended(answer) and not unflushed:
             batch = confirmed(database, batch)
         observation.summary = summary
         return batch

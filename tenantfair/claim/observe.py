@@ -31,7 +31,7 @@ class Summary(TypedDict):
 
 
 def summarize(batch: ClaimBatch) -> Summary:
-    """Summarise the batch's own call. This sends nothing, because it may run before the commit."""
+    """Summarise the batch's own call."""
     summary = _without_outcomes(batch.call)
     for words, runs in ((_LEASED, batch.leases), (_POISONED, batch.poisoned)):
         for run in runs:

@@ -33,18 +33,7 @@ from __future__ import annotations
 
 from typing import Any
 
-import psycopg.adapt
 from django.db.backends.base.base import BaseDatabaseWrapper
-
-# None where the driver lacks them.
-Transformer: Any = getattr(psycopg.adapt, "Transformer", None)
-error_from_result: Any = getattr(psycopg.errors, "error_from_result", None)
-
-
-def libpq_has(*names: str) -> bool:
-    """Return whether the driver exposes libpq's connection with all of these members."""
-    connection_class = getattr(psycopg.pq, "PGconn", None)
-    return all(hasattr(connection_class, name) for name in names)
 
 
 def last_commit_hook(connection: BaseDatabaseWrapper) -> tuple[Any, bool]:

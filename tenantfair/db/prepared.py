@@ -11,7 +11,7 @@ the connection is opened or checked first.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
@@ -20,15 +20,9 @@ from django.db.backends.utils import CursorWrapper
 from psycopg import Cursor
 from psycopg.pq import Format
 
-from tenantfair.db import pipeline
+__all__ = ["fetch", "note_dedicated", "text_array", "uuid_array"]
 
-__all__ = ["fetch", "read", "read_early", "text_array", "uuid_array"]
-
-T = TypeVar("T")
-
-_statements: Final[WeakKeyDictionary[BaseDatabaseWrapper, dict[str, pipeline.Statement]]] = (
-    WeakKeyDictionary()
-)
+# By dedicated connection, the session that has been set up.
 _set_up: Final[WeakKeyDictionary[BaseDatabaseWrapper, object]] = WeakKeyDictionary()
 _columns: Final[dict[str, list[str]]] = {}
 _QUOTED: Final = str.maketrans({'"': r"\"", "\\": r"\\"})
@@ -51,45 +45,8 @@ def fetch(
     The result is binary and is decoded by psycopg's adapters, not Django's. Times are in the session's time
     zone, and JSON must be selected as text.
     """
-    return read(connection, sql, params or {}, lambda columns, rows: (columns, rows))
-
-
-def read_early(connection: BaseDatabaseWrapper) -> None:
-    """Enable pipeline mode on a dedicated connection, so that `read` decodes rows during the commit."""
-    _statements[connection] = {}
-
-
-def read(
-    connection: BaseDatabaseWrapper,
-    sql: str,
-    params: Mapping[str, Any],
-    reader: pipeline.Reader[T],
-) -> T:
-    """Run one statement as `fetch` does, and return `reader`'s result for its columns and rows.
-
-    On a worker's own connection `reader` runs while the server commits. It must have no side effects, because
-    the commit may still fail.
-    """
-    session = _session(connection)
-    statements = _statements.get(connection)
-    is_watched = connection.execute_wrappers or connection.queries_logged
-    with connection.wrap_database_errors:
-        if statements is None or is_watched or not pipeline.is_possible(session):
-            return reader(*_run(connection, session, sql, params))
-        return _statement(statements, session, sql).run(params, reader)
-
-
-def _statement(statements: dict[str, pipeline.Statement], session: Any, sql: str) -> pipeline.Statement:
-    statement = statements.get(sql)
-    if statement is None or statement.session is not session:
-        statement = statements[sql] = pipeline.Statement(session, sql)
-    return statement
-
-
-def _run(
-    connection: BaseDatabaseWrapper, session: Any, sql: str, params: Mapping[str, Any]
-) -> tuple[Sequence[str], Sequence[tuple[Any, ...]]]:
-    with _PreparingCursor(session) as cursor:
+    session, params = _session(connection), params or {}
+    with connection.wrap_database_errors, _PreparingCursor(session) as cursor:
         cursor.format = Format.BINARY
         if connection.execute_wrappers or connection.queries_logged:
             _wrapped(connection, cursor).execute(sql, params)
@@ -99,6 +56,11 @@ def _run(
         if (columns := _columns.get(sql)) is None:
             columns = _columns[sql] = [column.name for column in cursor.description or ()]
         return columns, cursor.fetchall()
+
+
+def note_dedicated(connection: BaseDatabaseWrapper) -> None:
+    """Note that no code of the project uses `connection`, so that each of its sessions is set up once."""
+    _set_up[connection] = None
 
 
 def _session(connection: BaseDatabaseWrapper) -> Any:
@@ -111,7 +73,7 @@ def _session(connection: BaseDatabaseWrapper) -> Any:
         # Some backends set the search path only when they make a cursor.
         connection.cursor().close()
         # Nothing changes the path of a dedicated session, unless a rollback undoes it.
-        if connection in _statements and not connection.in_atomic_block:
+        if connection in _set_up and not connection.in_atomic_block:
             _set_up[connection] = connection.connection
     return connection.connection
 

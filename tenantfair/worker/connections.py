@@ -239,7 +239,7 @@ class WorkerConnections:
     def _wrapper(self, alias: str, server_options: str = "") -> BaseDatabaseWrapper:
         project = _project_options(alias)
         wrapper = dedicated.create(alias, self._options(project, server_options, is_own=alias == self.alias))
-        prepared.read_early(wrapper)
+        prepared.note_dedicated(wrapper)
         return wrapper
 
     def _options(self, project: Mapping[str, Any], server_options: str, *, is_own: bool) -> dict[str, Any]:

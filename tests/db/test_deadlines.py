@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from tenantfair.db import deadlines, pipeline
+from tenantfair.db import deadlines
 from tenantfair.db.deadlines import Deadline
 from tests.support.db.rows import sessions
 
@@ -12,12 +12,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 WAIT = "SELECT pg_advisory_xact_lock(35)::text"
 
 
-@pytest.mark.parametrize(
-    "wait",
-    [lambda session: session.execute(WAIT), lambda session: pipeline.Statement(session, WAIT).run({}, zip)],
-    ids=["cursor", "pipeline"],
-)
-def test_an_overdue_exchange_is_reported_and_ends_with_the_drivers_error(wait, monkeypatch):
+def test_an_overdue_exchange_is_reported_and_ends_with_the_drivers_error(monkeypatch):
     monkeypatch.setattr(deadlines, "STALL_SECONDS", 0.25)
     told = []
     with sessions() as another:
@@ -31,7 +26,7 @@ def test_an_overdue_exchange_is_reported_and_ends_with_the_drivers_error(wait, m
             on_expiry=lambda: told.append("expiry"),
         )
         with pytest.raises(psycopg.OperationalError), overdue:
-            wait(waiter)
+            waiter.execute(WAIT)
 
         assert told == ["stall", "expiry"]
         assert holder.execute("SELECT 1").fetchone() == (1,)

@@ -7,7 +7,6 @@ from io import StringIO
 from pathlib import Path
 from types import SimpleNamespace
 
-import psycopg
 import pytest
 from asgiref import sync
 from django.core.management.base import OutputWrapper
@@ -19,10 +18,8 @@ from django.forms import ModelForm
 from django.utils import autoreload
 
 from tenantfair.compat import TaskResult
-from tenantfair.db import internals, pipeline
+from tenantfair.db import internals
 from tenantfair.models import Run
-from tests.support.factories import policy_in_force, run_in
-from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -74,23 +71,6 @@ def test_every_private_name_of_another_package_is_listed():
     listed = " ".join(path.read_text() for path in SOURCE.parents[1].rglob("internals.py"))
 
     assert private - DOCUMENTED - set(re.findall(r"\w+", listed)) == set()
-
-
-@pytest.mark.parametrize(
-    ("module", "name"), [(internals, "error_from_result"), (internals, "Transformer"), (psycopg.pq, "PGconn")]
-)
-def test_a_worker_runs_without_pipeline_mode_when_the_driver_lacks_a_part(module, name, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(module, name, None)
-        supported = pipeline.is_supported()
-    monkeypatch.setattr(pipeline, "_IS_SUPPORTED", supported)
-    monkeypatch.setattr(pipeline, "Statement", None)
-    policy_in_force()
-    run_in("queued")
-
-    run_until_idle(max_tasks=1)
-
-    assert Run.objects.get().status == "completed"
 
 
 @pytest.mark.parametrize(

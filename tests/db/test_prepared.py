@@ -6,13 +6,14 @@ import uuid
 from typing import Any
 
 import pytest
-from django.db import DataError, ProgrammingError, connection, connections, transaction
+from django.db import DataError, IntegrityError, ProgrammingError, connection, connections, transaction
 from django.db.transaction import TransactionManagementError
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import runs
 from tenantfair.claim import claim_due
 from tenantfair.db import prepared
+from tenantfair.worker.connections import WorkerConnections
 from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -126,3 +127,31 @@ def test_uuids_arrive_as_they_were() -> None:
     values = [uuid.uuid4() for _ in range(3)] + [uuid.UUID(int=0)]
     sql, params = "SELECT %(values)s::uuid[] AS ids", {"values": prepared.uuid_array(values)}
     assert prepared.fetch(connections["default"], sql, params) == (["ids"], [(values,)])
+
+
+def test_a_claim_whose_commit_fails_hands_out_no_lease() -> None:
+    """On a session as a worker opens it; the error is Django's, and the run is queued as before."""
+    policy_in_force()
+    other = connection.connection
+    run = run_in("queued")
+    other.execute("""
+        CREATE FUNCTION no_claim() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN RAISE check_violation USING MESSAGE = 'not today'; END $$
+    """)
+    other.execute(
+        "CREATE CONSTRAINT TRIGGER no_claim AFTER UPDATE ON tenantfair_run DEFERRABLE INITIALLY DEFERRED"
+        " FOR EACH ROW EXECUTE FUNCTION no_claim()"
+    )
+    connections_of = WorkerConnections("default", "worker")
+    connections_of.probe()
+    try:
+        with connections_of.own():
+            with pytest.raises(IntegrityError, match="not today"):
+                claim_due(1)
+            other.execute("DROP FUNCTION no_claim() CASCADE")
+            (lease,) = claim_due(1).leases
+    finally:
+        other.execute("DROP FUNCTION IF EXISTS no_claim() CASCADE")
+
+    assert lease.run_id == run.run_id
+    assert lease.attempt == 1

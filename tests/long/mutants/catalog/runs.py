@@ -68,7 +68,7 @@ MUTANTS = (
     Mutant(
         "confirm-waits",
         "A claim that committed without waiting is confirmed before its leases are returned.",
-        PythonFunction("tenantfair.claim.claiming._claim_once", "contended and (not unflushed)", "False"),
+        PythonFunction("tenantfair.claim.claiming._claim_once", "was_contended(answer)", "False"),
         "claim/test_commits.py::test_leases_whose_wait_for_the_disk_failed_are_handed_to_nobody",
     ),
     Mutant(

@@ -5,7 +5,9 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
+from typing import Final
 
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners, processes, threads
@@ -14,6 +16,8 @@ from tenantfair.runs import Completed, Outcome, Snoozed, Waiting, Yielded
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.execution")
+
+CHECK_SECONDS: Final = 0.2
 
 
 def ending(control: CallControl, attempt: Callable[[], Outcome]) -> Outcome:
@@ -34,19 +38,29 @@ def begin(control: CallControl, key: Hashable) -> Owner:
 
 def end(owner: Owner, outcome: Outcome | None, *, may_block: bool = True) -> None:
     """End what an attempt has started. It must be allowed to block if that has processes or was stopped."""
+    control = owner.control
+    if control.is_asked:
+        with _logging_errors():
+            processes.stop(processes.started_by(owner))
+            threads.stop(owner)
+            # No retry may run beside the others. If they go on, the attempt is stuck, and its process ends.
+            while may_block and not control.is_abandoned and processes.any_left(owner):
+                time.sleep(CHECK_SECONDS)
     if owner.is_cut_off:
         # The task has seen its process die, so whatever it has made of that must not be stored.
         threading.Event().wait()
     owner.ended_at = time.monotonic()
     del owners.running[owner.key]
-    try:
-        is_asked = owner.control.is_asked
-        is_normal = isinstance(outcome, (Completed, Snoozed, Waiting, Yielded)) and not is_asked
-        processes.end(owner, is_normal=is_normal)
-        if is_asked:
-            threads.stop(owner)
+    with _logging_errors():
+        processes.end(owner, is_normal=isinstance(outcome, (Completed, Snoozed, Waiting, Yielded)))
         if may_block:
             threads.sweep()
+
+
+@contextmanager
+def _logging_errors() -> Iterator[None]:
+    try:
+        yield
     except Exception:  # the attempt's outcome must not be lost for it
         log_safely(logger, logging.WARNING, "What a task has started could not be ended", exc_info=True)
 
@@ -56,6 +70,7 @@ def stopper(control: CallControl) -> Callable[[], None]:
     owner = owners.running.get(control) or owners.running.get(control.thread)
     if owner is None or owner.control is not control:
         return lambda: None
+    processes.note_wait(owner)
     children = processes.started_by(owner)
 
     def stop() -> None:

@@ -86,7 +86,10 @@ def _popen(start: Callable[..., None], handle: subprocess.Popen[Any], /, *args: 
     if (owner := owners.current()) is None:
         start(handle, *args, **kwargs)
         return
-    is_private = sys._getframe(2).f_globals.get("__name__") in ("subprocess", __name__)
+    caller = sys._getframe(2).f_globals.get("__name__")
+    # A process of asyncio can only be used on its loop, and a task's own loop ends with the attempt.
+    is_on_own_loop = caller == "asyncio.unix_events" and owner.control.loop_thread == threading.get_ident()
+    is_private = is_on_own_loop or caller in ("subprocess", __name__)
     with processes.starting(owner, handle, is_private=is_private) as mark:
         if process_table.EXISTS and len(args) <= _ENV_POSITION:
             given = os.environ if kwargs.get("env") is None else kwargs["env"]

@@ -1,10 +1,15 @@
-"""Keeps the processes that attempts have started, and kills them with their descendants."""
+"""Keeps the processes that attempts have started, and kills them with their descendants.
+
+A task may keep a process for other runs. So one that is not private ends only with the worker's process.
+"""
 
 from __future__ import annotations
 
 import os
 import subprocess
+import sys
 import threading
+import traceback
 import weakref
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
@@ -15,10 +20,10 @@ from typing import Any, Final
 from tenantfair import process_table
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.execution.leftovers.sharing import kept_in_globals
 from tenantfair.process_table import Process, Table
 
 Handle = subprocess.Popen[Any] | BaseProcess
+_WAITS: Final = ("Popen.wait", "Popen.communicate")
 
 
 @dataclass(eq=False, slots=True)
@@ -29,7 +34,7 @@ class Child:
     handle: weakref.ref[Handle]
     # The work that started it; None in the attempt's own thread.
     helper: Helper | None
-    # The task never saw the handle, as with `subprocess.run()`. That saves the search through the globals.
+    # No other run can use it: the task never saw the handle, as with `subprocess.run()`, or awaits its end.
     is_private: bool
     mark: str = field(default_factory=process_table.new_mark)
     root: Process | None = None
@@ -76,23 +81,38 @@ def started_by(owner: Owner) -> list[Child]:
     return list(started.children) if (started := _started.get(owner)) else []
 
 
+def note_wait(owner: Owner) -> None:
+    """Count the process for whose end the task is waiting as private."""
+    if children := started_by(owner):
+        top = sys._current_frames().get(owner.control.thread or 0)
+        frames = [frame for frame, _ in traceback.walk_stack(top)] if top else []
+        awaited = [frame.f_locals["self"] for frame in frames if frame.f_code.co_qualname in _WAITS]
+        for child in children:
+            child.is_private |= child.handle() in awaited
+
+
 def stop(children: Collection[Child]) -> None:
-    """Kill the processes of an attempt that is being stopped, unless they are shared."""
-    if children:
-        _kill(_unshared(_alive(children, (), detached_too=True)), (), detached_too=True)
+    """Kill the private processes of an attempt that is being stopped."""
+    _kill(_private(children), (), detached_too=True)
+
+
+def any_left(owner: Owner) -> bool:
+    """Return whether a process that a running attempt has started, or a descendant, still runs."""
+    started = _started.get(owner)
+    return bool(started and _alive(started.children, started.older, detached_too=True))
 
 
 def end(owner: Owner, *, is_normal: bool) -> None:
-    """Kill what an ended attempt leaves, unless it is shared.
+    """Kill what is left of an ended attempt's private processes. A detached daemon goes on.
 
-    After a normal end, detached processes go on too, and so do those of threads that still work.
+    After a normal end, so do the processes of jobs that still work.
     """
     if (started := _started.get(owner)) is None:
         return
-    alive = _alive(started.children, started.older, detached_too=not is_normal)
+    alive = _alive(started.children, started.older, detached_too=False)
     at_work = list(owners.helpers.values()) if is_normal else []
-    doomed = _unshared([child for child in alive if child.helper not in at_work])
-    _kill(doomed, started.older, detached_too=not is_normal)
+    doomed = _private([child for child in alive if child.helper not in at_work])
+    _kill(doomed, started.older, detached_too=False)
     for child in doomed:
         _has_ended(child)  # reaps it
     _spare(set(alive).difference(doomed))
@@ -132,15 +152,10 @@ def _alive(children: Collection[Child], older: Collection[int], *, detached_too:
     return [child for child in children if table.family(child.root, child.mark)]
 
 
-def _unshared(children: Collection[Child]) -> list[Child]:
-    """Return those of `children` whose handle and whose starting thread are not kept in a global."""
-    threads = {helper: helper.thread for helper in list(owners.helpers.values())}
-    keepers = {
-        child: [None if child.is_private else child.handle(), child.helper and threads.get(child.helper)]
-        for child in children
-    }
-    shared = kept_in_globals(keeper for each in keepers.values() for keeper in each)
-    return [child for child, each in keepers.items() if shared.isdisjoint(map(id, each))]
+def _private(children: Collection[Child]) -> list[Child]:
+    """Return the private ones of `children`, except those of a running thread, which may serve other runs."""
+    serving = [helper for helper in list(owners.helpers.values()) if helper.thread]
+    return [child for child in children if child.is_private and child.helper not in serving]
 
 
 def _kill(children: Collection[Child], older: Collection[int], *, detached_too: bool) -> None:

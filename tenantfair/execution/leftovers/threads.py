@@ -22,7 +22,6 @@ from tenantfair.execution import pools
 from tenantfair.execution.connections import cancel_queries, in_transaction, log_left_open
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.execution.leftovers.sharing import kept_in_globals
 
 _SWEEP_SECONDS: Final = 0.25
 # How long a thread that has outlived its attempt may keep a connection without using it.
@@ -239,15 +238,11 @@ def returning_pooled(*, when: Callable[[], bool]) -> Iterator[None]:
 
 
 def stop(owner: Owner) -> None:
-    """Cut the work of a stopped attempt's other threads, unless a thread is kept in a global."""
-    helpers = {
-        watched: helper
-        for watched in list(_watched)
-        if (helper := owners.helpers.get(watched.thread)) and helper.owner is watched.owner is owner
-    }
-    shared = kept_in_globals(helper.thread for helper in helpers.values())
-    for watched, helper in helpers.items():
-        if id(helper.thread) not in shared and watched.lock.acquire(blocking=False):
+    """Cut the work of a stopped attempt's jobs. A thread that it has started may serve other attempts."""
+    for watched in list(_watched):
+        helper = owners.helpers.get(watched.thread)
+        is_its_job = helper and helper.thread is None and helper.owner is watched.owner is owner
+        if is_its_job and watched.lock.acquire(blocking=False):
             try:
                 if owners.helpers.get(watched.thread) is helper and watched in _watched:
                     watched.cut()

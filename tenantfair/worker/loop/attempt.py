@@ -18,7 +18,7 @@ from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, _rest
 from django.dispatch import Signal
 
 from tenantfair.compat import signals, task_backends
-from tenantfair.execution.context import Attempt
+from tenantfair.execution.context import Attempt, AttemptEnded
 from tenantfair.execution.execute import Call, Steps
 from tenantfair.execution.leftovers import attempts, owners, processes
 from tenantfair.runs import Outcome, Released
@@ -138,8 +138,11 @@ class LoopAttempt:
                 # The backend's `async_to_sync()` brings the coroutine back to this loop.
                 return await sync_to_async(call.as_function(self._follow_companion))()
             return await call.as_coroutine()
+        except (Exception, asyncio.CancelledError, BaseExceptionGroup, AttemptEnded):
+            await self._loop.wait_for_tasks(self.guest)
+            raise
         finally:
-            await self._loop.end_leftovers(self.guest)
+            await self._loop.wait_for_jobs(self.guest)
 
     def _follow_companion(self) -> None:
         """Note the executor from which the companion takes its jobs while it waits in `async_to_sync()`."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import selectors
 import threading
-from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -13,13 +12,11 @@ from contextvars import Context, ContextVar
 from functools import partial
 from typing import Any, Final
 
-from tenantfair.execution.leftovers.sharing import kept_in_globals
+from tenantfair.execution.leftovers.attempts import CHECK_SECONDS
 from tenantfair.worker.loop.stalls import Guest, Stalls
 
 # Set in the context of a call, and so inherited by whatever that schedules.
 current_guest: Final[ContextVar[Guest | None]] = ContextVar("tenantfair_guest", default=None)
-
-_Tasks = set[asyncio.Task[Any]]
 
 
 class _Selector(selectors.DefaultSelector):
@@ -44,14 +41,10 @@ class SharedLoop(asyncio.SelectorEventLoop):
         self.stalls = Stalls()
         # For the worker's own callbacks. It lasts, because Django keeps the task backends in it.
         self.own_context = Context()
-        # Here and not in the guests, to which a global may lead: these tasks would all count as shared.
-        # Each has its ancestors: the task that has created it, and those of that task which had not ended.
-        self._tasks: dict[Guest, dict[asyncio.Task[Any], _Tasks]] = {}
+        self._tasks: dict[Guest, set[asyncio.Task[Any]]] = {}
         self._job_runners: dict[Guest, Callable[..., Any]] = {}
         self._executors: dict[Guest, tuple[ThreadPoolExecutor, set[Future[Any]]]] = {}
         self._executors_lock = threading.Lock()
-        self._searcher = ThreadPoolExecutor(1, "tenantfair-search")
-        self._searches: deque[tuple[_Tasks, Future[_Tasks]]] = deque()
         super().__init__(_Selector(self.stalls))
 
     def call_soon(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
@@ -87,10 +80,8 @@ class SharedLoop(asyncio.SelectorEventLoop):
         """Create a task that belongs to the current guest."""
         task: asyncio.Task[Any] = super().create_task(coro, **options)
         if (guest := current_guest.get()) in self._tasks:
-            tasks, parent = self._tasks[guest], asyncio.current_task(self)
-            ancestors = () if parent is None else (parent, *tasks.get(parent, ()))
-            tasks[task] = {each for each in ancestors if not each.done()}
-            task.add_done_callback(tasks.pop)
+            self._tasks[guest].add(task)
+            task.add_done_callback(self._tasks[guest].remove)
         return task
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
@@ -125,64 +116,32 @@ class SharedLoop(asyncio.SelectorEventLoop):
 
     def admit(self, guest: Guest, run_job: Callable[..., Any]) -> None:
         """Note the tasks that `guest` creates from now on. `run_job` calls its default executor's jobs."""
-        self._tasks[guest] = {}
+        self._tasks[guest] = set()
         self._job_runners[guest] = run_job
 
     def dismiss(self, guest: Guest) -> None:
         """Note no more tasks and turns of `guest`."""
         del self._tasks[guest], self._job_runners[guest]
 
-    async def end_leftovers(self, guest: Guest) -> None:
-        """Cancel the guest's other tasks, and wait for them and for its jobs, as `asyncio.run()` does.
+    async def wait_for_tasks(self, guest: Guest) -> None:
+        """Let the other tasks of a guest that has failed end, so that they do not run beside its retry.
 
-        A task that a module's global leads to goes on, such as the reader of a shared client, and so do its
-        descendants.
+        None is cancelled, because it may be the reader of a client that runs share. The wait lasts for
+        `STOP_GRACE`. A guest that is being stopped goes on waiting, and so counts as stuck.
         """
-        shared: _Tasks = set()
-        while left := self._leftovers(guest, shared):
-            with suppress(asyncio.CancelledError):
-                with guest.held.monitor.control.untimed():
-                    shared |= await self._shared_among({task for task in left if not task.cancelling()})
-                if doomed := left & self._leftovers(guest, shared):
-                    for task in doomed:
-                        if not task.cancelling():
-                            task.cancel()
-                    await asyncio.wait(doomed)
+        control = guest.held.monitor.control
+        until = self.time() + guest.context.config.settings.stop_grace
+        while (left := self._tasks[guest] - {asyncio.current_task()}) and not control.is_abandoned:
+            if self.time() > until and not control.is_asked:
+                break
+            with suppress(asyncio.CancelledError), control.untimed():
+                await asyncio.wait(left, timeout=CHECK_SECONDS)
+
+    async def wait_for_jobs(self, guest: Guest) -> None:
+        """Wait for the jobs of the guest's default executor, as `asyncio.run()` does."""
         with self._executors_lock:
             jobs = list(self._executors[guest][1]) if guest in self._executors else []
         for job in jobs:
             while not job.done():
                 with suppress(BaseException):  # the job's own, or a cancellation
                     await asyncio.wrap_future(job)
-
-    def _leftovers(self, guest: Guest, shared: _Tasks) -> _Tasks:
-        own = asyncio.current_task()
-        return {
-            task
-            for task, ancestors in self._tasks[guest].items()
-            if not (task is own or task.done() or task in shared or ancestors & shared)
-        }
-
-    async def _shared_among(self, tasks: _Tasks) -> _Tasks:
-        if not tasks:
-            return tasks
-        answer: Future[_Tasks] = Future()
-        answer.set_running_or_notify_cancel()
-        self._searches.append((tasks, answer))
-        self._searcher.submit(self._search)
-        return await asyncio.wrap_future(answer)
-
-    def _search(self) -> None:
-        """Answer all who wait with one search, because a search reads most objects of the process."""
-        searches = [self._searches.popleft() for _ in range(len(self._searches))]
-        shared: set[int] = set()
-        try:
-            shared = kept_in_globals(task for tasks, _ in searches for task in tasks)
-        finally:
-            for tasks, answer in searches:
-                answer.set_result({task for task in tasks if id(task) in shared})
-
-    def close(self) -> None:
-        """Close the loop, and end its own thread for searches."""
-        self._searcher.shutdown(wait=False)
-        super().close()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import math
 import subprocess
 
@@ -36,15 +38,27 @@ def sleep_in_a_process():
         process.wait()
 
 
+@task_options(retry_backoff=0)
+@task
+async def await_a_process():
+    process = await asyncio.create_subprocess_exec("sleep", "90")
+    COPIES.append(sum(map(exists, PIDS)) + 1)
+    PIDS.append(process.pid)
+    await process.wait()
+
+
 @pytest.mark.slow
-def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settings, monkeypatch):
+@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("sleep", [sleep_in_a_process, await_a_process])
+def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settings, monkeypatch, sleep):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 600, "DEFAULT_TIMEOUT": 1}
     monkeypatch.setattr(timeouts, "_INTERRUPT_SHARE", 0)
-    run_id = runs.enqueue(sleep_in_a_process, tenant_id="a", retry_limit=1)
+    run_id = runs.enqueue(sleep, tenant_id="a", retry_limit=1)
 
     with running(Worker(listen=False, interval=0.05)):
         until(lambda: runs.get(run_id).state == "failed", "the run fails")
 
+    gc.collect()  # asyncio warns of the killed process here, and not in a later test
     assert COPIES == [1, 1]
     assert not any(map(exists, PIDS))
 

@@ -1,8 +1,7 @@
-"""The processes that an attempt starts end with it, unless the program shares or detaches them."""
+"""The processes that an attempt starts end with it, unless other runs could be using them."""
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import multiprocessing
 import os
@@ -10,12 +9,13 @@ import signal
 import subprocess
 import threading
 import time
+import traceback
 import uuid
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from functools import cache
+from unittest.mock import Mock
 
 import pytest
-from asgiref.sync import async_to_sync
 
 from tenantfair import process_table
 from tenantfair.execution.leftovers import processes
@@ -97,20 +97,6 @@ def in_pool(pool, function, *args):
         return pool.submit(function, *args).result()
 
 
-def in_process(function):
-    process = FORK.Process(target=function)
-    process.start()
-    process.join()
-
-
-@async_to_sync
-async def in_coroutine(sleeper, *, waits):
-    process = await asyncio.create_subprocess_exec(*sleeper.argv)
-    if waits:
-        await process.wait()
-    sleeper.until_started()
-
-
 BLOCKING = {
     "run": lambda sleeper: subprocess.run(sleeper.argv, check=False),
     "shell": lambda sleeper: subprocess.getoutput(f"{sleeper.line}; sleep 90"),
@@ -118,19 +104,18 @@ BLOCKING = {
     "empty environment": lambda sleeper: subprocess.getoutput(f"env -i /bin/{sleeper.line}; true"),
     "new session": lambda sleeper: subprocess.run(sleeper.argv, start_new_session=True, check=False),
     "system": lambda sleeper: os.system(f"{sleeper.line}; sleep 90"),
-    "thread": lambda sleeper: in_thread(lambda: in_thread(lambda: subprocess.call(sleeper.argv))),
     "thread pool": lambda sleeper: in_pool(ThreadPoolExecutor(), subprocess.call, sleeper.argv),
-    "asyncio": lambda sleeper: in_coroutine(sleeper, waits=True),
-    "multiprocessing": lambda sleeper: in_process(lambda: subprocess.call(sleeper.argv)),
-    "process pool": lambda sleeper: in_pool(ProcessPoolExecutor(1, FORK), subprocess.call, sleeper.argv),
+}
+# Other runs could be using these.
+SHAREABLE = {
+    "popen": lambda sleeper: subprocess.Popen(sleeper.argv),
+    "thread": lambda sleeper: threading.Thread(target=subprocess.call, args=[sleeper.argv]).start(),
+    "multiprocessing": lambda sleeper: FORK.Process(target=sleeper.become).start(),
 }
 FORGETTING = {
-    "popen": lambda sleeper: subprocess.Popen(sleeper.argv),
     "background": lambda sleeper: subprocess.call(f"{sleeper.line} &", shell=True),
     "system": lambda sleeper: os.system(f"{sleeper.line} &"),
-    "thread": lambda sleeper: in_thread(lambda: subprocess.Popen(sleeper.argv)),
-    "asyncio": lambda sleeper: in_coroutine(sleeper, waits=False),
-    "multiprocessing": lambda sleeper: FORK.Process(target=sleeper.become).start(),
+    "thread": lambda sleeper: in_thread(lambda: subprocess.call(f"{sleeper.line} &", shell=True)),
 }
 
 
@@ -152,20 +137,47 @@ def test_a_forgotten_process_has_ended_before_the_outcome_is_given(attempts, sle
     assert not sleeper.is_running
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("is_detached", [False, True])
-def test_a_failed_attempt_leaves_no_copy_beside_its_retry(attempts, sleeper, caplog, is_detached):
-    def fail():
-        process = subprocess.Popen(sleeper.argv, start_new_session=is_detached)
-        sleeper.until_started()
-        raise ValueError(process.pid)
+@pytest.mark.parametrize("method", ["wait", "communicate"])
+def test_a_stop_kills_the_process_whose_end_the_task_awaits(attempts, sleeper, method):
+    end = getattr(subprocess.Popen, method)
+    held = attempts.start(lambda: end(subprocess.Popen(sleeper.argv, stdout=subprocess.PIPE)))
+    sleeper.until_started()
+    stack = held.monitor.control.stack
+    until(lambda: method in [each.name for each in traceback.extract_tb(stack())], "the task waits")
 
-    # The logged traceback holds the handle, which does not make the process a shared one.
-    KEPT["records"] = caplog.records
+    attempts.stop(held)
+
+    assert not sleeper.is_running
+
+
+@pytest.mark.parametrize("how", SHAREABLE)
+def test_a_stopped_attempt_lasts_as_long_as_a_process_that_may_be_shared(attempts, sleeper, how, monkeypatch):
+    is_asked, any_left = threading.Event(), Mock(wraps=processes.any_left)
+    monkeypatch.setattr(processes, "any_left", any_left)
+    monkeypatch.setattr("tenantfair.execution.leftovers.attempts.CHECK_SECONDS", 0.01)
+    held = attempts.start(lambda: [SHAREABLE[how](sleeper), wait(is_asked)][1])
+    sleeper.until_started()
+
+    held.monitor.control.ask()
+    is_asked.set()
+
+    until(lambda: any_left.call_count > 1, "the attempt waits")
+    assert sleeper.is_running
+    sleeper.end()
+    attempts.outcome()
+
+
+@pytest.mark.parametrize("is_detached", [False, True])
+def test_an_exception_kills_what_a_command_has_left_but_no_detached_daemon(attempts, sleeper, is_detached):
+    def fail():
+        subprocess.call(f"{'setsid' * is_detached} {sleeper.line} &", shell=True)
+        sleeper.until_started()
+        raise ValueError
+
     attempts.start(fail)
 
     assert isinstance(attempts.outcome(), Retry)
-    assert not sleeper.is_running
+    assert sleeper.is_running is is_detached
 
 
 @pytest.mark.parametrize(
@@ -205,6 +217,7 @@ def test_a_helper_and_a_pool_in_globals_outlive_the_attempt_that_started_them(at
     with KEPT["pool"]:
         held = attempts.start(start)
         wait(has_started)
+        held.monitor.control.is_abandoned = end == "is stopped"  # as after the grace
         attempts.stop(held) if end == "is stopped" else attempts.outcome()
 
         assert attempts.run(use, tenant_id="globex") == KEPT["pid"]
@@ -245,12 +258,10 @@ def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
     attempts, make_sleeper, monkeypatch
 ):
     monkeypatch.setattr(process_table, "EXISTS", False)
-    blocking, forgotten, detached = (make_sleeper() for _ in range(3))
+    blocking, detached = make_sleeper(), make_sleeper()
 
     def forget():
-        subprocess.Popen(forgotten.argv)
         subprocess.Popen(detached.argv, start_new_session=True)
-        forgotten.until_started()
         detached.until_started()
 
     held = attempts.start(lambda: subprocess.call(blocking.argv))
@@ -260,7 +271,7 @@ def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
     attempts.stop(held)
     attempts.run(forget)
 
-    until(lambda: not blocking.is_running and not forgotten.is_running, "both have ended")
+    until(lambda: not blocking.is_running, "it has ended")
     assert detached.is_running
 
 

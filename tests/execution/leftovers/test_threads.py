@@ -217,9 +217,8 @@ def test_a_job_never_runs_in_the_transaction_of_another_attempt(attempts, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_stop_ends_the_query_of_another_thread_and_that_thread_serves_on(attempts, kind):
-    shared = KINDS[kind]()  # not the fixture, which a global of pytest leads to
+def test_a_stop_ends_the_query_of_a_job_and_its_thread_serves_on(attempts):
+    shared = ThreadPoolExecutor(1)
     held = attempts.start(lambda: shared.submit(lambda: sql("SELECT pg_sleep(90)")).result())
     until(lambda: count("AND wait_event = 'PgSleep'"), "the query runs")
 

@@ -119,8 +119,6 @@ def hold_by_process(context: Any, pid: int, its_gate: str, other_gate: str) -> i
 
 # Longer than any test waits, and still an end for what a failed test leaves.
 _LEFT_SECONDS = 120
-# A process that no global refers to would end with its attempt.
-_KEPT: list[Any] = []
 
 
 @task
@@ -137,7 +135,6 @@ def leave_behind(kind: str) -> int | None:
             target=time.sleep, args=[_LEFT_SECONDS], daemon=False
         )
         child.start()
-        _KEPT.append(child)
         return child.pid
     return None
 

@@ -127,6 +127,7 @@ async def echo(text):
     if not KEPT:
         KEPT["questions"], KEPT["answers"] = asyncio.Queue(), asyncio.Queue()
         KEPT["reader"] = asyncio.create_task(_serve())
+    assert text
     KEPT["questions"].put_nowait(text)
     return await asyncio.wait_for(KEPT["answers"].get(), LONGEST_WAIT_SECONDS)
 
@@ -210,25 +211,21 @@ async def read_locals():
     return [await sync_to_async(lambda: getattr(LOCAL, "value", None))(), translation.get_language()]
 
 
+@once
 @task
 async def forget():
+    """Fail while a task of its own is under way, which then leaves a job."""
+
     async def forgotten():
-        try:
-            await asyncio.sleep(HOUR)
-        finally:
-            await asyncio.sleep(0.01)
-            SEEN.append("task")
+        await asyncio.sleep(0.05)  # the work of the task
+        SEEN.append("task")
+        asyncio.get_running_loop().run_in_executor(None, job)
 
     def job():
-        GATES.wait(f"{id(loop)} ending")
         time.sleep(0.05)  # the work of the job; nothing waits for it to order threads
         SEEN.append("job")
 
-    loop = asyncio.get_running_loop()
-    asyncio.create_task(forgotten()).add_done_callback(lambda _: GATES[f"{id(loop)} ending"].set())
-    loop.run_in_executor(None, job)
-    process = await asyncio.create_subprocess_exec("sleep", str(LONGEST_WAIT_SECONDS))
-    return process.pid
+    await asyncio.gather(forgotten(), asyncio.to_thread(int, "no number"))
 
 
 @once

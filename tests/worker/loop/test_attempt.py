@@ -12,7 +12,6 @@ from tenantfair import policy, runs
 from tenantfair.compat import signals
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, Worker
-from tests.long.processes.stage import is_running
 from tests.support.db.many_databases import east  # noqa: F401
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import run_in
@@ -178,7 +177,7 @@ def test_the_loss_of_its_run_cancels_it():
 
 
 @pytest.mark.slow
-def test_what_it_has_forgotten_ends_before_its_outcome():
+def test_what_a_failure_leaves_under_way_ends_before_its_outcome():
     run_id = enqueue(tasks.forget)
     seen = []
 
@@ -186,7 +185,16 @@ def test_what_it_has_forgotten_ends_before_its_outcome():
         run_until_idle()
 
     assert seen == ["task", "job"]
-    assert not is_running(result_of(run_id))
+    assert end_of(run_id) == ["failed", "builtins.ValueError"]
+
+
+@pytest.mark.slow
+def test_a_modules_client_outlives_the_failure_of_the_run_that_connected_it(settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 0.1}
+
+    with running(Worker()):
+        assert end_of(enqueue(tasks.echo, "")) == ["failed", "builtins.AssertionError"]
+        assert end_of(enqueue(tasks.echo, "b", tenant="b")) == ["completed"]
 
 
 def test_one_runs_jobs_do_not_keep_threads_from_another():

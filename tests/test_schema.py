@@ -320,7 +320,7 @@ def test_an_install_without_migrations_has_the_same_functions_triggers_and_table
     """Only the order of the columns differs, because migrations add new ones at the end."""
 
     def lines(alias: str) -> list[str]:
-        ours = (part for part in dump(alias).split("\n\n") if "tenantfair_" in part)
+        ours = (part for part in dump(alias).split("\n\n\n") if "tenantfair_" in part)
         return sorted(line.rstrip(",") for part in ours for line in part.splitlines())
 
     assert lines(unmigrated) == lines("default")

@@ -60,7 +60,7 @@ def rows(alias, like=None):
 
 def objects(alias):
     """Return the app's part of the schema, without the policy row."""
-    parts = dump(alias).strip().split("\n\n")
+    parts = dump(alias).strip().split("\n\n\n")
     return [part for part in parts if "tenantfair_" in part and not part.startswith("-- ROW")]
 
 

@@ -1,7 +1,7 @@
 """A readable dump of what the migrations install: `make snapshot` writes it to tests/sql/schema.sql.
 
 The text is made from catalog queries and is the same on every supported PostgreSQL. It is for people and
-for comparison, not for execution: functions appear with the md5 of their bodies, which are in tenantfair/sql.
+for comparison, not for execution: each function appears with its installed body and its file.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ from pathlib import Path
 
 from django.db import connections
 
-SNAPSHOT = Path(__file__).parents[2] / "sql/schema.sql"
+from tenantfair.sql import manifest
+
+ROOT = Path(__file__).parents[3]
+SNAPSHOT = ROOT / "tests/sql/schema.sql"
 
 RELATIONS = """
 SELECT
@@ -76,7 +79,7 @@ SELECT
     p.proname, pg_get_function_arguments(p.oid), coalesce(pg_get_function_result(p.oid), 'nothing'),
     l.lanname,
     p.prokind::text, p.provolatile::text, p.proparallel::text, p.proisstrict, p.prosecdef, p.proconfig,
-    md5(p.prosrc), obj_description(p.oid, 'pg_proc')
+    p.prosrc, obj_description(p.oid, 'pg_proc')
 FROM pg_proc AS p
 JOIN pg_language AS l ON l.oid = p.prolang
 WHERE p.pronamespace = quote_ident(current_schema())::regnamespace
@@ -113,7 +116,7 @@ def dump(alias: str) -> str:
             *(f"-- ROW of tenantfair_policy: {row}" for (row,) in rows(POLICY)),
         ]
     # A domain looks the same in every schema.
-    text = "\n\n".join(parts) + "\n"
+    text = "\n\n\n".join(parts) + "\n"
     return text.replace(f"search_path={schema}, ", "search_path=<schema>, ").replace(f"{schema}.", "")
 
 
@@ -178,6 +181,8 @@ def _options(options: list[str] | None) -> str:
 
 
 def _functions(rows: Callable[[str], list[tuple]]) -> list[str]:
+    paths = {path.stem: path.relative_to(ROOT) for path in ROOT.glob("tenantfair/sql/*/*.sql")}
+    sources = {name: paths[function.file] for name, function in manifest.functions().items()}
     parts = []
     for (
         name,
@@ -190,26 +195,26 @@ def _functions(rows: Callable[[str], list[tuple]]) -> list[str]:
         strict,
         definer,
         config,
-        digest,
+        body,
         comment,
     ) in rows(FUNCTIONS):
         words = [
-            language,
-            f"kind {kind}",
+            f"LANGUAGE {language}",
             VOLATILITY[volatility],
             PARALLEL[parallel],
             *(["STRICT"] if strict else []),
             "SECURITY DEFINER" if definer else "SECURITY INVOKER",
         ]
         lines = [
-            f"FUNCTION {name}({_wrapped(arguments)})",
+            f"-- From {sources.get(name, 'no current file')}",
+            *(f"-- {line}" for line in (comment or "").splitlines()),
+            f"CREATE {'PROCEDURE' if kind == 'p' else 'FUNCTION'} {name}({_wrapped(arguments)})",
             f"    RETURNS {_wrapped(result)}",
-            f"    {', '.join(words)}",
+            f"    {' '.join(words)}",
             *(f"    SET {setting}" for setting in sorted(config or ())),
-            f"    body md5 {digest}",
-            *([f"    comment: {comment}"] if comment else []),
+            f"AS $${body}$$;",
         ]
-        parts.append("\n".join(f"-- {line}" for line in "\n".join(lines).splitlines()))
+        parts.append("\n".join(lines))
     return parts
 
 

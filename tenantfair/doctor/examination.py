@@ -105,7 +105,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             observations += _observed("identity_behind", list(map(str, identities_behind(database))))
             observations += _observed("batch_miscounted", list(map(str, batches.miscounts(database))))
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
-                params["borrowers"] = _held_by_reserve(database)
+                params |= _from_workers(database)
                 for name in ("doctor_debt", "doctor_progress"):
                     observations += database.rows(name, params)
             tasks = database.rows("doctor_tasks", {"most_tasks": MOST_TASKS})
@@ -116,14 +116,19 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
     return _report(database, taken_at, observations)
 
 
-def _held_by_reserve(database: Database) -> list[str]:
-    """Return the tenants that have runs in progress, and to which the workers can lend no more threads."""
+def _from_workers(database: Database) -> dict[str, list[str]]:
+    """Return the queues that no worker serves, and the busy tenants to which none can lend more threads."""
     if not database.value("may_read_workers"):
-        return []
-    claimed = Run.objects.using(database.alias).filter(claim_token__isnull=False)
-    lanes = set(claimed.values_list("scope_key", "queue_name"))
+        return {"unserved": [], "borrowers": []}
+    unfinished = Run.objects.using(database.alias).filter(status="running").order_by()
+    lanes = set(unfinished.filter(claim_token__isnull=False).values_list("scope_key", "queue_name"))
     capacity = read_capacity(database.alias).for_tenants({key for key, _ in lanes}, database)
-    return [key for key, queue in lanes if capacity.awaits_loan(queue, key)]
+    return {
+        "unserved": list(
+            filter(capacity.leaves_out, unfinished.values_list("queue_name", flat=True).distinct())
+        ),
+        "borrowers": [key for key, queue in lanes if capacity.awaits_loan(queue, key)],
+    }
 
 
 def changed_functions(database: Database) -> list[str]:

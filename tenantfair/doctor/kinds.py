@@ -174,14 +174,14 @@ KINDS: Final = {
         Kind(
             "stalled",
             Severity.GRAVE,
-            "Runs are due and no cap, rate or pause holds them back, but nothing has started for a while.",
+            "Runs are due and no cap, rate or pause holds them back, but their tenant gets no start.",
             "Check that workers run for the queue, reach this database and are not all busy with long tasks,"
             " and look for refused claims in their logs.",
         ),
         Kind(
             "queue_unserved",
             Severity.GRAVE,
-            "A queue has had runs that could start for a while, and no worker seems to serve it.",
+            "A queue has had runs that could start for a while, and no live worker serves it.",
             "Start a worker with `--queue` for it or without `--queue`, or pause the queue.",
         ),
         Kind(

@@ -152,7 +152,7 @@ def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
         is_served = row["running"] and capacity.awaits_loan(queue, row["scope_key"])
         if limit or has_let_go or is_served:
             stalled_for = _NO_TIME
-        elif row["moved_at"] is None or (cause == "no_worker" and capacity.workers):
+        elif row["moved_at"] is None or capacity.leaves_out(queue):
             # Ignore the tenant's last start: it was in a queue that has a worker, and this queue has none.
             stalled_for = row["now"] - ready_since
         else:

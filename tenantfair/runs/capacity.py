@@ -37,6 +37,10 @@ class Capacity:
         """Return the workers that serve `queue`, or all workers for None."""
         return [each for each in self.workers if queue is None or each.queues is None or queue in each.queues]
 
+    def leaves_out(self, queue: str | None) -> bool:
+        """Return whether there are workers, and none of them serves `queue`."""
+        return bool(self.workers) and not self.serving(queue)
+
     def for_tenants(self, scope_keys: Iterable[str], database: Database) -> Capacity:
         """Add which of these tenants are borrowers. It reads nothing while workers have threads to lend."""
         keys, found = list(scope_keys), {}

@@ -5,10 +5,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from django.db import connection, transaction
 
-from tenantfair import doctor, policy, runs
+from tenantfair import doctor, monitoring, policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.doctor import Limits
 from tenantfair.models import Run
+from tests.support.monitoring.worker_rows import report_worker
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -60,7 +61,7 @@ def test_a_throttled_tenant_is_no_stall_until_its_token_has_waited(holder):
     policy.configure(holder, rate="1/h")
     enqueue(count=3)
     complete(claim_due(5, now=LONG_AGO))
-    assert findings().keys() == {"stalled"}
+    assert findings(stalled_after=0).keys() == {"stalled"}
 
     complete(claim_due(5))
 
@@ -106,30 +107,37 @@ def test_a_queue_that_no_worker_serves_is_named_until_one_does():
     enqueue(count=2, queue_name="imports")
     assert "in queue 'imports', 'mail'" in findings()["stalled"][0]
 
+    report_worker(queues=["mail"])
     complete(claim_due(1, queues=["mail"]))
     assert findings() == {
         "queue_unserved": ("queue 'imports' has 2 due runs, the first since 2020-01-01 00:00:00+00",)
     }
 
-    claim_due(1, queues=["imports"])
+    report_worker(queues=["imports"])
     assert findings() == {}
 
 
-def test_the_cursors_name_an_unserved_queue_while_its_neighbours_are_idle():
-    enqueue(queue_name="mail")
-    enqueue(queue_name="imports")
-    complete(claim_due(1, queues=["mail"]))
+@pytest.mark.parametrize(
+    ("workers", "other", "expected"),
+    [
+        ([], "b", {"stalled"}),
+        ([None], "b", {"stalled"}),
+        ([None], "a", set()),
+        ([["mail"]], "a", {"queue_unserved"}),
+        ([["mail"]], "b", {"queue_unserved"}),
+        ([["mail"], ["imports"]], "b", {"stalled"}),
+    ],
+)
+def test_the_doctor_and_the_health_check_agree(workers, other, expected):
+    enqueue("a", queue_name="imports")
+    enqueue(other, queue_name="mail")
+    claim_due(1, queues=["mail"])
+    for queues in workers:
+        report_worker(queues=queues)
 
-    assert findings(stalled_after=0).keys() == {"stalled", "queue_unserved"}
+    problems = monitoring.problems(kinds=["stalled", "queue_unserved"])
 
-
-@pytest.mark.parametrize("queues", [None, ["mail", "imports"]])
-def test_a_queue_behind_a_backlog_of_the_same_workers_is_served(queues):
-    enqueue(count=3, queue_name="imports", priority=1)
-    enqueue(queue_name="mail")
-    claim_due(1, queues=queues)
-
-    assert findings() == {}
+    assert findings().keys() == {each.kind for each in problems} == expected
 
 
 def test_a_lost_wakeup_is_found_and_the_repair_lets_the_run_start():

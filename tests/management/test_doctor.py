@@ -14,7 +14,7 @@ from django.db import connections
 
 from tenantfair import policy
 from tests.support.db.domains import scratch_alias, scratch_domain
-from tests.support.doctor_damage import CLAIMED, QUEUED, SCHEMA, TASK, alias, change, damage
+from tests.support.doctor_damage import CLAIMED, NO_LATE_FINISH, QUEUED, SCHEMA, TASK, alias, change, damage
 
 __all__ = ["alias"]
 
@@ -148,7 +148,7 @@ def test_settings_that_cannot_work_exit_78(settings: Any) -> None:
 
 
 def test_when_work_counts_as_stalled_can_be_chosen(alias: str) -> None:
-    damage(change("wake_at = now() - interval '30 seconds'", QUEUED))
+    damage(change("wake_at = now() - interval '30 seconds'", QUEUED), NO_LATE_FINISH)
 
     assert document("--database", alias)["findings"] == []
     (finding,) = document("--database", alias, "--stalled-after", "20", expected=1)["findings"]

@@ -56,6 +56,7 @@ def write(columns: LiteralString, values: LiteralString) -> LiteralString:
 
 
 ACME: LiteralString = "scope_key = 'acme'"
+NO_LATE_FINISH = change("finished_at = now() - interval '1 hour'", "finished_at IS NOT NULL")
 
 BROKEN = [
     # Counts, by every way past the triggers
@@ -149,10 +150,15 @@ BROKEN = [
     Broken("claim_expired", (change("claimed_at = now() - interval '1 hour'", CLAIMED),)),
     Broken("debt", (change("max_active = 1", ACME, "partition"),)),
     Broken("recording_left", ("CREATE TABLE tenantfair_certify_journal ()",)),
-    Broken("stalled", (change("wake_at = now() - interval '1 hour'", QUEUED),)),
+    Broken("stalled", (change("wake_at = now() - interval '1 hour'", QUEUED), NO_LATE_FINISH)),
     Broken(
         "queue_unserved",
-        (change("wake_at = now() - interval '1 hour', queue_name = 'mail'", QUEUED),),
+        (
+            change("wake_at = now() - interval '1 hour', queue_name = 'mail'", QUEUED),
+            "INSERT INTO tenantfair_workerstatus"
+            " (id, worker_id, host, pid, version, queues, threads, busy, run_ids, is_draining)"
+            """ VALUES (gen_random_uuid(), 'w', 'box', 1, '1', '["default"]', 1, 0, '[]', false)""",
+        ),
     ),
     Broken(
         "paused",

@@ -3,7 +3,6 @@
 WITH policy AS (
     SELECT
         admission_mode = 'tenant_fair' AS is_fair,
-        statement_timestamp() - make_interval(secs => lease_seconds) AS live_after,
         statement_timestamp() - make_interval(secs => lease_seconds * %(leases)s::double precision) AS expired_before,
         statement_timestamp() - make_interval(secs => %(stalled_after)s::double precision) AS stalled_before
     FROM tenantfair_policy
@@ -33,21 +32,12 @@ waiting AS MATERIALIZED (
     LEFT JOIN outlook USING (scope_key, queue_name)
     WHERE NOT policy.is_fair OR outlook.ready_at <= policy.stalled_before
 ),
--- Queues that a worker is known to serve: a run was started lately, or is held under a live lease.
-served AS MATERIALIZED (
-    SELECT run.queue_name, bool_or(run.last_attempted_at > policy.stalled_before) AS has_start
+-- The tenants and groups that have had a start or a finish lately.
+moving AS MATERIALIZED (
+    SELECT DISTINCT coalesce(part.group_key, run.scope_key) AS scope_key
     FROM tenantfair_run AS run
-    CROSS JOIN policy
-    WHERE run.last_attempted_at > policy.stalled_before OR run.claimed_at > policy.live_after
-    GROUP BY run.queue_name
-),
--- Served queues that have a backlog. Their workers are busy, so their other queues may only be waiting behind it.
--- `queues` is that worker's set of queues, from its cursor. If no set has the queue, it is null: the worker serves all.
-busy AS (
-    SELECT stored.queues
-    FROM served
-    LEFT JOIN tenantfair_cursor AS stored ON served.queue_name = ANY (stored.queues)
-    WHERE served.queue_name IN (SELECT queue_name FROM waiting)
+    LEFT JOIN tenantfair_partition AS part ON part.scope_key = run.scope_key
+    WHERE greatest(run.last_attempted_at, run.finished_at) > (SELECT stalled_before FROM policy)
 ),
 expired AS MATERIALIZED (
     SELECT run.scope_key, run.queue_name, count(*) AS number
@@ -62,7 +52,8 @@ broken (kind, rank, example) AS (
         quote_literal(scope_key) || ' has ' || sum(number) || ' due runs, the first since '
         || date_trunc('second', min(since)) || ', in queue ' || string_agg(quote_literal(queue_name), ', ' ORDER BY queue_name)
     FROM waiting
-    WHERE NOT EXISTS (SELECT FROM served WHERE has_start) AND NOT tenants <@ %(borrowers)s::text[]
+    WHERE NOT EXISTS (SELECT FROM moving WHERE moving.scope_key = waiting.scope_key)
+        AND queue_name <> ALL (%(unserved)s::text[]) AND NOT tenants <@ %(borrowers)s::text[]
     GROUP BY scope_key
     UNION ALL
     SELECT
@@ -71,14 +62,7 @@ broken (kind, rank, example) AS (
         'queue ' || quote_literal(queue_name) || ' has ' || sum(number) || ' due runs, the first since '
         || date_trunc('second', min(since))
     FROM waiting
-    WHERE (SELECT is_fair FROM policy)
-        AND queue_name NOT IN (SELECT queue_name FROM served)
-        AND NOT EXISTS (SELECT FROM busy WHERE (waiting.queue_name = ANY (busy.queues)) IS NOT FALSE)
-        -- Workers serve other queues, or there are cursors for sets of queues and none includes this one.
-        AND (
-            EXISTS (SELECT FROM served)
-            OR NOT (SELECT bool_or(waiting.queue_name = ANY (stored.queues)) FROM tenantfair_cursor AS stored)
-        )
+    WHERE queue_name = ANY (%(unserved)s::text[])
     GROUP BY queue_name
     UNION ALL
     SELECT 'claim_expired', sum(number), quote_literal(scope_key) || ' has ' || sum(number)

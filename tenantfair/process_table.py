@@ -22,8 +22,6 @@ MARK_PREFIX: Final = secrets.token_hex(4)
 EXISTS: Final = os.path.exists("/proc/self/stat") and os.readlink("/proc/self") == str(os.getpid())
 # PF_KTHREAD, among the flags of a process.
 _KERNEL_THREAD: Final = 0x00200000
-# PF_FORKNOEXEC: the process has executed no program since its fork.
-_ONLY_FORKED: Final = 0x00000040
 # On a busy machine, a process may wait long for the processor while its program is loaded.
 _LOADING_SECONDS: Final = 1.0
 # A killed process ends at once, unless it waits for a device or returns much memory.
@@ -108,31 +106,22 @@ def kill_marked(prefix: str, session: int) -> None:
     kill([(None, mark) for mark in Table((), session).marks(prefix)], (), session)
 
 
-def kill_forks(parent: int, *, since: int) -> None:
-    """Kill the children of `parent` that show no mark and are no older than the process `since`.
-
-    These are its forks and the processes of `multiprocessing`, with their own, and the rest of its process
-    group. Programs in a group of their own are spared: watchdogs, the launcher and a successor.
-    """
-    if (first := read(since)) is None:
-        return
-    young = [each for each in filter(None, map(read, pids())) if each.started >= first.started]
-    found = [each for each in young if each.parent == parent and _belongs_to(each.pid, parent)]
-    # All are found first, because a process loses its parent when that ends.
-    for process in found:
-        found += [each for each in young if each.parent == process.pid and _belongs_to(each.pid, parent)]
-    for process in found:
-        _signal(process.pid)
-
-
-def _belongs_to(pid: int, worker: int) -> bool:
-    """Return whether a process is a fork, runs `multiprocessing`, or is in the worker's process group."""
-    fields = _status(pid)
-    return bool(fields) and (
-        bool(int(fields[6]) & _ONLY_FORKED)
-        or b"\0-c\0from multiprocessing." in (_file(pid, "cmdline") or b"")
-        or fields[2:3] == _status(worker)[2:3]
-    )
+def kill_led_by(leaders: Collection[int]) -> None:
+    """Kill the process groups and sessions of `leaders`, and wait until they have ended."""
+    give_up_at = time.monotonic() + _DYING_SECONDS
+    while time.monotonic() < give_up_at:
+        left = []
+        for leader in leaders:
+            with suppress(OSError):  # none of its processes is left
+                os.killpg(leader, signal.SIGKILL)
+                left.append(leader)
+        if EXISTS:
+            # Unlike the signal, this does not count processes that only wait to be reaped.
+            found = (pid for pid in pids() if any(int(each) in leaders for each in _status(pid)[2:4]))
+            left = list(filter(_signal, found))
+        if not left:
+            return
+        time.sleep(_DYING_STEP_SECONDS)
 
 
 def _signal(pid: int) -> bool:

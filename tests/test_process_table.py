@@ -1,11 +1,13 @@
 """A process is recognised by its mark, in any session and however long its program takes to load."""
 
 import subprocess
-import sys
+import threading
+from functools import partial
 
 import pytest
 
 from tenantfair import process_table
+from tenantfair.worker.process.watchdog_process import exists
 
 PID = 4711
 
@@ -63,33 +65,15 @@ def test_an_empty_environment_is_not_waited_for(proc):
     assert files.reads == 1
 
 
-FORKS = """
-import multiprocessing, os, subprocess, sys, time
-from tenantfair import process_table
+@pytest.mark.parametrize("has_proc", sorted({False, process_table.EXISTS}))
+def test_a_group_has_ended_when_its_killing_returns_and_others_are_spared(monkeypatch, has_proc):
+    monkeypatch.setattr(process_table, "EXISTS", has_proc)
+    monkeypatch.setattr(process_table, "_DYING_SECONDS", 600)
+    start = partial(subprocess.Popen, ["cat"], stdin=subprocess.PIPE, process_group=0)
+    with start() as killed, start() as spared:
+        threading.Thread(target=killed.wait).start()
 
-def leave(pipe):
-    os.setsid()
-    pipe.send(None)
-    time.sleep(60)
+        process_table.kill_led_by([killed.pid])
 
-if __name__ == "__main__":
-    own = subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True)
-    ours, theirs = multiprocessing.Pipe()
-    child = multiprocessing.get_context(sys.argv[1]).Process(target=leave, args=[theirs], daemon=True)
-    child.start()
-    theirs.close()
-    ours.recv()
-    process_table.kill_forks(os.getpid(), since=own.pid)
-    multiprocessing.connection.wait([ours], 30)  # its end closes when it dies
-    own.communicate()
-    print(ours.poll(), own.returncode)
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(not process_table.EXISTS, reason="there is no /proc")
-@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
-def test_a_multiprocessing_child_is_killed_in_any_session_and_a_detached_program_is_not(tmp_path, method):
-    (script := tmp_path / "forks.py").write_text(FORKS)
-    ended = subprocess.run([sys.executable, script, method], capture_output=True, text=True, check=True)
-    assert ended.stdout == "True 0\n"
+        assert not exists(killed.pid)
+    assert (killed.returncode, spared.returncode) == (-9, 0)

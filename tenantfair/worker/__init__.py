@@ -16,13 +16,19 @@ From top to bottom, each module imports only those below it:
 `process/` holds the operating system's side: signals, the watchdog and the supervisor.
 """
 
-from tenantfair.worker.worker import (
-    EXIT_DRAINED,
-    EXIT_FORCED,
-    EXIT_UNDRAINED,
-    EXIT_UNFIT,
-    Worker,
-    default_worker_id,
-)
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+from tenantfair.worker.process.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
+
+if TYPE_CHECKING:
+    from tenantfair.worker.worker import Worker, default_worker_id
 
 __all__ = ["EXIT_DRAINED", "EXIT_FORCED", "EXIT_UNDRAINED", "EXIT_UNFIT", "Worker", "default_worker_id"]
+
+
+def __getattr__(name: str) -> Any:
+    # On first use, because the supervisor and the watchdog import this package without Django.
+    if name in __all__:
+        return getattr(import_module("tenantfair.worker.worker"), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -50,10 +51,17 @@ class WorkerConfig:
     event_loop: bool = False
     # The process exists for this worker, and may be ended to stop a task.
     owns_process: bool = False
-    # The process that replaces this one when it ends. Without one, the process replaces itself.
+    # The process that replaces this one when it ends.
     supervisor_pid: int | None = None
     # When the first process of this command started, by `time.monotonic()`, which all processes share.
     began_at: float | None = None
+    # Whether the command has other workers.
+    has_siblings: bool = False
+
+    @property
+    def has_supervisor(self) -> bool:
+        """Whether a supervisor has started this process, and is still there."""
+        return self.supervisor_pid == os.getppid()
 
     @property
     def has_several(self) -> bool:

@@ -5,6 +5,7 @@ A lease is renewed for all that time, which outlasts its task when a row is lock
 
 from __future__ import annotations
 
+import itertools
 import math
 import threading
 import time
@@ -21,8 +22,8 @@ from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.freezes import Freezes
 from tenantfair.worker.pool import ThreadShare
+from tenantfair.worker.process.lease_table import ABSENT, STARTS
 from tenantfair.worker.process.watchdog import Watchdog
-from tenantfair.worker.process.watchdog_process import UNSTARTED
 
 
 @dataclass(eq=False, kw_only=True, slots=True)
@@ -33,7 +34,7 @@ class HeldLease:
     monitor: LeaseMonitor
     # False for a lease that was claimed ahead and waits, or was granted after its reservation had lapsed.
     has_thread: bool = False
-    # Its row in the table that is shared with the watchdog.
+    # Its row in the table that is shared with the watchdog and the supervisor.
     row: int | None = None
     # When it got its thread.
     taken_at: float = field(default_factory=time.monotonic)
@@ -82,6 +83,7 @@ class HeldLeases:
         self._owns_process = config.owns_process
         self._changed = threading.Condition()
         self._held: dict[UUID, HeldLease] = {}
+        self._starts = itertools.count(1)
         self._free_rows = list(range(config.most_leases))
 
     def take(self, leases: Iterable[Lease], *, have_threads: bool) -> list[HeldLease]:
@@ -95,7 +97,6 @@ class HeldLeases:
                     self._watchdog.write_row(held.row, held.lease)
                     if self._owns_process:
                         held.monitor.control.on_deadline = partial(self._write_deadline, held)
-                        self._write_deadline(held, UNSTARTED)
         for held in taken if have_threads else ():
             self.begin(held)
         return taken
@@ -104,18 +105,19 @@ class HeldLeases:
         """Note that `held` has got a thread. From now on its task may be what harms the process."""
         held.has_thread, held.taken_at = True, time.monotonic()
         self._threads.assign(held, held.lease.tenant_id)
-        if self._owns_process:
+        if self._owns_process and self._watchdog:
+            self._watchdog.table[STARTS] = next(self._starts)
             self._write_deadline(held, math.inf)
 
     def _write_deadline(self, held: HeldLease, deadline: float) -> None:
         # Imports and signal receivers are the project's code too, so a task also runs outside its call.
         if self._watchdog and held.row is not None and not held.ended:
-            self._watchdog.write_deadline(held.row, deadline or math.inf)
+            self._watchdog.table.write_state(held.row, deadline or math.inf)
 
-    def note_absent(self, held: HeldLease) -> None:
-        """Tell the watchdog that no code of `held` runs in this process: it is isolated or has ended."""
+    def note_absent(self, held: HeldLease, pid: int = 0) -> None:
+        """Note that no code of `held` runs in this process: it has ended, or runs in the group of `pid`."""
         if self._watchdog and held.row is not None:
-            self._watchdog.write_deadline(held.row, 0.0)
+            self._watchdog.table.write_state(held.row, ABSENT, pid)
 
     def _monitor(self, lease: Lease) -> LeaseMonitor:
         return LeaseMonitor(draining=self.draining, excuses=partial(self._excuses, lease, time.monotonic()))
@@ -173,6 +175,13 @@ class HeldLeases:
                     held.row = None
             self._changed.notify_all()
         self._threads.forget(settled)
+
+    def leave_to_supervisor(self, held: HeldLease) -> None:
+        """Forget a lease, but keep its row in the table."""
+        with self._changed:
+            held.row = None
+        self.end(held)
+        self.drop(held)
 
     def to_renew(self) -> list[HeldLease]:
         """Return the leases that are not known to be lost."""

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import time
-from typing import IO, Final
+from typing import Final
 
-from tenantfair.runs.isolating import mark_params
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases, DatabaseState
-from tenantfair.worker.process.watchdog import Ending, Watchdog
+from tenantfair.worker.process.lease_table import LeaseTable
+from tenantfair.worker.process.watchdog import Watchdog
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
@@ -26,16 +26,13 @@ _NEGLECT_SECONDS: Final = 10.0
 
 
 class Runtime:
-    """Builds the context and the services of a database that is ready.
-
-    In `ending_file` one watchdog tells those of the other databases that it ends the worker.
-    """
+    """Builds the context and the services of a database that is ready."""
 
     def __init__(
-        self, databases: Databases, state: DatabaseState, executor: Executor, ending_file: IO[bytes] | None
+        self, databases: Databases, state: DatabaseState, executor: Executor, table: LeaseTable | None
     ) -> None:
         self.config = state.config
-        watchdog = _make_watchdog(state, ending_file)
+        watchdog = _make_watchdog(state, table)
         self.context = context = Context(databases, state, watchdog)
         self.heartbeat = Heartbeat(context)
         self.completer = Completer(context)
@@ -140,24 +137,15 @@ class Runtime:
                 self.context.watchdog.ensure_running()
 
 
-def _make_watchdog(state: DatabaseState, ending_file: IO[bytes] | None) -> Watchdog:
+def _make_watchdog(state: DatabaseState, table: LeaseTable | None) -> Watchdog:
     config, connections = state.config, state.connections
-    descriptor = ending_file.fileno() if ending_file else None
-    settings = config.settings
-    ending = Ending(
-        grace=settings.stop_grace,
-        freeze_timeout=settings.freeze_timeout,
-        marks={harm: mark_params(harm) for harm in ("blocked", "suspected")},
-        using=config.using,
-        supervisor=config.supervisor_pid,
-        shared_file=descriptor,
-    )
     return Watchdog(
         rows=config.most_leases,
         interval=config.settings.heartbeat_seconds,
         params=lambda: connections.params(config.using),
         session_settings=connections.session_settings,
         deadline_seconds=connections.deadline_seconds / 2,
-        ending=ending if config.owns_process else None,
+        table=table,
+        supervisor=config.supervisor_pid,
         worker_id=config.worker_id,
     )

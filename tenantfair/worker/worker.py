@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from datetime import timedelta
 from pathlib import Path
 from typing import Final
+from uuid import UUID
 
 from django.db import connections
 
@@ -26,23 +27,21 @@ from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import pools
 from tenantfair.metrics.exposition import LocalCollector
+from tenantfair.runs import Outcome
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
 from tenantfair.telemetry.unread import skip_unread_records
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.isolated.launcher import Launcher
+from tenantfair.worker.process.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
+from tenantfair.worker.process.lease_table import LeaseTable
 from tenantfair.worker.process.memory import resident_bytes
-from tenantfair.worker.process.metrics_server import MetricsServer, open_server
-from tenantfair.worker.process.shared_files import open_shared_file
+from tenantfair.worker.process.metrics_server import MetricsServer
+from tenantfair.worker.process.project_metrics import open_server
 from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
-
-EXIT_DRAINED: Final = 0
-EXIT_FORCED: Final = 1
-EXIT_UNDRAINED: Final = 75
-EXIT_UNFIT: Final = 78
 
 _SUPERVISE_SECONDS: Final = 1.0
 _DRAIN_STEP_SECONDS: Final = 0.05
@@ -73,7 +72,7 @@ class Worker:
 
     It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
     left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
-    caller must end the process. `owns_process` and `supervisor_pid` are for the command.
+    caller must end the process. The arguments from `owns_process` on are for the command.
 
     `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. A time that is None means what the
     settings say.
@@ -100,6 +99,7 @@ class Worker:
         owns_process: bool = False,
         supervisor_pid: int | None = None,
         began_at: float | None = None,
+        has_siblings: bool = False,
     ) -> None:
         preflight.require_posix()
         settings = get_settings()
@@ -131,6 +131,7 @@ class Worker:
             owns_process=owns_process,
             supervisor_pid=supervisor_pid,
             began_at=began_at,
+            has_siblings=has_siblings,
         )
         self.config = preflight.limit_to_pools(config)
         # Set once `run()` has ended.
@@ -139,23 +140,20 @@ class Worker:
         # the drain may still take.
         self.drain_deadline: float | None = None
         self.on_drain: Callable[[float], None] = lambda seconds: None
-        # Also for the command: called many times a second while the worker waits for its last tasks.
-        self.while_ending: Callable[[], None] = lambda: None
-        # Whether tasks were cut off: their outcomes are stored, but they run until the process ends.
+        # For a supervisor: the lease tables by alias, and the outcomes to store once this process is dead.
+        self.tables: dict[str, LeaseTable] = {}
+        self.postponed: dict[UUID, Outcome] = {}
+        # Whether tasks were cut off: they have their outcomes, but run until the process ends.
         self.has_cut_off = False
         self._log = worker_log(self.config.worker_id)
         self._is_too_large = False
         self._is_draining = False
         self._requests = StopRequests()
         self._databases = Databases(self.config, self._requests)
-        # For the command: where the tasks left and the requests to stop can be read without running code.
-        self.counters = self._databases.pool, self._requests
         self._executor = Executor(self.config)
         # One for each database that is served. The list is replaced whole, because other threads read it.
         self._runtimes: list[Runtime] = []
         self._metrics_server: MetricsServer | None = None
-        has_watchdogs = self.config.has_several and owns_process
-        self._ending_file = open_shared_file() if has_watchdogs else None
 
     @property
     def plan(self) -> WorkerConfig:
@@ -209,17 +207,6 @@ class Worker:
     def isolate_with(self, launcher: Launcher) -> None:
         """Let runs execute in the children of `launcher`. Call it before `run()`."""
         self._executor.isolator.launcher = launcher
-
-    def stop_serving_metrics(self) -> None:
-        """Close the metrics port, so that a successor's supervisor can open it."""
-        if self._metrics_server:
-            self._metrics_server.stop()
-            self._metrics_server = None
-
-    @property
-    def stop_requests(self) -> int:
-        """How often a signal or `stop()` has asked the worker to end."""
-        return self._requests.count
 
     @property
     def is_asked_to_stop(self) -> bool:
@@ -290,11 +277,12 @@ class Worker:
         config = self.config
         ready = [state for state in self._databases.states.values() if state.is_ready and not state.is_served]
         if ready and not self._runtimes:
-            self._metrics_server = open_server(config.metrics_address, LocalCollector(), config.aliases)
+            if config.metrics_address:
+                self._metrics_server = open_server(config.metrics_address, LocalCollector(), config.aliases)
             metrics.connect()
             metrics.increment("tenantfair_worker_events_total", event="started")
         for state in ready:
-            runtime = Runtime(self._databases, state, self._executor, self._ending_file)
+            runtime = Runtime(self._databases, state, self._executor, self.tables.get(state.config.using))
             self._runtimes = [*self._runtimes, runtime]
             runtime.start()
             queues = f" for the queues {', '.join(config.queues)}" if config.queues else ""
@@ -343,7 +331,6 @@ class Worker:
             self._supervise()
             if self._requests.count > 1 or self._databases.has_failed:
                 return self._abandon(EXIT_FORCED)
-            self.while_ending()
             if self.is_retiring:
                 self._ask_tasks_to_yield()
             if self._must_cut_off(deadline):
@@ -381,22 +368,24 @@ class Worker:
         )
 
     def _must_cut_off(self, deadline: float | None) -> bool:
-        """Return whether tasks still run, and either their time is up or none of them can end."""
+        """Return whether tasks still run, and are late, all stuck, or keep a stuck one waiting."""
         if deadline is None and (retiring_since := self._databases.retiring_since) is not None:
             deadline = retiring_since + self.config.settings.stop_grace
         is_late = deadline is not None and time.monotonic() > deadline
         if not any(runtime.context.leases.unconcluded() for runtime in self._runtimes):
             return is_late and self.drain_deadline is None
+        if any(runtime.timeouts.has_waited_too_long for runtime in self._runtimes):
+            return True
         return is_late or (
             self.is_retiring and all(runtime.timeouts.are_all_stuck for runtime in self._runtimes)
         )
 
     def _cut_off(self) -> int:
-        """Store outcomes for the tasks that still run, so that their runs lose nothing with the process."""
+        """Give outcomes to the tasks that still run, so that their runs lose nothing with the process."""
         if self.drain_deadline is not None:
             self.on_drain(_CUT_OFF_SECONDS)
         for runtime in self._runtimes:
-            runtime.timeouts.cut_off()
+            runtime.timeouts.cut_off(self.postponed if self.config.has_supervisor else None)
         if not self._wait_until_drained(_CUT_OFF_SECONDS):
             return self._abandon(EXIT_UNDRAINED)
         self.has_cut_off = True
@@ -418,7 +407,8 @@ class Worker:
         """End the threads of a drained worker; return False if one that matters takes over `seconds`."""
         for runtime in self._runtimes:
             runtime.stop()
-        self.stop_serving_metrics()
+        if self._metrics_server:
+            self._metrics_server.stop()
         deadline = time.monotonic() + seconds
         have_ended = [self._executor.stop(_until(deadline))]
         have_ended += [runtime.join(_until(deadline)) for runtime in self._runtimes]
@@ -437,8 +427,6 @@ class Worker:
             runtime.finish(is_clean=is_clean)
         for runtime in self._runtimes:
             runtime.reporter.wait_until_finished()
-        if self._ending_file:
-            self._ending_file.close()
 
 
 def _seconds(value: Seconds, what: str) -> float:

@@ -78,7 +78,7 @@ _INTERNAL = {
     "Worker": {
         *("is_asked_to_stop", "is_healthy", "is_incomplete", "owns_process", "pass_on_signals", "plan"),
         *("retire", "supervisor_pid", "tasks_left", "wants_successor"),
-        *("began_at", "is_retiring", "isolate_with", "stop_requests", "stop_serving_metrics"),
+        *("began_at", "is_retiring", "isolate_with", "has_siblings"),
     },
     "execute": {"caches"},
 }

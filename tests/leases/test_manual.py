@@ -12,7 +12,6 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.models import AuditEntry, Policy, Run
-from tenantfair.worker.process import frozen
 from tests.certify import scene
 from tests.support.claims import LEASE, at
 from tests.support.factories import claimed_lease, lease_of, policy_in_force, run_in, snapshot
@@ -92,9 +91,7 @@ def excused(lease):
 GIVING_BACK = {
     "a release": lambda lease: runs.finish([runs.Released(lease, started=True)]),
     "an outage": excused,
-    "the watchdog": lambda lease: frozen.settle(
-        {lease.claim_token: lease.run_id}, [], using="default", worker_id="frozen"
-    ),
+    "a cut-off": lambda lease: runs.finish([runs.Released(lease, started=False, interrupted=True)]),
 }
 
 

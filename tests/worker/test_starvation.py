@@ -45,11 +45,11 @@ def test_the_limits_are_compared_with_all_live_threads(settings, cap, changes, t
     assert words in warning if words else warning is None
 
 
-@pytest.mark.parametrize(("supervisor_pid", "expected"), [(None, [1, 1]), (1, [0, 1])])
-def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog, supervisor_pid, expected):
+@pytest.mark.parametrize(("has_siblings", "expected"), [(False, [1, 1]), (True, [0, 1])])
+def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog, has_siblings, expected):
     settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100}
     policy.synchronize()
-    reporter = Reporter(worker_context(threads=10, supervisor_pid=supervisor_pid), None)
+    reporter = Reporter(worker_context(threads=10, has_siblings=has_siblings), None)
 
     counts = []
     for _ in range(2):

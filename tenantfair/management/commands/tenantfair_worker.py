@@ -7,9 +7,8 @@ import os
 import sys
 from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
-from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from django.conf import settings as django_settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser, DjangoHelpFormatter
@@ -23,27 +22,33 @@ from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.config import logger as worker_logger
 from tenantfair.worker.isolated import launcher
-from tenantfair.worker.process.exit import command_line, is_own_command_line, own_environment
+from tenantfair.worker.process.children import Death
+from tenantfair.worker.process.commands import command_line, is_debugged, is_own_command_line, own_environment
+from tenantfair.worker.process.exit import exit_now
 from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
-from tenantfair.worker.process.supervisor import Supervisor
+from tenantfair.worker.process.settling import Settler
+from tenantfair.worker.process.supervisor import LONGEST_WORKER_ID, Supervisor, log
 
-_LONGEST_WORKER_ID: Final = 63
-# The options that a supervisor hands to its children as they are.
+# The options that a supervisor reads, or hands to its children.
 _CHILD_OPTIONS: Final = (
     "batch",
     "concurrency",
     "database",
     "drain_timeout",
     "event_loop",
+    "health_file",
     "interval",
     "max_rss",
     "max_tasks",
+    "metrics_port",
     "no_listen",
+    "processes",
     "queue",
     "reload",
     "reserve",
     "verbosity",
+    "worker_id",
 )
 
 
@@ -108,8 +113,7 @@ class Command(BaseCommand):
         with exit_codes():
             preflight.require_posix()
         process = self._process = WorkerProcess()
-        if process.link is not None:
-            options |= process.link.options
+        options |= process.options
         options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
         launcher.serve_if_asked()
@@ -117,20 +121,13 @@ class Command(BaseCommand):
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
             options["reload"] = django_settings.DEBUG and not ends_by_itself
         can_repeat = self._owns_process and is_own_command_line()
-        if options["processes"] is not None or process.bequest is not None:
-            _supervise(process, options, repeat_command_line=can_repeat)
-            return
-        if process.link is None and can_repeat:
-            environment = own_environment() | process.inheritance
-            make_supervisor = partial(_supervisor, options, command_line(), environment)
-            options["max_tasks"] = process.allow_replacing(options["max_tasks"], make_supervisor)
-        if not options["reload"]:
+        if "death" in options:
+            _settle(process, options["death"])
+        # A debugger has started this very process, and would lose it.
+        elif not process.is_supervised and (options["processes"] or (can_repeat and not is_debugged())):
+            _supervise(options, repeat_command_line=can_repeat)
+        elif not options["reload"]:
             process.leave(_run(process, _worker(process, options)), self.stderr.write)
-        elif process.link is not None:
-            # A supervisor's child ends when code changes, and its successor loads the new code.
-            with Reloader() as reloader:
-                code = _run_until_changed(process, reloader, options)
-            process.leave(code, self.stderr.write)
         else:
             self._work_and_reload(process, options)
         # The caller of `call_command()` decides when to exit, unless a signal has asked for it.
@@ -138,19 +135,24 @@ class Command(BaseCommand):
             process.limit_exit(EXIT_DRAINED)
 
     def _work_and_reload(self, process: WorkerProcess, options: dict[str, Any]) -> None:
-        if is_first_start():
+        if is_first_start() and not process.is_supervised:
             _require_settings()
         code = EXIT_DRAINED
         with Reloader() as reloader:
             try:
-                code = _run_until_changed(process, reloader, options)
+                worker = _worker(process, options)
+                code = reloader.supervise(lambda: _run(process, worker), worker.stop)
             except CommandError as error:
+                if options["processes"]:
+                    raise
                 self.stderr.write(self.style.ERROR(f"{error} Waiting for a change."))
-            if not reloader.should_restart:
-                process.leave(code, self.stderr.write)
-            reloader.wait()
+            if code == EXIT_DRAINED and not (options["processes"] or process.is_to_be_replaced):
+                reloader.wait(lambda: process.stops)
         if reloader.should_restart:
-            reloader.restart(is_drained=code == EXIT_DRAINED, deadline=process.exit_deadline)
+            if not process.is_supervised:
+                reloader.restart(is_drained=code == EXIT_DRAINED, deadline=process.exit_deadline)
+            process.report(wants_successor=True, tasks_left=options["max_tasks"])
+        process.leave(code, self.stderr.write)
 
 
 def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
@@ -172,9 +174,10 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             reserve=options["reserve"],
             max_rss=options["max_rss"],
             event_loop=options["event_loop"],
-            owns_process=process.is_replaceable,
-            supervisor_pid=process.link.supervisor_pid if process.link else None,
-            began_at=process.began_at,
+            owns_process=process.is_supervised,
+            supervisor_pid=options.get("supervisor_pid"),
+            began_at=options.get("began_at"),
+            has_siblings=(options["processes"] or 1) > 1,
         )
 
 
@@ -187,60 +190,30 @@ def _run(process: WorkerProcess, worker: Worker) -> int:
             raise command_error(error, EXIT_CONFIG) from error
 
 
-def _run_until_changed(process: WorkerProcess, reloader: Reloader, options: dict[str, Any]) -> int:
-    worker = _worker(process, options)
-    return reloader.supervise(lambda: _run(process, worker), worker.stop)
+def _settle(process: WorkerProcess, death: Death) -> NoReturn:
+    with exit_codes():
+        config = Worker(using=death.report.aliases, worker_id=death.report.worker_id).config
+    is_done = Settler(death, process.file).settle(config)
+    exit_now(EXIT_DRAINED if is_done else EXIT_FORCED, process.report)
 
 
-def _supervise(process: WorkerProcess, options: dict[str, Any], *, repeat_command_line: bool) -> None:
-    _require_settings()
-    command, environment = command_line(), own_environment() | process.inheritance
+def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
+    if is_first_start():
+        _require_settings()
+    command, environment = command_line(), own_environment()
     if not repeat_command_line:
         if "DJANGO_SETTINGS_MODULE" not in environment:
             raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
         command = [sys.executable, "-m", "django", "tenantfair_worker"]
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    with exit_codes():
-        supervisor = _supervisor(options, command, environment)
-        if process.bequest is not None:
-            supervisor.inherit(process.bequest)
-        code = supervisor.run()
-    if code != EXIT_DRAINED:
+    supervisor = Supervisor(command, environment, {name: options[name] for name in _CHILD_OPTIONS})
+    if options["processes"]:
+        log.info("supervisor_started", "Supervising %d worker processes", options["processes"])
+    if repeat_command_line and not is_debugged():
+        with exit_codes():
+            supervisor.replace_process()
+    if (code := supervisor.run()) != EXIT_DRAINED:
         raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
-
-
-def _supervisor(
-    options: dict[str, Any],
-    command: list[str],
-    environment: dict[str, str],
-    tasks_left: int | None = None,
-) -> Supervisor:
-    """Return the supervisor of `--processes`, or else that of a lone worker's successor."""
-    settings, drain_timeout = get_settings(), options["drain_timeout"]
-    return Supervisor(
-        processes=options["processes"] or 1,
-        command=command,
-        environment=environment,
-        options=partial(_child_options, options),
-        drain_timeout=settings.drain_timeout if drain_timeout is None else drain_timeout,
-        until_idle=options["batch"],
-        health_file=options["health_file"],
-        metrics_address=options["metrics_port"],
-        using=options["database"],
-        concurrency=options["concurrency"] or settings.concurrency,
-        tasks_left=tasks_left,
-    )
-
-
-def _child_options(options: dict[str, Any], number: int) -> dict[str, Any]:
-    """Return the options of a supervisor's child. The health file and the metrics port are not passed on."""
-    worker_id, suffix = options["worker_id"], f"-{number}"
-    return {name: options[name] for name in _CHILD_OPTIONS} | {
-        "worker_id": worker_id and worker_id[: _LONGEST_WORKER_ID - len(suffix)] + suffix,
-        "processes": None,
-        "health_file": None,
-        "metrics_port": None,
-    }
 
 
 def _aliases(given: str | Iterable[str] | None) -> list[str] | None:
@@ -299,7 +272,7 @@ def _add_flags(parser: CommandParser) -> None:
         "--processes",
         type=integer(1, 256),
         metavar="N",
-        help="supervise N worker processes, each with --concurrency threads (default: work in this one)",
+        help="supervise N worker processes, each with --concurrency threads (default: one)",
     )
     parser.add_argument(
         "--queue",
@@ -382,7 +355,7 @@ def _add_flags(parser: CommandParser) -> None:
 
 
 def _worker_id(text: str) -> str:
-    if not (text.isascii() and text.isprintable() and 1 <= len(text) <= _LONGEST_WORKER_ID):
+    if not (text.isascii() and text.isprintable() and 1 <= len(text) <= LONGEST_WORKER_ID):
         raise ArgumentTypeError(f"{text!r} is not 1..63 printable ASCII characters")
     return text
 

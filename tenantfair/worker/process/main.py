@@ -1,73 +1,70 @@
-"""Runs a worker as the main job of its process, and ends or replaces the process afterwards."""
+"""Runs a worker as the main job of its process, reports to the supervisor, and ends the process."""
 
 from __future__ import annotations
 
-import math
+import faulthandler
+import logging
 import os
+import pickle
+import signal
+import socket
 import sys
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
-from typing import Final
+from multiprocessing.connection import Connection
+from typing import Any, Final
 
-from tenantfair.exceptions import ConfigurationError
+from tenantfair.metrics.store import export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
+from tenantfair.worker.config import logger
 from tenantfair.worker.isolated.launcher import Launcher
-from tenantfair.worker.process import thawing
-from tenantfair.worker.process.exit import (
-    BEQUEST,
-    Replacer,
-    abort_if_frozen,
-    cancel_abort,
-    command_line,
-    exit_now,
-    limit_exit,
-    own_environment,
-    take_over,
-)
-from tenantfair.worker.process.signals import hold_signals
-from tenantfair.worker.process.supervisor import OVERLAP_SECONDS, Supervisor, SupervisorLink
+from tenantfair.worker.process import project_metrics
+from tenantfair.worker.process.children import DUMP_SIGNAL, VARIABLE, Report
+from tenantfair.worker.process.commands import command_line, is_debugged, own_environment
+from tenantfair.worker.process.exit import STDERR, abort_if_frozen, call_later, exit_now, limit_exit
 
 _SWITCH_SECONDS: Final = 0.001
-# Tells a child or a successor when the command started, so that a batch does not fire later ticks.
-_BEGAN_AT: Final = "TENANTFAIR_BEGAN_AT"
+_REPORT_SECONDS: Final = 0.5
 
 
 class WorkerProcess:
-    """The process in which `tenantfair_worker` runs a worker.
-
-    A supervisor's child is replaced by the supervisor. A process that was started for the command replaces
-    itself. If that has to wait for long tasks, it starts a successor as its child, and goes on as the
-    supervisor of that. A process that calls the command with `call_command()` is never replaced.
-    """
+    """The process in which `tenantfair_worker` runs a worker: a supervisor's child, or else the caller's."""
 
     def __init__(self) -> None:
-        self.link = SupervisorLink.inherited()
-        self.began_at = float(os.environ.pop(_BEGAN_AT, "") or time.monotonic())
-        self._replacer: Replacer | None = None
+        descriptors = [*map(int, os.environ.pop(VARIABLE, "").split())]
+        self.is_supervised = bool(descriptors)
+        # What the supervisor has sent: the options, and how many signals it has received.
+        self.options: dict[str, Any] = {}
+        self.stops = 0
         self._worker: Worker | None = None
-        # What the worker that this process has replaced has left to supervise.
-        self.bequest = os.environ.pop(BEQUEST, None)
         self._environment = own_environment()
-        self._make_supervisor: Callable[[int | None], Supervisor] | None = None
-        self._supervisor: Supervisor | None = None
-        self._retiring_since = math.inf
-
-    @property
-    def inheritance(self) -> dict[str, str]:
-        """The environment variables for the processes that go on with this command."""
-        return {_BEGAN_AT: repr(self.began_at)}
-
-    @property
-    def is_replaceable(self) -> bool:
-        """Whether the process may be ended in order to stop a task."""
-        return self.link is not None or self._replacer is not None
+        self._sending = threading.Lock()
+        self._overrides: dict[str, Any] = {}
+        if descriptors:
+            for each in descriptors:
+                os.set_inheritable(each, False)
+            link, self.file, self._metrics = descriptors
+            self._link: Connection[Any, Any] = Connection(link)
+            try:
+                self.options = self._link.recv()
+            except (EOFError, OSError):
+                raise SystemExit("The supervisor has ended before this worker could start.") from None
+            threading.Thread(target=self._serve, name="tenantfair-link", daemon=True).start()
 
     @property
     def was_stopped(self) -> bool:
         """Whether the worker has drained with a deadline, as it does after a signal."""
         return self._worker is not None and self._worker.drain_deadline is not None
+
+    @property
+    def is_to_be_replaced(self) -> bool:
+        """Whether the supervisor waits for this process to end, because it is damaged or too large."""
+        worker = self._worker
+        return self.is_supervised and worker is not None and worker.wants_successor and worker.tasks_left != 0
 
     @property
     def exit_deadline(self) -> float:
@@ -76,59 +73,48 @@ class WorkerProcess:
             return time.monotonic()
         return worker.drain_deadline or time.monotonic() + worker.config.drain_timeout
 
-    def allow_replacing(
-        self, max_tasks: int | None, make_supervisor: Callable[[int | None], Supervisor]
-    ) -> int | None:
-        """Let the process replace itself, and return what its predecessors have left of `max_tasks`.
-
-        `make_supervisor(tasks_left)` returns the supervisor of a successor.
-        """
-        self._make_supervisor = make_supervisor
-        tasks_left = take_over(max_tasks)
-        if note := thawing.take_note():
-            if note.is_asked_to_stop or note.tasks_left == 0:
-                exit_now(EXIT_UNDRAINED)
-            tasks_left = note.tasks_left
-        self._replacer = Replacer(self.inheritance)
-        return tasks_left
-
     def run(self, worker: Worker) -> int:
         """Run `worker` and return its exit code."""
         # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
-        self._worker = worker
-        worker.on_drain = abort_if_frozen
-        if self._replacer is not None:
-            self._replacer.when_frozen(*worker.counters)
-        if self.is_replaceable:
+        if self.is_supervised:
+            worker.tables = _report_of(worker).tables(self.file)
             worker.isolate_with(Launcher(command_line(), self._environment))
-        if self.link is not None:
-            self.link.attach(worker)
+            project_metrics.offer(socket.socket(fileno=self._metrics), worker.config.aliases)
+            faulthandler.register(DUMP_SIGNAL, STDERR, chain=True)
         else:
-            worker.while_ending = partial(self._supervise_successor, worker)
+            worker.on_drain = abort_if_frozen
+        self._worker = worker
+        worker.pass_on_signals(self.stops)
+        self.report()
         try:
             return worker.run()
         finally:
             if self.was_stopped:
-                cancel_abort()
-            if self.link is not None:
-                self.link.report(worker)
+                faulthandler.cancel_dump_traceback_later()
+            if worker.postponed:
+                os.pwrite(self.file, pickle.dumps(worker.postponed), os.fstat(self.file).st_size)
+            self.report()
+
+    def report(self, **overrides: Any) -> None:
+        """Send the worker's state to the supervisor, if there is one. `overrides` hold from now on."""
+        if self.is_supervised:
+            with self._sending, suppress(OSError):
+                self._overrides |= overrides
+                report = _report_of(self._worker) if self._worker else Report()
+                self._link.send(replace(report, counters=export(), **self._overrides))
 
     def leave(self, code: int, write_error: Callable[[str], object]) -> None:
-        """Replace or end the process after its worker has returned `code`. Return if it may exit normally."""
-        if (worker := self._worker) is not None and code in (EXIT_DRAINED, EXIT_UNDRAINED):
-            if self._replacer is not None and (self._bequeath(worker, code) or _needs_successor(worker)):
-                if code == EXIT_DRAINED:
-                    self._replacer.replace_after_hooks(self.exit_deadline, worker.tasks_left)
-                self._replacer.replace(worker.tasks_left)
-            if _has_retired(worker):
-                exit_now(EXIT_DRAINED, self.link.kill_group_if_orphaned if self.link else None)
-        if code == EXIT_DRAINED:
+        """End the process after its worker has returned `code`. Return if it may exit normally."""
+        if code == EXIT_DRAINED or (worker := self._worker) is None:
             return
         # Tasks still run in threads that nothing can end. A normal exit would wait for them, or crash.
+        if code == EXIT_UNDRAINED and worker.has_cut_off and worker.is_retiring:
+            is_orphan = self.is_supervised and not worker.config.has_supervisor
+            exit_now(EXIT_DRAINED, (lambda: os.killpg(0, signal.SIGKILL)) if is_orphan else None)
         if code == EXIT_FORCED:
             message = "Forced to stop; running tasks were cut off."
-        elif worker is not None and worker.has_cut_off:
+        elif worker.has_cut_off:
             message = "Not drained in time; the remaining runs were given back."
         else:
             message = "Not drained in time; the remaining runs go on elsewhere when their leases end."
@@ -139,35 +125,42 @@ class WorkerProcess:
         if self._worker is not None:
             limit_exit(code, self.exit_deadline)
 
-    def _supervise_successor(self, worker: Worker) -> None:
-        """Start a successor for a worker that claims no more and does not end soon, and keep it running."""
-        if self._supervisor is None:
-            if self._make_supervisor is None or not _needs_successor(worker):
-                return
-            self._retiring_since = min(self._retiring_since, time.monotonic())
-            if time.monotonic() - self._retiring_since < OVERLAP_SECONDS:
-                return
-            self._supervisor = self._make_supervisor(worker.tasks_left)
-            worker.stop_serving_metrics()
-            with suppress(ConfigurationError):  # another process has taken the port; the tasks must go on
-                self._supervisor.serve_metrics()
-        self._supervisor.check(worker.stop_requests)
-
-    def _bequeath(self, worker: Worker, code: int) -> bool:
-        """Leave the successor to the process that replaces this one; return False if there is none."""
-        if self._replacer is None or self._supervisor is None:
-            return False
-        self._supervisor.check(worker.stop_requests)
-        # A signal must not end the next process before it supervises: the successor is running tasks.
-        hold_signals()
-        self._replacer.bequeath(self._supervisor.bequeath(EXIT_DRAINED if _has_retired(worker) else code))
-        return True
+    def _serve(self) -> None:
+        with suppress(EOFError, OSError):  # the supervisor is gone
+            while True:
+                match self._link.recv() if self._link.poll(_REPORT_SECONDS) else None:
+                    case int(count):
+                        self.stops = count
+                        if self._worker:
+                            self._worker.pass_on_signals(count)
+                    case "retire" if self._worker:
+                        self._worker.retire()
+                    case logging.LogRecord() as record if logger.isEnabledFor(record.levelno):
+                        # In another thread, because the project's handlers may block or raise.
+                        call_later(0.0, partial(logger.handle, record))
+                if self._worker:
+                    self.report()
+        self.stops = self.stops or 1
+        if self._worker:
+            self._worker.retire()
 
 
-def _needs_successor(worker: Worker) -> bool:
-    return worker.wants_successor and worker.tasks_left != 0
-
-
-def _has_retired(worker: Worker) -> bool:
-    """Return whether the worker has ended in order to stop the tasks that still run."""
-    return worker.has_cut_off and worker.is_retiring
+def _report_of(worker: Worker) -> Report:
+    config = worker.config
+    return Report(
+        worker_id=config.worker_id,
+        aliases=config.aliases,
+        rows=config.most_leases,
+        concurrency=config.concurrency,
+        stop_grace=config.settings.stop_grace,
+        freeze_timeout=config.settings.freeze_timeout,
+        drain_timeout=config.drain_timeout,
+        drain_deadline=worker.drain_deadline,
+        tasks_left=worker.tasks_left,
+        is_healthy=worker.is_healthy,
+        is_debugged=is_debugged(),
+        is_damaged=worker.is_retiring,
+        wants_successor=worker.wants_successor,
+        is_incomplete=worker.is_incomplete,
+        is_finished=worker.finished.is_set(),
+    )

@@ -1,4 +1,4 @@
-"""Restarts a worker in the same process when code changes.
+"""Stops a worker when code changes. Its supervisor starts another, or else the process replaces itself.
 
 Django's watcher notices the change. Its `run_with_reloader` is not used: that works in a child, which it
 kills at SIGTERM and a quarter of a second after Ctrl-C, and a worker has to drain (decision 0024).
@@ -14,7 +14,8 @@ from typing import Final, NoReturn, Self
 
 from django.utils import autoreload
 
-from tenantfair.worker.process.exit import Replacer
+from tenantfair.worker.process.commands import command_line, own_environment
+from tenantfair.worker.process.exit import call_later, exit_now, run_exit_hooks, seconds_left
 from tenantfair.worker.process.signals import StopRequests
 
 _POLL_SECONDS: Final = 1.0
@@ -35,7 +36,9 @@ class Reloader:
         self._signals = StopRequests()
         # The exception that ended the watcher. Django's watcher raises SystemExit when code changes.
         self._watcher_end: BaseException | None = None
-        self._replacer = Replacer({autoreload.DJANGO_AUTORELOAD_ENV: "true"})
+        # From before any task has run.
+        self._folder, self._command = os.getcwd(), command_line()
+        self._environment = own_environment() | {autoreload.DJANGO_AUTORELOAD_ENV: "true"}
 
     def __enter__(self) -> Self:
         autoreload.ensure_echo_on()
@@ -70,9 +73,9 @@ class Reloader:
                 self._signals.wait(_POLL_SECONDS)
         return code.result()
 
-    def wait(self) -> None:
-        """Wait for a signal or a change of code."""
-        while self._requests == 0:
+    def wait(self, is_stopped: Callable[[], object]) -> None:
+        """Wait for a signal or a change of code, or until `is_stopped()`."""
+        while not (self._requests or is_stopped()):
             self._signals.wait(_POLL_SECONDS)
 
     def restart(self, *, is_drained: bool, deadline: float) -> NoReturn:
@@ -81,8 +84,13 @@ class Reloader:
         Exit hooks run only if `is_drained`, since they could wait for a task, and only until `deadline`.
         """
         if is_drained:
-            self._replacer.replace_after_hooks(deadline)
-        self._replacer.replace()
+            call_later(seconds_left(deadline), lambda: exit_now(0, end=self._execute))
+            run_exit_hooks()
+        exit_now(0, end=self._execute)
+
+    def _execute(self, _: int) -> NoReturn:
+        os.chdir(self._folder)
+        os.execve(self._command[0], self._command, self._environment)  # noqa: S606
 
     @property
     def _requests(self) -> int:

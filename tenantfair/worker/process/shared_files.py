@@ -1,4 +1,4 @@
-"""Opens the nameless files that a worker shares with its watchdogs."""
+"""Opens the nameless files that a worker shares with its supervisor and its watchdogs."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import os
 import tempfile
 from contextlib import suppress
 from typing import IO, Final
-
-from tenantfair.exceptions import ConfigurationError
 
 _MEMORY_FOLDER: Final = "/dev/shm"  # noqa: S108 - the file has no name
 
@@ -23,6 +21,8 @@ def open_shared_file() -> IO[bytes]:
     try:
         return tempfile.TemporaryFile()
     except OSError as error:
+        from tenantfair.exceptions import ConfigurationError  # noqa: PLC0415 - it imports Django
+
         raise ConfigurationError(
             f"on this system a worker needs a temporary file; set TMPDIR to a writable folder ({error})"
         ) from error

@@ -53,6 +53,8 @@ _LARGEST_DEMAND: Final = 256
 _GATHER_SECONDS: Final = 0.002
 # How long after a filled call more work is expected.
 _MORE_SECONDS: Final = 0.25
+# How long a busy worker leaves new work to the command's other workers.
+_SPREAD_SECONDS: Final = 0.02
 _SWEEP_SECONDS: Final = 5.0
 _LONGEST_BACKOFF: Final = 10.0
 # How often a sleeping dispatcher updates its health time.
@@ -195,14 +197,22 @@ class Dispatcher(Service):
         """Reserve the threads that the next claim may fill, and return its demand."""
         most = _LARGEST_DEMAND if not self.is_stopping and self._availability.allows_claims else 0
         threads = self._threads
+        if self._is_spreading():
+            most = min(most, 1 + threads.running // 2)
         free, ahead = threads.reserve(most), min(self._ahead.demand, most)
         self._is_ahead = bool(ahead or self._ahead)
         demand = ahead if self._is_ahead else free
         self._lendable = min(threads.lendable, free) if threads.kept and not self._is_ahead else demand
         return demand
 
+    def _is_spreading(self) -> bool:
+        """Return whether to claim in small steps, so that one process does not take a burst of long runs."""
+        return self.config.has_siblings and time.monotonic() - self._threads.pool.last_end > _MORE_SECONDS
+
     def _gather_and_reserve(self) -> int:
         """Reserve threads. While more work is expected, first wait for those that are about to be free."""
+        if self._is_spreading() and self._threads.running and self._threads.free:
+            time.sleep(_SPREAD_SECONDS)
         deadline = min(self._more_until, time.monotonic() + _GATHER_SECONDS)
         with self._wakeup.changed:
             while (

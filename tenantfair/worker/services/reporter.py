@@ -106,7 +106,7 @@ class Reporter(Service):
             if self._write_row not in self._failing:
                 self._attempt(self._check_connections)
                 # At first, the other processes of a supervisor have not reported their threads.
-                if self.config.supervisor_pid is None or now > self._started_at + _BEAT_SECONDS:
+                if not self.config.has_siblings or now > self._started_at + _BEAT_SECONDS:
                     self._attempt(self._check_starvation)
 
     def _on_stop(self) -> None:

@@ -5,8 +5,10 @@
     after the grace          it is stuck: only the end of its process can stop it
 
 From the second step on, a worker that owns its process no longer trusts it. It isolates the task's tenant,
-claims no more, and is replaced once its other tasks have ended. In any other process it abandons a stuck
-thread. An isolated task is not stopped here, but by the thread that follows it. Coroutines that are stranded
+claims no more, and is replaced once its other tasks have ended. A stuck run waits for those for at most
+`FREEZE_TIMEOUT`. In any other process the worker abandons a stuck thread.
+
+An isolated task is not stopped here, but by the thread that follows it. Coroutines that are stranded
 behind one that blocks their shared event loop are given back once no thread works for them.
 """
 
@@ -17,6 +19,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Final
+from uuid import UUID
 
 from django.db import connections
 
@@ -65,6 +68,7 @@ class Timeouts(Service):
         self._leases = context.leases
         self._completer = completer
         self._stopping: dict[HeldLease, _Stopping] = {}
+        self._postponed: dict[UUID, Outcome] | None = None
         # In a damaged process: since when each task has been waiting for a lock.
         self._locked_out: dict[HeldLease, float] = {}
 
@@ -74,7 +78,7 @@ class Timeouts(Service):
     def _step(self) -> None:
         context, now = self.context, time.monotonic()
         self._leases.freezes.beat()
-        # The main thread has to end a damaged process. If a damaged lock holds it up, the watchdog does.
+        # The main thread has to end a damaged process. If a lock holds it up, it counts as frozen.
         is_main_stuck = context.databases.is_damaged and now - context.supervised_at > _MAIN_STUCK_SECONDS
         if context.watchdog and not is_main_stuck:
             context.watchdog.alive()
@@ -117,8 +121,21 @@ class Timeouts(Service):
         stuck |= {held for held, since in self._locked_out.items() if since < before}
         return all(held in stuck or held.monitor.control.is_stranded for held in self._leases.unconcluded())
 
-    def cut_off(self) -> None:
-        """Give an outcome to every task that still runs, because the process is about to end."""
+    @property
+    def has_waited_too_long(self) -> bool:
+        """Whether a stuck task's run has waited `FREEZE_TIMEOUT` for the end of the process."""
+        return self.config.owns_process and any(
+            held.monitor.control.now() - stopping.asked_at > self.config.settings.freeze_timeout
+            for held, stopping in self._stopping.items()
+            if stopping.is_stuck and not held.monitor.lost.is_set()
+        )
+
+    def cut_off(self, postponed: dict[UUID, Outcome] | None = None) -> None:
+        """Give an outcome to every task that still runs, because the process is about to end.
+
+        With `postponed`, those of tasks that do not end are put there by claim token, and are not stored.
+        """
+        self._postponed = postponed
         in_thread(self._cut_off)
 
     def _cut_off(self) -> None:
@@ -191,7 +208,11 @@ class Timeouts(Service):
             # The process may end as soon as the last outcome is stored.
             flush_reports(_FLUSH_SECONDS)
             for held, outcome in zip(taken, outcomes, strict=True):
-                self._completer.put(held, outcome, time.monotonic() - held.taken_at)
+                if self._postponed is None or held.monitor.lost.is_set():
+                    self._completer.put(held, outcome, time.monotonic() - held.taken_at)
+                else:
+                    self._postponed[held.lease.claim_token] = outcome
+                    self._leases.leave_to_supervisor(held)
         finally:
             connections.close_all()
 

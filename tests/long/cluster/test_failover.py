@@ -75,11 +75,11 @@ def fill_threads(stage, gates):
     worker = stage.start_worker()
     holding = {}
     for gate in gates:
-        tenant = f"{worker.pid}-{gate.path.name}"
+        tenant = f"{worker.worker_pid}-{gate.path.name}"
         (holding[tenant],) = stage.enqueue("hold", str(gate), tenant=tenant)
         (writing,) = stage.enqueue("write", str(gate), tenant=tenant)
         for run_id in (holding[tenant], writing):
-            assert stage.until_started(run_id)[0]["pid"] == worker.pid
+            assert stage.until_started(run_id)[0]["pid"] == worker.worker_pid
     return holding
 
 
@@ -90,7 +90,7 @@ def until_all_workers_work(stage):
     def all_work():
         starts = [line for line in stage.ledger.events("start")[seen:] if line["tenant"] in BUSY_TENANTS]
         counts = Counter(line["pid"] for line in starts)
-        return all(counts[worker.pid] >= 5 for worker in stage.workers)
+        return all(counts[worker.worker_pid] >= 5 for worker in stage.workers)
 
     until(all_work, "every worker starts runs")
 
@@ -142,7 +142,7 @@ def test_a_fail_over_loses_no_run_exceeds_no_cap_and_spends_no_attempt(cluster, 
     assert set(stage.statuses()) == {"completed"}
     starts = Counter(line["run"] for line in stage.ledger.events("start"))
     assert {starts[run_id] for run_id in holding.values()} == {1}
-    assert {line["pid"] for line in stage.ledger.lines()} == {worker.pid for worker in stage.workers}
+    assert {line["pid"] for line in stage.ledger.lines()} == {worker.worker_pid for worker in stage.workers}
     for worker in stage.workers:
         worker.signal(signal.SIGTERM)
     assert [worker.exit_code() for worker in stage.workers] == [0] * WORKERS

@@ -48,8 +48,8 @@ def test_a_host_that_is_cut_off_loses_its_runs_has_its_results_refused_and_serve
     late, early, last, final = (stage.gate() for _ in range(4))
     isolated = stage.start_worker(launcher=host.launcher)
     # When the host comes back, the new holder has finished one of these runs and still runs the other.
-    (finished,) = stage.enqueue("hold_by_process", isolated.pid, str(late), str(early))
-    (running,) = stage.enqueue("hold_by_process", isolated.pid, str(late), str(last))
+    (finished,) = stage.enqueue("hold_by_process", isolated.worker_pid, str(late), str(early))
+    (running,) = stage.enqueue("hold_by_process", isolated.worker_pid, str(late), str(last))
     for run_id in (finished, running):
         stage.until_started(run_id)
     stage.enqueue("quick", count=5)
@@ -62,7 +62,7 @@ def test_a_host_that_is_cut_off_loses_its_runs_has_its_results_refused_and_serve
     with stage.watched():
         network.cut_off(host)
         holders = {run_id: stage.until_started(run_id, times=2)[1]["pid"] for run_id in (finished, running)}
-        assert set(holders.values()) <= {worker.pid for worker in others}
+        assert set(holders.values()) <= {worker.worker_pid for worker in others}
         early.open()
         until(lambda: stage.statuses() == {"completed": 6, "running": 1}, "the other hosts do the work")
         token = stage.run(running)["claim_token"]
@@ -91,11 +91,11 @@ def test_a_host_that_is_cut_off_loses_its_runs_has_its_results_refused_and_serve
         final.open()
         stage.until_all("completed")
 
-    assert {stage.run(run_id)["result"] for run_id in held} == {worker.pid for worker in stage.workers}
+    assert {stage.run(run_id)["result"] for run_id in held} == {worker.worker_pid for worker in stage.workers}
     for worker in stage.workers:
         worker.signal(signal.SIGTERM)
     assert [worker.exit_code() for worker in stage.workers] == [0, 0, 0]
 
 
 def ends_in(stage, worker):
-    return [line for line in stage.ledger.events("end") if line["pid"] == worker.pid]
+    return [line for line in stage.ledger.events("end") if line["pid"] == worker.worker_pid]

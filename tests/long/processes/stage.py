@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,7 +16,8 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any, Self
 
@@ -27,6 +29,8 @@ from tests.long.processes.ledger import VARIABLE, Ledger
 
 ROOT = Path(__file__).resolve().parents[3]
 LONGEST_WAIT_SECONDS = 60.0
+# Starts a command as PID 1 of a new namespace.
+AS_INIT = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 _LIVE_SQL = """
     SELECT
@@ -58,19 +62,46 @@ def is_running(pid: int | None) -> bool:
         return False
 
 
+def children(pid: int) -> list[int]:
+    found: list[int] = []
+    with suppress(OSError):  # the process has ended
+        for path in Path(f"/proc/{pid}/task").glob("*/children"):
+            with suppress(OSError):
+                found += map(int, path.read_text().split())
+    return found
+
+
+@cache
+def can_be_init() -> bool:
+    return bool(shutil.which("unshare")) and subprocess.run([*AS_INIT, "true"], check=False).returncode == 0
+
+
+def require_init() -> None:
+    """Skip a test that starts a command as PID 1, where that cannot be done."""
+    import pytest
+
+    if not can_be_init():
+        pytest.skip("unshare cannot make a PID namespace here")
+
+
 class WorkerProcess:
     """One `manage.py tenantfair_worker`; its log is a file."""
 
-    def __init__(self, process: subprocess.Popen[bytes], log: Path) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], log: Path, *, is_init: bool = False) -> None:
         self.process = process
         self.log = log
-
-    @property
-    def pid(self) -> int:
-        return self.process.pid
+        # The command's process id, and that of its first worker if the start was waited for.
+        self.pid = until(lambda: children(process.pid), "PID 1 starts")[0] if is_init else process.pid
+        self.worker_pid = self.pid
 
     def signal(self, number: signal.Signals) -> None:
-        self.process.send_signal(number)
+        """Signal the command. What stands for a fault of the machine hits its workers too."""
+        if self.process.poll() is None:
+            is_fault = number in (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
+            workers = [pid for pid in children(self.pid) if is_fault and _is_supervised(pid)]
+            for pid in (self.pid, *workers):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, number)
 
     def force(self, number: signal.Signals) -> None:
         """Send the signal until the process ends: one that closely follows the first does not count."""
@@ -96,14 +127,22 @@ class WorkerProcess:
 
     def end(self) -> None:
         if self.process.poll() is None:
-            self.process.kill()
+            self.signal(signal.SIGKILL)
             self.process.wait()
+
+
+def _is_supervised(pid: int) -> bool:
+    with suppress(OSError):
+        return b"TENANTFAIR_SUPERVISOR=" in Path(f"/proc/{pid}/environ").read_bytes()
+    return False
 
 
 class Stage:
     """One database, its workers and its ledger."""
 
     settings = "tests.long.processes.settings"
+    # Whether commands start as PID 1. The ledger then has the process ids of their namespaces.
+    as_init = False
 
     def __init__(self, server: PrivateServer, database: str, folder: Path, **tenantfair: Any) -> None:
         self.server = server
@@ -145,17 +184,22 @@ class Stage:
         log = self.folder / f"worker-{len(self.workers)}.log"
         with log.open("wb") as said:
             process = subprocess.Popen(
-                [*launcher, *self._command("tenantfair_worker", *options)],
+                [
+                    *(AS_INIT if self.as_init else ()),
+                    *launcher,
+                    *self._command("tenantfair_worker", *options),
+                ],
                 cwd=ROOT,
                 env=self.environment(),
                 stdin=subprocess.DEVNULL,
                 stdout=said,
                 stderr=said,
             )
-        worker = WorkerProcess(process, log)
+        worker = WorkerProcess(process, log, is_init=self.as_init)
         self.workers.append(worker)
         if ready:
             worker.until_said(" started on ")
+            worker.worker_pid = next(filter(_is_supervised, children(worker.pid)), worker.pid)
         return worker
 
     def _command(self, *arguments: str) -> list[str]:

@@ -69,7 +69,7 @@ def test_a_claim_that_a_crash_forgot_is_made_again_and_the_late_holder_is_fenced
     until(lambda: stage.run(held)["status"] == "completed", "the run completes")
 
     found = stage.run(held)
-    assert found["result"] == second.pid
+    assert found["result"] == second.worker_pid
     assert found["claim_attempts"] == 0
     assert len(found["worker_ids"]) == 1
 
@@ -98,5 +98,5 @@ def test_a_synchronous_claim_outlives_the_crash(slow_stage: Callable[[str], Stag
     assert stage.run(held)["claim_token"] is not None
     gate.open()
     until(lambda: stage.run(held)["status"] == "completed", "the run completes")
-    assert stage.run(held)["result"] == worker.pid
+    assert stage.run(held)["result"] == worker.worker_pid
     assert len(stage.until_started(held)) == 1

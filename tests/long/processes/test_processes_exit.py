@@ -1,16 +1,11 @@
 """After SIGTERM the process ends, whatever its tasks have left behind, and also as PID 1."""
 
 import os
-import shutil
 import signal
-import subprocess
-from pathlib import Path
 
 import pytest
 
-from tests.long.processes.stage import is_running, until
-
-UNSHARE = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
+from tests.long.processes.stage import is_running, require_init, until
 
 
 @pytest.mark.parametrize("kind", ["thread", "exit hook", "thread pool", "child"])
@@ -47,22 +42,14 @@ def test_a_task_that_keeps_the_gil_during_the_drain_does_not_keep_the_process(st
 
     worker.signal(signal.SIGTERM)
 
-    assert worker.exit_code() == 1
+    assert worker.exit_code() == 75
     assert "freeze_when_draining" in worker.said()
 
 
 @pytest.fixture
-def as_init(stage, monkeypatch):
-    """Start workers as PID 1; return a function that sends one SIGTERM."""
-    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], check=False).returncode:
-        pytest.skip("unshare cannot make a PID namespace here")
-    command = stage._command
-    monkeypatch.setattr(stage, "_command", lambda *arguments: [*UNSHARE, *command(*arguments)])
-
-    def terminate(worker):
-        os.kill(int(Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text()), signal.SIGTERM)
-
-    return terminate
+def as_init(stage):
+    require_init()
+    stage.as_init = True
 
 
 @pytest.mark.parametrize("options", [(), ("--processes=1",)], ids=["plain", "supervised"])
@@ -71,7 +58,7 @@ def test_as_pid_1_it_drains_and_ends(stage, as_init, options):
     worker = stage.start_worker("--drain-timeout=1", *options)
     stage.until_all("completed")
 
-    as_init(worker)
+    worker.signal(signal.SIGTERM)
 
     assert worker.exit_code() == 0
 
@@ -88,7 +75,7 @@ def test_as_pid_1_it_obeys_a_signal_while_django_loads_the_apps(stage, as_init, 
     worker = stage.start_worker(ready=False)
     worker.until_said("loading")
 
-    as_init(worker)
+    worker.signal(signal.SIGTERM)
 
     assert worker.exit_code() == 0
 

@@ -57,7 +57,6 @@ def test_a_task_that_is_stopped_by_force_costs_its_neighbour_nothing(stage, how,
 
     assert_lost_nothing(stage, neighbour, gate, starts=1)
     assert frame in timeout_of(stage, hanging)
-    until(lambda: "Supervising" in worker.said(), "the command supervises the successor")
     worker.signal(signal.SIGTERM)
     assert worker.exit_code() == 0
 
@@ -147,7 +146,7 @@ def test_a_cancelled_task_that_holds_the_gil_is_ended_too(stage):
     cancel(stage, frozen)
 
     until(lambda: stage.run(quiet)["status"] == "completed", "the other tenant's run completes")
-    assert stage.run(quiet)["result"] == worker.pid
+    assert stage.run(quiet)["result"] != worker.worker_pid
 
 
 def test_a_frozen_worker_that_gets_a_signal_ends_with_its_forks_and_is_not_replaced(stage):
@@ -172,7 +171,7 @@ def test_a_frozen_worker_is_replaced_although_a_fork_has_left_its_process_group(
     cancel(stage, frozen)
 
     until(lambda: stage.run(quiet)["status"] == "completed", "the other tenant's run completes")
-    assert stage.run(quiet)["result"] == worker.pid
+    assert stage.run(quiet)["result"] != worker.worker_pid
     assert not is_running(int(path.name.removeprefix("fork-")))
 
 

@@ -62,7 +62,7 @@ def test_a_task_that_sees_the_drain_yields_and_goes_on_elsewhere(stage: Stage) -
 
     assert (yielded["state"], yielded["claim_token"]) == ("gave way", None)
     assert yielded["tenant_admitted_at"] is not None
-    assert stage.run(run_id)["result"] == second.pid
+    assert stage.run(run_id)["result"] == second.worker_pid
 
 
 @pytest.mark.parametrize("mode", ["--no-reload", "--reload", "--processes=1"])
@@ -109,7 +109,7 @@ def test_a_task_that_outlasts_the_drain_is_given_back(stage: Stage) -> None:
         gate.open()
         stage.until_all("completed")
 
-    assert stage.ledger.most_at_once(gone={worker.pid: ended}) == {"acme": 1}
+    assert stage.ledger.most_at_once(gone={worker.worker_pid: ended}) == {"acme": 1}
 
 
 def test_a_domain_that_ceases_to_fit_is_told_at_once_and_exits_78_though_tasks_run(stage: Stage) -> None:
@@ -186,11 +186,11 @@ def test_the_watchdog_ends_with_its_worker_and_is_replaced_when_it_dies(
 ) -> None:
     stage = make_stage()
     worker = stage.start_worker()
-    first = until(lambda: _children(worker.pid), "the worker has a watchdog")
+    first = until(lambda: _children(worker.worker_pid), "the worker has a watchdog")
 
     os.kill(first[0], signal.SIGKILL)
     second = until(
-        lambda: [pid for pid in _children(worker.pid) if pid not in first], "there is another watchdog"
+        lambda: [pid for pid in _children(worker.worker_pid) if pid not in first], "there is another watchdog"
     )
     # A signal to the whole process group or control group must not end it before its worker.
     os.kill(second[0], signal.SIGTERM)

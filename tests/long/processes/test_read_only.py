@@ -42,7 +42,7 @@ def test_runs_complete_in_threads_and_in_children_and_metrics_are_served(stage, 
     assert "Traceback" not in worker.said()
 
 
-def test_the_watchdog_ends_a_frozen_task(make_stage):
+def test_the_supervisor_ends_a_frozen_task(make_stage):
     stage = make_stage(STOP_GRACE=0.5, LEASE_SECONDS=600)
     stage.start_worker(launcher=READ_ONLY)
 

@@ -1,7 +1,6 @@
-"""A process that claims no more finishes its long tasks beside a successor, with or without a supervisor."""
+"""A process that claims no more finishes its long tasks beside a successor."""
 
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -38,7 +37,7 @@ def test_a_long_run_in_each_of_several_generations_holds_up_no_other(stage):
     stage.until_all("completed")
 
 
-def test_a_lone_worker_becomes_the_supervisor_of_its_successor(stage, tmp_path):
+def test_health_metrics_and_signals_go_on_through_a_succession(stage, tmp_path):
     health, port = tmp_path / "health", free_port()
     worker = stage.start_worker("--max-rss=150M", f"--health-file={health}", f"--metrics-port={port}")
     first, first_gate, _ = hold(stage)
@@ -46,10 +45,10 @@ def test_a_lone_worker_becomes_the_supervisor_of_its_successor(stage, tmp_path):
 
     second, second_gate, successor = hold(stage)
 
-    assert successor != worker.pid
+    assert successor != worker.worker_pid
     assert counter(port, 'tenantfair_task_outcomes_total{outcome="completed"}') == 1
     first_gate.open()
-    worker.until_said("Supervising 1 worker processes")
+    until(lambda: not is_running(worker.worker_pid), "the first worker ends")
     health.unlink()
     until(health.exists, "the health file is touched")
     worker.signal(signal.SIGTERM)
@@ -73,22 +72,6 @@ def test_a_signal_drains_a_lone_worker_and_its_successor(stage):
     assert not is_running(successor)
     for run in map(stage.run, (first, second)):
         assert (run["claim_token"], run["claim_attempts"]) == (None, 0)
-
-
-def test_a_signal_while_a_lone_worker_replaces_itself_still_drains_its_successor(stage):
-    worker = stage.start_worker("--max-rss=150M")
-    _, first_gate, _ = hold(stage)
-    outgrow(stage, worker)
-    _, second_gate, _ = hold(stage)
-    first_gate.open()
-    until(lambda: b"TENANTFAIR_BEQUEST" in Path(f"/proc/{worker.pid}/environ").read_bytes(), "the exec")
-
-    worker.signal(signal.SIGTERM)
-
-    worker.until_said(" drains")
-    second_gate.open()
-    assert worker.exit_code() == 0
-    assert set(stage.statuses()) == {"completed"}
 
 
 def test_max_tasks_counts_on_in_the_successor_of_a_lone_worker(stage):

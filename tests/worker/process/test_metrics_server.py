@@ -12,6 +12,7 @@ from tenantfair import metrics
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.worker.process.metrics_server import MetricsServer
+from tenantfair.worker.process.project_metrics import open_server
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force, run_in
 from tests.support.monitoring.scrapes import samples, scrape
@@ -42,7 +43,7 @@ def test_the_counters_are_served_until_the_server_stops():
 
 def test_a_port_that_is_taken_is_an_error_of_the_configuration():
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ConfigurationError, match="metrics"):
-        MetricsServer(*taken.getsockname())
+        open_server(taken.getsockname(), LocalCollector(), "default")
 
 
 @pytest.mark.parametrize(("host", "family"), [("localhost", socket.AF_INET), ("::1", socket.AF_INET6)])
@@ -52,7 +53,7 @@ def test_only_a_host_with_colons_is_one_of_ipv6(host, family, monkeypatch):
 
     monkeypatch.setattr(HTTPServer, "server_bind", refuse)
 
-    with pytest.raises(ConfigurationError, match=f"{family.name}$"):
+    with pytest.raises(OSError, match=f"{family.name}$"):
         MetricsServer(host, 9847)
 
 

@@ -11,7 +11,8 @@ from prometheus_client.core import GaugeMetricFamily
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.monitoring.prometheus import DomainCollector
 from tenantfair.worker.process import project_metrics
-from tenantfair.worker.process.metrics_server import open_server
+from tenantfair.worker.process.metrics_server import Workers
+from tenantfair.worker.process.project_metrics import open_server
 from tests.support.monitoring.scrapes import scrape
 
 STARTED = ("tenantfair_worker_events_total", "started")
@@ -97,15 +98,15 @@ def test_a_collector_that_hangs_holds_one_thread_and_no_scrape(port, register, m
 
 
 def test_a_child_that_has_not_started_is_left_out(caplog):
-    assert project_metrics.ProjectCollector({1: lambda: None}).collect() == []
+    assert Workers(dict, {1: lambda: None}, has_labels=True).collect() == [*LocalCollector(dict).collect()]
     assert not caplog.records
 
 
-def test_a_child_answers_every_scrape_even_with_more_than_a_socket_holds(register):
+def test_a_child_answers_every_scrape_even_with_more_than_a_socket_holds(register, readings):
     register(mails := Counter("mails", "long " * 200_000, registry=None))
     asking, answering = socket.socketpair()
-    project_metrics.offer(answering)
-    collector = project_metrics.ProjectCollector({1: lambda: asking})
+    project_metrics.offer(answering, ["default"])
+    collector = Workers(dict, {1: lambda: asking}, has_labels=True)
 
     with asking:
         for sent in (1, 2):

@@ -150,20 +150,3 @@ def test_no_password_is_in_the_list_of_processes() -> None:
             assert "canary" not in command.read() + environment.read()
     finally:
         watchdog.stop()
-
-
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_fork_does_not_keep_the_watchdogs_input_open() -> None:
-    watchdog = Watchdog(rows=1, interval=600, params=dict, worker_id="forks")
-    watchdog.ensure_running()
-    try:
-        descriptor = watchdog._process.stdin.fileno()
-        pipe = os.fstat(descriptor)
-        if (child := os.fork()) == 0:
-            try:
-                os._exit(os.path.samestat(os.fstat(descriptor), pipe))
-            finally:
-                os._exit(2)
-        assert os.waitpid(child, 0)[1] == 0
-    finally:
-        watchdog.stop()

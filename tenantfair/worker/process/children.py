@@ -1,0 +1,160 @@
+"""A supervisor's child: how it is started, what the two tell each other, and when it is killed.
+
+A child is a new interpreter. It leads a session of its own, so a terminal's signals reach it only through the
+supervisor, and whatever its tasks have started can be ended with it.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from multiprocessing import Pipe
+from typing import IO, Any, Final, Literal
+
+from tenantfair import process_table
+from tenantfair.worker.process.lease_table import ALIVE_AT, FROZEN_SECONDS, LOST_AT, LeaseTable
+from tenantfair.worker.process.watchdog_process import is_stopped
+
+# Gives a child the descriptors of its connection, its lease tables and its socket for metrics. Metrics are
+# too large for the connection: the supervisor would hang if a child froze in the middle of a message.
+VARIABLE: Final = "TENANTFAIR_SUPERVISOR"
+# Makes a worker print the stacks of its threads and die, even while a task holds the GIL. Windows lacks it.
+DUMP_SIGNAL: Final = getattr(signal, "SIGVTALRM", signal.SIGTERM)
+CHECK_SECONDS: Final = 0.1
+# How long after the end of its drain a worker is killed, unless it is frozen.
+_LATE_SECONDS: Final = 10.0
+
+Cause = Literal["crashed", "frozen", "stopped"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Report:
+    """What a child tells its supervisor before it claims, twice a second, and as it ends."""
+
+    counters: dict[Any, float] = field(default_factory=dict)
+    worker_id: str = ""
+    aliases: tuple[str, ...] = ()
+    rows: int = 0
+    concurrency: int = 1
+    stop_grace: float = 0.0
+    freeze_timeout: float = 0.0
+    drain_timeout: float = 0.0
+    drain_deadline: float | None = None
+    tasks_left: int | None = None
+    is_healthy: bool = False
+    is_debugged: bool = False
+    is_damaged: bool = False
+    wants_successor: bool = False
+    # It has ended for lack of work, but could not serve one of its databases.
+    is_incomplete: bool = False
+    is_finished: bool = False
+
+    def tables(self, descriptor: int) -> dict[str, LeaseTable]:
+        """Return the worker's lease tables in this file, by alias."""
+        return {alias: LeaseTable(descriptor, self.rows, index) for index, alias in enumerate(self.aliases)}
+
+
+@dataclass(frozen=True)
+class Death:
+    """Why and when a worker has ended, and its last report."""
+
+    cause: Cause
+    at: float
+    report: Report
+
+
+class Child:
+    """One process. It is sent its options, and then counts of signals, "retire" and records to log."""
+
+    def __init__(
+        self, command: Sequence[str], environment: Mapping[str, str], file: IO[bytes], *, has_input: bool
+    ) -> None:
+        self.file = file
+        self._connection, theirs = Pipe()
+        self.metrics_socket, answering = socket.socketpair()
+        with theirs, answering:
+            passed = [each.fileno() for each in (theirs, file, answering)]
+            self.process = subprocess.Popen(  # noqa: S603 - this command again
+                command,
+                env={**environment, VARIABLE: " ".join(map(str, passed))},
+                stdin=None if has_input else subprocess.DEVNULL,
+                pass_fds=passed,
+                start_new_session=True,
+            )
+        self.pid = self.process.pid
+        self.started_at = time.monotonic()
+        self.reported_at = -math.inf
+        self.retiring_since = math.inf
+        self.report = Report()
+        self.tables: list[LeaseTable] = []
+        self.killed_as: Cause | None = None
+        self.is_dismissed = False
+        self._alive_at = 0.0
+        self._silent_checks = 0
+
+    def send(self, message: object) -> None:
+        """Send a message, unless the process has ended."""
+        with suppress(OSError):
+            self._connection.send(message)
+
+    def receive(self) -> bool:
+        """Read the reports that have arrived, and return whether there were any."""
+        before = self.report
+        with suppress(EOFError, OSError):
+            while self._connection.poll():
+                self.report, self.reported_at = self._connection.recv(), time.monotonic()
+        self.tables = self.tables or [*self.report.tables(self.file.fileno()).values()]
+        if self.report.wants_successor:
+            self.retiring_since = min(self.retiring_since, time.monotonic())
+        return self.report is not before
+
+    def reason_to_kill(self, stopped_at: float) -> Cause | None:
+        """Return why the worker must be killed now, if it must. Call it at each check."""
+        report, now, is_frozen = self.report, time.monotonic(), self._is_frozen()
+        if is_frozen:
+            stops = [row.deadline for table in self.tables for row in table.running()]
+            stops += [table[LOST_AT] or math.inf for table in self.tables]
+            if now > min(min(stops) + report.stop_grace, self._alive_at + report.freeze_timeout):
+                return "frozen"
+        deadline = stopped_at + report.drain_timeout
+        if report.drain_deadline is not None:
+            # A finished worker may wait for a change of code.
+            deadline = max(deadline, report.drain_deadline) if report.is_finished else report.drain_deadline
+        return "stopped" if now > deadline + (0 if is_frozen else _LATE_SECONDS) else None
+
+    def _is_frozen(self) -> bool:
+        before = self._alive_at
+        self._alive_at = min(filter(None, (table[ALIVE_AT] for table in self.tables)), default=0.0)
+        is_silent = 0 < self._alive_at == before and not (self.report.is_finished or self.report.is_debugged)
+        # Count checks and not time: if the whole container was paused, the worker is not frozen.
+        self._silent_checks = self._silent_checks + 1 if is_silent else 0
+        if self._silent_checks * CHECK_SECONDS > FROZEN_SECONDS and is_stopped(self.pid):
+            self._silent_checks = 0
+        return self._silent_checks * CHECK_SECONDS > FROZEN_SECONDS
+
+    def close(self) -> None:
+        """Kill the process, its task processes and what their tasks have started, and wait for them."""
+        self.process.kill()
+        self.process.wait()
+        groups = {row.group for table in self.tables for row in table.rows() if row.group}
+        process_table.kill_led_by({self.pid, *groups})
+        self._connection.close()
+        # Wakes a waiting scrape, even if a task's fork still has the other end.
+        with self.metrics_socket, suppress(OSError):
+            self.metrics_socket.shutdown(socket.SHUT_RDWR)
+
+
+def reap(children: Sequence[Child]) -> None:
+    """Reap all processes that have ended, including the orphans that PID 1 inherits."""
+    with suppress(ChildProcessError):
+        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+            for child in children:
+                if child.pid == ended[0]:
+                    child.process.returncode = os.waitstatus_to_exitcode(ended[1])

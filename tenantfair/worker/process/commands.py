@@ -1,0 +1,56 @@
+"""The command lines and environments with which a worker's command starts further processes.
+
+Paths are resolved once, so that all processes run one release even after a symbolic link is switched.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from functools import cache
+from pathlib import Path
+
+_resolved = cache(os.path.realpath)
+
+
+def is_own_command_line() -> bool:
+    """Return whether running this process's command line again starts the worker and nothing else."""
+    return "tenantfair_worker" in sys.argv[1:] and "tenantfair_worker" in sys.orig_argv
+
+
+def is_debugged() -> bool:
+    """Return whether this process runs under a debugger. PyCharm and debugpy both use pydevd."""
+    monitoring = getattr(sys, "monitoring", None)
+    has_tool = monitoring is not None and monitoring.get_tool(monitoring.DEBUGGER_ID) is not None
+    return has_tool or "pydevd" in sys.modules or sys.orig_argv[1:3] == ["-m", "pdb"]
+
+
+def command_line() -> list[str]:
+    """Return the command line of this process, with the interpreter's options."""
+    arguments = sys.orig_argv[1:]
+    script = getattr(sys.modules["__main__"], "__file__", None) or ""
+    if sys.argv[0] in arguments and Path(script).name == Path(sys.argv[0]).name:
+        arguments[arguments.index(sys.argv[0])] = _in_resolved_folder(script)
+    return [_in_resolved_folder(sys.executable), *arguments]
+
+
+def own_environment() -> dict[str, str]:
+    """Return the environment in which `command_line()` starts as this process did."""
+    paths = os.environ["PYTHONPATH"].split(os.pathsep) if os.environ.get("PYTHONPATH") else []
+    # Releases of `opentelemetry-instrument` before mid-2026 take their hook off PYTHONPATH once it has run.
+    hook = os.path.dirname(getattr(sys.modules.get("sitecustomize"), "__file__", None) or "")
+    if hook.endswith("/opentelemetry/instrumentation/auto_instrumentation") and hook not in paths:
+        paths.insert(0, hook)
+    return os.environ | ({"PYTHONPATH": os.pathsep.join(map(_resolved, paths))} if paths else {})
+
+
+def without_project(module: str) -> tuple[list[str], dict[str, str]]:
+    """Return the command and environment that call `main()` of our `module`, and load no start-up hook."""
+    paths = map(_resolved, [*sys.path, str(Path(__file__).parents[3])])
+    command = [_in_resolved_folder(sys.executable), "-SPc", f"from {module} import main; main()"]
+    return command, os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
+
+
+def _in_resolved_folder(path: str) -> str:
+    # Not the file itself: the interpreter of a virtual environment is a link that leads out of it.
+    return os.path.join(_resolved(os.path.dirname(path)), os.path.basename(path))

@@ -52,6 +52,10 @@ class Framework:
         """Return a `Task` that executes the framework's task. Its `module_path` is the run's task path."""
         raise NotImplementedError
 
+    def find_abandoned_task(self, name: str) -> AnyTask:
+        """Do the same for a run that workers have put off for an hour or more. The `Task` may fail it."""
+        return self.find_task(name)
+
     def wants_isolation(self, args: Any, state: Any) -> bool:
         """Return whether the run with these stored values needs a process of its own."""
         return False
@@ -61,6 +65,9 @@ class Framework:
 
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
         """Handle a run that a claim or a reap has poisoned. Claims wait for it, so it must call no hook."""
+
+    def on_cancelled(self, runs: QuerySet[Any]) -> None:
+        """Handle runs that were cancelled, in the process that did so and after its commit."""
 
     def still_needed(self, runs: QuerySet[Any]) -> set[int]:
         """Return the primary keys of those of its finished `runs` that pruning must keep for other work."""

@@ -31,10 +31,11 @@ class UnknownTask(TenantFairError):
         return cls(f"{problem}: {type(safe_error).__name__}: {safe_error}")
 
 
-def find_task(task_path: str) -> AnyTask:
+def find_task(task_path: str, *, is_last_try: bool = False) -> AnyTask:
     """Return the task at `task_path` as its module defines it, or raise `UnknownTask`."""
     if (framework := frameworks.owner(task_path)) is not None:
-        return framework.find_task(frameworks.task_name(task_path))
+        find = framework.find_abandoned_task if is_last_try else framework.find_task
+        return find(frameworks.task_name(task_path))
     if frameworks.is_foreign(task_path) and (prefix := task_path.partition(":")[0]) in installed_frameworks():
         raise UnknownTask(f"the framework {prefix!r} needs {SETTING}[{prefix.upper()!r}] on this host")
     module_name, _, name = task_path.rpartition(".")

@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -31,6 +32,7 @@ from psycopg.rows import tuple_row
 
 from tenantfair.db import Database, internals
 from tenantfair.db.deadlines import Deadline, shut_down
+from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.execution import pools
 from tenantfair.execution.control import CallControl
 from tenantfair.sql import statement
@@ -154,6 +156,16 @@ class OpenTransactions:
             for connection in connections.all(initialized_only=True)
         }
 
+    def end(self, *, has_failed: bool) -> None:
+        """Leave usable connections to the hooks. Raises `TransactionLeftOpen` if a success has lost work."""
+        aliases = self.roll_back_new()
+        close_broken(connections.all(initialized_only=True))
+        if aliases and not has_failed:
+            raise TransactionLeftOpen(
+                f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
+                " were rolled back. Commit, or leave the atomic block, before the task ends."
+            ) from None
+
     def roll_back_new(self) -> list[str]:
         """Roll back the transactions that the task began, and return the aliases on which work was lost."""
         lost = []
@@ -175,6 +187,15 @@ class OpenTransactions:
             except Error:
                 connection.close()
         return lost
+
+
+def close_broken(opened: Iterable[BaseDatabaseWrapper]) -> None:
+    """Close the connections whose session is lost, or was interrupted in a query. Django opens new ones."""
+    for connection in opened:
+        session = connection.connection
+        if isinstance(session, psycopg.Connection) and (session.closed or _is_busy(session)):
+            cancel_queries([session])
+            connection.close()
 
 
 def log_left_open(connection: BaseDatabaseWrapper) -> None:

@@ -28,7 +28,6 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
-from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.execution import pools, refusals, turns
 from tenantfair.execution.connections import OpenTransactions
 from tenantfair.execution.context import (
@@ -175,7 +174,7 @@ class Steps:
         if lease.is_late:
             return Expired(lease)
         try:
-            task = resolve(lease.task_path, lease.backend, lease.queue_name)
+            task = resolve(lease.task_path, lease.backend, lease.queue_name, lease.abandons)
             execution = _Execution(task, self._attempt, self._worker_id, self._began_at)
             course = execution.outcome(self._caches, self._failure)
             self._course = traced(course, lease, self._worker_id)
@@ -300,11 +299,7 @@ class _Execution:
             error = sys.exception()
             if os.getpid() != process:
                 os._exit(_exit_status(error))
-            if (aliases := transactions.roll_back_new()) and (error is callers_error or _ended_by(error)):
-                raise TransactionLeftOpen(
-                    f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
-                    " were rolled back. Commit, or leave the atomic block, before the task ends."
-                ) from None
+            transactions.end(has_failed=not (error is callers_error or _ended_by(error)))
 
     def _was_stopped_as_lost(self) -> bool:
         return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()

@@ -19,14 +19,14 @@ _MOST_COPIES = 1000
 _copies: Final[dict[tuple[str, str, str], tuple[AnyTask, AnyTask]]] = {}
 
 
-def resolve(task_path: str, backend: str, queue_name: str | None = None) -> AnyTask:
+def resolve(task_path: str, backend: str, queue_name: str | None = None, abandons: int = 0) -> AnyTask:
     """Return the task named by `task_path`, bound to the backend alias and the queue name of the run.
 
     The path is a module and one attribute of it, which must be a `Task` object. Raises `UnknownTask` if the
     path is invalid or outside `TASK_MODULES`, if the import raises anything (`SystemExit` included), or if
     this host does not have the backend alias.
     """
-    task = find_task(task_path)
+    task = find_task(task_path, is_last_try=abandons >= MOST_MISFITS)
     try:
         task_backends[backend]
     except Exception as error:  # the constructor of any class that TASKS may name

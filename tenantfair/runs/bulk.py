@@ -25,7 +25,7 @@ from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import AuditEntry, Run
 from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import selection, unique_keys
+from tenantfair.runs import manage, selection, unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
@@ -227,6 +227,7 @@ def change_all(
         action.perform(chosen, record)
     else:
         history = History(database, f"{transition.name}_many", scope_key, filters or {}, action.result)
+        action.announces = transition.name == CANCEL.name
         action.perform(chosen, history.write)
     if len(ids) > len(chosen):
         return PartialResult(**asdict(action.result), last_id=chosen[-1])
@@ -266,6 +267,8 @@ class _Action:
         self.progress = progress
         self.result = BulkResult(matched=matched)
         self.tenants: Counter[str] = Counter()
+        # Whether frameworks are told. The removal of a tenant tells none, because callbacks would add runs.
+        self.announces = False
 
     def rehearse(self, ids: Sequence[int]) -> None:
         """Count what `perform()` would do, without a lock or a write."""
@@ -354,6 +357,8 @@ class _Action:
                     batch = Run.objects.using(alias).filter(plans.pk_in(row.pk for row in free))
                     batch.update(**self.transition.columns, updated_at=Now())
                 wakeups.request(alias)
+                if self.announces:
+                    manage.announce_cancelled({row.pk: row.task_path for row in free}, alias)
             result = replace(
                 self.result,
                 changed=self.result.changed + len(free),

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
@@ -20,13 +20,15 @@ from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import PartlyEnqueued, RunExists
-from tenantfair.runs import backlog, unique_keys
+from tenantfair.models import Run
+from tenantfair.runs import backlog, progress, unique_keys
 from tenantfair.runs.arrivals import Arrival
 from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
+from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.sql import load
-from tenantfair.tenants import TenantKey, Tenantless
+from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 
 # Longer statements are cheaper per row, but each must end before the project's statement_timeout.
 _COPY_ROWS: Final = 5_000
@@ -183,7 +185,9 @@ def _add_members(runs: list[NewRun], batch_id: UUID, using: str | None) -> list[
             batch = marking.require_open_until_commit(database, batch_id)
             members = Members(batch_id, batch.tenant_id, database, is_chosen=using is not None)
             rows = members.columns(runs, batch.stage)
-            insert_members(database, rows, members.given_ids(runs, rows))
+            is_accepted = _is_called_by_member(database, batch_id, batch.tenant_id)
+            with backlog.exempt() if is_accepted else nullcontext():
+                insert_members(database, rows, members.given_ids(runs, rows))
         return [row.run_id for row in rows]
 
     def add_on(alias: str) -> list[UUID]:
@@ -191,6 +195,13 @@ def _add_members(runs: list[NewRun], batch_id: UUID, using: str | None) -> list[
         return database.retried(lambda: add(database))
 
     return databases.search(add_on, using or (backend_database(runs[0]) if runs else None))
+
+
+def _is_called_by_member(database: Database, batch_id: UUID, tenant_id: str | None) -> bool:
+    if (meter := progress.current_meter()) is None:
+        return False
+    running = Run.objects.using(database.alias).filter(IS_CLAIMED, scope_key=tenant_id or TENANTLESS_SCOPE)
+    return batch_id in running.filter(claim_token=meter.claim_token).values_list("batch_id", flat=True)
 
 
 def insert_members(database: Database, rows: list[Columns], given_ids: Collection[UUID]) -> None:

@@ -16,7 +16,7 @@ from django.db import IntegrityError, OperationalError, transaction
 from django.db.models import JSONField, Value
 from django.db.models.functions import Cast, Now
 
-from tenantfair import databases
+from tenantfair import databases, frameworks
 from tenantfair.core import payloads, values
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import (
@@ -48,15 +48,38 @@ def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
 
     A cancelled run is unchanged. Raises `RunNotActive` for a completed or failed one.
     """
+    return _change(run_id, using, _cancel_and_announce)
 
-    def decide(run: Run, state: State) -> Changes:
-        if state == "cancelled":
-            return None
-        if state not in CANCEL.states:
-            raise RunNotActive(run.run_id, state)
-        return CANCEL.columns
 
-    return _change(run_id, using, decide)
+def cancel_unannounced(run_id: UUID, *, using: str) -> RunView:
+    """Do what `cancel()` does, for a framework that need not be told."""
+    return _change(run_id, using, _cancel)
+
+
+def announce_cancelled(task_paths: Mapping[int, str], alias: str | None) -> None:
+    """After the commit, tell the frameworks of their cancelled runs, which are given by primary key."""
+
+    def announce() -> None:
+        for framework in frameworks.enabled().values():
+            if own := [pk for pk, path in task_paths.items() if frameworks.owner(path) is framework]:
+                framework.on_cancelled(Run.objects.using(alias).filter(pk__in=own))
+
+    if any(map(frameworks.is_foreign, task_paths.values())):
+        transaction.on_commit(announce, using=alias, robust=True)
+
+
+def _cancel(run: Run, state: State) -> Changes:
+    if state == "cancelled":
+        return None
+    if state not in CANCEL.states:
+        raise RunNotActive(run.run_id, state)
+    return CANCEL.columns
+
+
+def _cancel_and_announce(run: Run, state: State) -> Changes:
+    if (changes := _cancel(run, state)) is not None:
+        announce_cancelled({run.pk: run.task_path}, run._state.db)
+    return changes
 
 
 def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:

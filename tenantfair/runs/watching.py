@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,6 +15,7 @@ from uuid import UUID
 
 from asgiref.sync import sync_to_async
 from django.db import connections
+from django.db.models import QuerySet
 
 from tenantfair import databases
 from tenantfair.claim.records import Lease
@@ -25,12 +27,15 @@ from tenantfair.models import Partition, Run, WorkerStatus
 from tenantfair.runs import progress
 from tenantfair.runs.batches.reading import BatchState
 from tenantfair.runs.batches.reading import read as read_batch
+from tenantfair.runs.capacity import read_capacity
 from tenantfair.runs.explaining import Explanation, explain
-from tenantfair.runs.states import STATE_EXPRESSION, State
+from tenantfair.runs.states import IS_CLAIMED, STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless, validate_tenant
 
 _FIRST_PAUSE: Final = 0.01
 _LONGEST_PAUSE: Final = 0.25
+_WAITING: Final = "Waiting for run "
+_WAIT: Final = re.compile(_WAITING + "([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -153,7 +158,7 @@ def require_view_of_end(database: Database) -> None:
 
 
 def require_room_beside(own: Lease, wanted: UUID, alias: str, *, is_alone: bool) -> None:
-    """Raise `WaitRefused` if the task that holds `own` keeps an unfinished run from starting.
+    """Raise `WaitRefused` if the task that holds `own`, with others that wait, keeps a run from starting.
 
     `wait()` refuses every task. This is for a framework whose tasks may wait. `is_alone` says that no worker
     runs beside the caller, as in `testing.drain()`.
@@ -161,17 +166,61 @@ def require_room_beside(own: Lease, wanted: UUID, alias: str, *, is_alone: bool)
     if wanted == own.run_id:
         raise WaitRefused("a task cannot wait for its own end")
     found = explain(wanted, using=alias)
-    if found.reason == "at_cap" and found.cap == 1 and _shares_cap(own, found, alias):
-        raise WaitRefused("this task holds the only slot in which the other run could start")
-    own_worker = WorkerStatus.objects.using(alias).claiming(found.queue).filter(worker_id=own.worker_ids[-1])
-    if is_alone or (found.threads == 1 and own_worker.exists()):
-        raise WaitRefused("this task holds the only thread in which the other run could start")
+    if found.reason == "at_cap" and found.cap:
+        limited = _under_cap(found, alias)
+        if _stuck(own, limited, limited) >= found.cap:
+            raise WaitRefused("tasks that wait hold the only slots in which the other run could start")
+    if is_alone or _has_no_thread(own, found, alias):
+        raise WaitRefused("tasks that wait hold the only threads in which the other run could start")
 
 
-def _shares_cap(own: Lease, found: Explanation, alias: str) -> bool:
+def show_wait(wanted: UUID | None) -> None:
+    """Put into the calling task's progress which run it waits for, or that it waits no longer."""
+    if (meter := progress.current_meter()) is not None:
+        report = meter.latest or progress.Report(0, None, "")
+        message = "" if wanted is None else f"{_WAITING}{wanted}"
+        if message != report.message and (message or report.message.startswith(_WAITING)):
+            meter.latest = report._replace(message=message)
+
+
+def _under_cap(found: Explanation, alias: str) -> QuerySet[Run]:
+    """Return the runs that count against the cap which holds a run back."""
+    runs = Run.objects.using(alias)
     if found.limited_by == "parent":
-        return Partition.objects.using(alias).filter(pk=own.tenant_id, group_key=found.parent).exists()
-    return own.tenant_id == found.tenant_id and (found.limited_by != "queue" or own.queue_name == found.queue)
+        members = Partition.objects.using(alias).filter(group_key=found.parent)
+        return runs.filter(scope_key__in=members.values("pk"))
+    runs = runs.filter(scope_key=found.tenant_id or TENANTLESS_SCOPE)
+    return runs.filter(queue_name=found.queue) if found.limited_by == "queue" else runs
+
+
+def _has_no_thread(own: Lease, found: Explanation, alias: str) -> bool:
+    if not found.threads:
+        return False
+    workers = WorkerStatus.objects.using(alias).claiming(found.queue)
+    if found.threads == 1:  # this holds even if the caller's run is on another database
+        return workers.filter(worker_id=own.worker_ids[-1]).exists()
+    runs = Run.objects.using(alias)
+    running = runs.filter(IS_CLAIMED, claimed_by__in=workers.values("worker_id"))
+    scope_key = found.tenant_id or TENANTLESS_SCOPE
+    capacity = read_capacity(alias).for_tenants([scope_key], databases.get(alias))
+    # The free threads may be reserved for other tenants.
+    reserved = sum(each.reserve for each in capacity.serving(found.queue) if scope_key in each.borrowers)
+    usable = max(found.threads - reserved, running.count()) if reserved else found.threads
+    return _stuck(own, running, runs.filter(queue_name=found.queue)) >= usable
+
+
+def _stuck(own: Lease, holders: QuerySet[Run], held_back: QuerySet[Run]) -> int:
+    """Count the running `holders` that wait for one another or for a due run of `held_back`.
+
+    It is 0 unless the caller is among them. A report may be old, so the awaited runs are read too.
+    """
+    reports = dict(holders.filter(IS_CLAIMED).values_list("run_id", progress.stored_report()))
+    if own.run_id not in reports:
+        return 0
+    messages = (report["message"] for run_id, report in reports.items() if report and run_id != own.run_id)
+    awaited = [UUID(match[1]) for match in map(_WAIT.fullmatch, messages) if match]
+    states = dict(held_back.filter(run_id__in=awaited).values_list("run_id", STATE_EXPRESSION))
+    return 1 + sum(each in reports or states.get(each) in {"queued", "ready"} for each in awaited)
 
 
 def _read(wanted: UUID, alias: str, scope_key: str | None = None) -> Status:

@@ -372,3 +372,20 @@ def test_a_refusal_is_counted_and_its_message_names_no_tenant(settings):
     copy = pickle.loads(pickle.dumps(refused.value))
     assert (copy.tenant_id, copy.max_backlog, str(copy)) == ("acme", 1, str(refused.value))
     assert "acme" not in repr(refused.value)
+
+
+@task_options(retry_limit=0)
+@task
+def add_members(batch_id):
+    runs.enqueue_many(many(3), batch_id=batch_id)
+
+
+def test_only_a_member_adds_to_its_batch_above_the_quota(settings):
+    default_quota(settings, 2)
+    batch_id = uuid.uuid4()
+    adding = NewRun(task=add_members, args=[str(batch_id)], tenant_id="acme")
+    (outsider,) = runs.enqueue_many([adding])
+    runs.enqueue_batch([adding], batch_id=batch_id)
+    testing.drain()
+    assert "BacklogFull" in runs.get(outsider).errors[0]["exception_class_path"]
+    assert runs.get_batch(batch_id).total == 4

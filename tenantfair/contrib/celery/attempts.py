@@ -8,10 +8,18 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import cache, wraps
 from typing import Any, Final, NoReturn
 
 from celery import Celery, Task, states
-from celery.exceptions import Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
+from celery.exceptions import (
+    NotRegistered,
+    Retry,
+    SoftTimeLimitExceeded,
+    TaskPredicate,
+    TimeLimitExceeded,
+    WorkerLostError,
+)
 
 from tenantfair import databases, runs
 from tenantfair.contrib.celery import canvas, current, ends, lifecycle, replacing, revoking, tracer
@@ -21,8 +29,9 @@ from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
 from tenantfair.exceptions import StaleClaim, TaskTimeout
 from tenantfair.execution import RunContext, UnknownTask, refusals
+from tenantfair.execution.connections import OpenTransactions
 from tenantfair.execution.context import AttemptEnded
-from tenantfair.execution.resolve import require_allowed_module
+from tenantfair.execution.resolve import MOST_MISFITS, require_allowed_module
 from tenantfair.runs.outcomes import Route
 
 logger = logging.getLogger("celery.app.trace")
@@ -38,7 +47,7 @@ def celery_task(name: str) -> Task:
     except BaseException as error:  # a module's body may raise anything
         raise UnknownTask.from_error("Celery's tasks cannot be imported", error) from error
     if (task := app.tasks.get(name)) is None:
-        raise UnknownTask(f"the Celery app has no task {name!r}")
+        raise UnknownTask(f"the Celery app has no task {name!r}") from NotRegistered(name)
     if not task.__module__.startswith(("celery.", f"{__package__}.")):
         require_allowed_module(task.__module__)
     return task
@@ -67,7 +76,9 @@ def execute(context: RunContext, first: Any) -> Any:
         _go_on(attempt, Message.load(context.signals[0]), None)
     try:
         task = celery_task(message.name)
-    except UnknownTask as error:  # the replacement of the run's own task
+    except UnknownTask as error:
+        if lease.abandons >= MOST_MISFITS and isinstance(error.__cause__, NotRegistered):
+            raise error.__cause__ from None
         raise AttemptEnded(runs.Abandoned(lease, error.reason)) from None
     lifecycle.enter_process(task.app)
     if steps is not None:
@@ -82,9 +93,10 @@ def execute(context: RunContext, first: Any) -> Any:
     attempt.following = frozenset(canvas.step_ids(filter(None, following), members=True))
     if message.name == UNLOCK:
         ends.announce_members(task.app, request["kwargs"]["result"])
-    if (expires := message.time("expires")) is not None and expires < datetime.now(UTC):
+    if not _starts_in_time(attempt):
         tracer.revoke(task, request, "expired")
         raise AttemptEnded(runs.Expired(lease))
+    _guard_connections(task)
     hard, soft = time_limits(task.app, message)
     control = context.running.monitor.control
     with control.limited(hard, soft, SoftTimeLimitExceeded):
@@ -98,6 +110,46 @@ def execute(context: RunContext, first: Any) -> Any:
         logger.info("Task %s[%s] raised expected: %r", task.name, message.task_id, traced.error)
         return attempt.result or {"status": states.FAILURE}
     return _conclude(attempt, traced)
+
+
+def _starts_in_time(attempt: current.Attempt) -> bool:
+    """Return whether the message's first start, which may be this one, is before its expiry."""
+    context, state = attempt.context, attempt.context.state or {}
+    if (expires := attempt.message.time("expires")) is None or state.get("has_started"):
+        return True
+    is_in_time = datetime.now(UTC) <= expires
+    if not state.get("message"):
+        return is_in_time or context.running.lease.started_at.timestamp() <= expires.timestamp()
+    if is_in_time:  # the run records only when its first message started
+        with payloads.lifted_size_limit():
+            context.checkpoint(state | {"has_started": True})
+    return is_in_time
+
+
+@cache
+def _guard_connections(task: Task) -> None:
+    """Have the connections made usable after the task's function, before its callbacks, result and hooks.
+
+    Celery has no hook there, so this wraps `run()`, as `autoretry_for` does.
+    """
+    function = task.run
+
+    @wraps(function)
+    def run(*args: Any, **kwargs: Any) -> Any:
+        if (attempt := current.attempt.get()) is None or attempt.is_in_function:
+            return function(*args, **kwargs)
+        transactions, has_failed = OpenTransactions(), False
+        try:
+            attempt.is_in_function = True
+            return function(*args, **kwargs)
+        except BaseException as error:
+            has_failed = not isinstance(error, TaskPredicate)
+            raise
+        finally:
+            attempt.is_in_function = False
+            transactions.end(has_failed=has_failed)
+
+    task.run = run
 
 
 def report_failure(context: RunContext, error: BaseException) -> None:
@@ -117,13 +169,13 @@ def report_failure(context: RunContext, error: BaseException) -> None:
 
 def _fail(attempt: current.Attempt, error: BaseException) -> None:
     attempt.is_failure_handled = True
-    task = celery_task(attempt.message.name)
+    app = loaded_app()
     traceback = error.__traceback__
     if isinstance(error, TaskTimeout):
-        error = TimeLimitExceeded(time_limits(task.app, attempt.message)[0])
+        error = TimeLimitExceeded(time_limits(app, attempt.message)[0])
     elif not isinstance(error, Exception):
         error = WorkerLostError(f"the task raised {type(error).__name__}")
-    tracer.fail(task, tracer.readable_request(task, attempt.message), error.with_traceback(traceback))
+    ends.fail(app, attempt.message, error.with_traceback(traceback))
 
 
 def _message(context: RunContext, first: Any) -> Message:

@@ -68,7 +68,8 @@ class Backend(BaseBackend):  # type: ignore[misc]
     ) -> None:
         meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
         if (attempt := current.of_task(task_id)) is None:
-            outside_event_loop(partial(results.write_notes, [task_id], self._fitted(meta)))
+            note = partial(results.write_notes, [task_id], self._fitted(meta))
+            current.write(partial(outside_event_loop, note))  # a note counts only if it is newer than the run
             return
         is_progress = state not in states.READY_STATES and state != states.RETRY
         # A worker writes the progress of all its tasks in one statement, so that has the limit of any run.
@@ -186,7 +187,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if attempt is not None and (attempt.result or {}).get("status") != state:
             self.store_result(request.id, result, state, request=request)
         if request.group and (attempt is None or attempt.context.batch_id is None):
-            chords.wake_join(canvas.join_id(request.group))
+            chords.wake_join(canvas.join_id(request.group), has_succeeded=state == states.SUCCESS)
 
     def _fitted(self, meta: dict[str, Any], limit: int | None = None) -> results.Stored:
         """Return `meta` within the size limit. Celery fails a task whose result raises `EncodeError`."""

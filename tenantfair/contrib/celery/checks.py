@@ -6,12 +6,15 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from celery import Celery, Task, signals
+from celery.app.defaults import DEFAULTS
+from celery.worker.control import Panel
 from django.core.checks import CheckMessage, Error, Warning
 from kombu.common import Broadcast
 
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import options
 from tenantfair.contrib.celery.messages import PREFIX
+from tenantfair.contrib.celery.publishing import is_sent_at_once
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
@@ -46,7 +49,7 @@ def check_app() -> list[CheckMessage]:
         return [Error(str(error), id="tenantfair.E201")]
     messages = [*_broker(app), *_unused_settings(app)]
     try:
-        messages += _unused_code(loaded_app())
+        messages += [*_unused_code(loaded_app()), *_locks(app)]
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
@@ -76,6 +79,14 @@ def _unused_settings(app: Celery) -> Iterator[CheckMessage]:
     for name, hint in _SETTINGS.items():
         if app.conf.get(name):
             yield _no_effect(f"Celery's {name}", hint)
+    if app.conf.worker_pool != "prefork":
+        yield _no_effect("Celery's worker_pool", "Start the worker with --pool and --concurrency.")
+    expires = app.conf.result_expires
+    is_chosen = expires and expires != DEFAULTS["result_expires"]
+    if is_chosen and app.conf.result_backend == options.URL and not get_settings().retention:
+        yield _no_effect(
+            "Celery's result_expires", "Set TENANTFAIR['RETENTION'], or results are kept for ever."
+        )
     queues = app.conf.task_queues or ()
     for queue in queues.values() if isinstance(queues, dict) else queues:
         if isinstance(queue, Broadcast):
@@ -95,11 +106,36 @@ def _unused_code(app: Celery) -> Iterator[CheckMessage]:
             yield _no_effect(
                 f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."
             )
+    if once := sorted(name for name, task in app.tasks.items() if task.reject_on_worker_lost is False):
+        hint = "A dead worker's task starts again. Make it safe to repeat."
+        yield _no_effect(f"reject_on_worker_lost=False, as in {once[0]},", hint)
+    for name, command in sorted(Panel.data.items()):
+        if not command.__module__.startswith("celery."):
+            hint = "Sending it raises NotSupported. Let tasks read what has changed from the database."
+            yield _no_effect(f"The control command {name}", hint)
     for name in _UNSENT_SIGNALS:
         if getattr(signals, name).receivers:
             yield _no_effect(f"A receiver of the signal {name}", "It is never sent.")
     if app.steps["worker"] or app.steps["consumer"]:
         yield _no_effect("A bootstep", "Use the signals worker_ready and worker_shutdown.")
+
+
+def _locks(app: Celery) -> Iterator[CheckMessage]:
+    """Check the tasks of add-ons that take a lock when a task is sent, and release it when that has run."""
+    for package in ("celery_once", "celery_singleton"):
+        tasks = [
+            task
+            for _, task in sorted(app.tasks.items())
+            if any(base.__module__.partition(".")[0] == package for base in type(task).__mro__)
+        ]
+        if names := ", ".join(task.name for task in tasks if not is_sent_at_once(task)):
+            detail = f"A rollback takes these tasks back, but not their locks of {package}: {names}"
+            hint = "Give them the option send_at_once=True, in the decorator or in CELERY_TASK_ANNOTATIONS."
+            yield Warning(detail, hint=hint, id="tenantfair.W207")
+        config = getattr(tasks[0], "singleton_config", None) if tasks else None
+        if config and config.backend_url == options.URL and not app.conf.get("singleton_backend_class"):
+            detail = "celery_singleton takes the broker for Redis, so its tasks cannot be sent"
+            yield Warning(detail, hint="Set CELERY_SINGLETON_BACKEND_URL.", id="tenantfair.W208")
 
 
 def _priorities(app: Celery) -> Iterator[CheckMessage]:

@@ -8,13 +8,14 @@ tells no one.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial, wraps
 from typing import Any, Final, NamedTuple
 
+import celery
 from celery import Celery, Task, group, shared_task
 from celery.exceptions import ChordError
 from celery.result import result_from_tuple
@@ -65,8 +66,38 @@ def _sending_chords(apply_async: Callable[..., Any]) -> Callable[..., Any]:
     return send
 
 
+def _all_or_none(send: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a function that sends many tasks, so that a refusal of one leaves none."""
+
+    @wraps(send)
+    def send_together(*args: Any, **options: Any) -> Any:
+        if current.deferred.get() is not None:
+            return send(*args, **options)
+        writes: list[current.Write] = []
+        before = current.deferred.set(writes)
+        try:
+            result = send(*args, **options)
+        finally:
+            current.deferred.reset(before)
+        if writes:
+            with_database(partial(_commit, writes))
+        return result
+
+    return send_together
+
+
+def _commit(writes: list[current.Write]) -> None:
+    one_of_each = {run.tenant_id: run for _, created in writes for run in created}
+    with ExitStack() as stack:
+        for alias in sorted(set(map(publishing.database_of, one_of_each.values()))):
+            stack.enter_context(transaction.atomic(using=alias))
+        for write, _ in writes:
+            write()
+
+
 # Celery tells a result backend when it begins to send a chord's members, but not when it has sent the last.
-group.apply_async = _sending_chords(group.apply_async)
+group.apply_async = _all_or_none(_sending_chords(group.apply_async))
+celery.chord.run = _all_or_none(celery.chord.run)
 
 
 @contextmanager
@@ -95,12 +126,19 @@ def _send(chord: _Chord, messages: list[Message]) -> None:
         send(join.name, (members, unsent, chord.body), task_id=join_id, countdown=_LONGEST_PAUSE)
         send(wake.name, (join_id, True))
         send(wake.name, (join_id, False))
-    with_database(partial(_insert, messages, *(each for each in own if each.name.startswith(OWN_TASKS))))
+    new = with_database(lambda: list(map(publishing.new_run, messages)))
+    own = [each for each in own if each.name.startswith(OWN_TASKS)]
+    current.write(partial(_insert, messages, new, *own), new)
 
 
-def _insert(messages: list[Message], joining: Message, on_success: Message, on_failure: Message) -> None:
+def _insert(
+    messages: list[Message],
+    new: list[runs.NewRun],
+    joining: Message,
+    on_success: Message,
+    on_failure: Message,
+) -> None:
     """Create the runs of a chord: all or none, as far as they are on one database."""
-    new = [publishing.new_run(message) for message in messages]
     tenants = {run.tenant_id for run in new}
     # The body inherits this tenant, so it must not be that of some members only.
     tenant = tenants.pop() if len(tenants) == 1 else publishing.default_tenant()
@@ -122,9 +160,15 @@ def _insert(messages: list[Message], joining: Message, on_success: Message, on_f
         publishing.insert(joining, own[0])
 
 
-def wake_join(join_id: str) -> results.Row | None:
-    """Let a chord's join look at its members now, and return its run as it was."""
+def wake_join(join_id: str, *, has_succeeded: bool = False) -> results.Row | None:
+    """Let a chord's join look at its members now, and return its run as it was.
+
+    A join fails only when all members have ended. So if one `has_succeeded` since, it gets another try.
+    """
     run = results.read([join_id])[join_id].run
+    if run is not None and run.state == "failed" and has_succeeded:
+        with suppress(RunBusy, RunNotActive, RunNotFound):  # another member or an operator came first
+            runs.retry(run.run_id, using=run.alias)
     if run is not None and run.state == "scheduled":
         with suppress(RunBusy, RunNotActive, RunNotFound):  # it looks by itself later
             runs.interrupt(run.run_id, using=run.alias)
@@ -191,7 +235,8 @@ def _snooze(ended: int, state: dict[str, Any]) -> None:
     due_at, last = lease.eligible_at.timestamp(), state.get("pause", _LONGEST_PAUSE)
     # A member wakes the join before its own outcome is stored, so that is worth a second look soon.
     is_woken = due_at - state.get("due_at", lease.enqueued_at.timestamp()) < 0.9 * last
-    pause = _FIRST_PAUSE if is_woken else min(2 * last, _LONGEST_PAUSE)
+    is_retried = state.pop("failures", 0) > lease.failures
+    pause = _FIRST_PAUSE if is_woken or is_retried else min(2 * last, _LONGEST_PAUSE)
     context.snooze(
         delay=timedelta(seconds=pause), state=state | {"ended": ended, "pause": pause, "due_at": due_at}
     )

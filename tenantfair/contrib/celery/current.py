@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from contextvars import ContextVar
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeAlias
 
 from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.execution import RunContext
+from tenantfair.runs import NewRun
+
+# A function that writes, and the runs that it creates.
+Write: TypeAlias = tuple[Callable[[], None], Sequence[NewRun]]
 
 
 @dataclass(slots=True)
@@ -23,6 +29,8 @@ class Attempt:
     sent: set[str] = field(default_factory=set)
     # The ids of the tasks that its message says are to follow it: callbacks, next steps, a chord's body.
     following: frozenset[str] = frozenset()
+    # Whether the task's function is running. It may call others, or itself, directly.
+    is_in_function: bool = False
     # Whether Celery has handled a failure: stored it, and called the hooks and the error callbacks.
     is_failure_handled: bool = False
     # What the result backend has last been given for this task. The outcome stores it.
@@ -43,6 +51,16 @@ class Attempt:
 attempt: Final[ContextVar[Attempt | None]] = ContextVar("tenantfair_celery_attempt", default=None)
 # While it is set, published messages are appended to it, and no runs are created for them.
 held: Final[ContextVar[list[Message] | None]] = ContextVar("tenantfair_celery_held", default=None)
+# While a group is sent: the writes that are made together at its end.
+deferred: Final[ContextVar[list[Write] | None]] = ContextVar("tenantfair_celery_deferred", default=None)
+
+
+def write(function: Callable[[], None], creates: Sequence[NewRun] = ()) -> None:
+    """Call `function` now, or at the end of the group that is being sent."""
+    if (writes := deferred.get()) is None:
+        function()
+    else:
+        writes.append((partial(copy_context().run, function), creates))
 
 
 def get() -> Attempt:

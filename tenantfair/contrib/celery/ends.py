@@ -1,7 +1,4 @@
-"""Finds the ends that no task sees, and tells other result backends: a run is poisoned or cancelled.
-
-Our own backend reads them from the runs.
-"""
+"""Finds and announces the ends that no task sees: a run is poisoned or cancelled."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ from django.db.models import Case, TextField, Value, When
 from kombu import serialization
 
 from tenantfair import databases, runs
-from tenantfair.contrib.celery import canvas, options, tracer
+from tenantfair.contrib.celery import canvas, current, options, tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import task_named
 from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
@@ -72,8 +69,7 @@ def note_poisoned(run_id: UUID, alias: str) -> None:
     if run is None or run.task_path == PREFIX + _ANNOUNCE or not isinstance(run.state or {}, dict):
         return
     rows.update(state={**(run.state or {}), "failures": run.failures + 1})
-    if (app := options.get_app()).conf.result_backend in (None, "", "disabled", options.URL):
-        return
+    app = options.get_app()
     kind, encoding, body = serialization.dumps([[str(run_id), alias], {}, {}], app.conf.task_serializer)
     message = Message(
         headers={"id": str(new_run_id()), "task": _ANNOUNCE, "ignore_result": True},
@@ -95,13 +91,26 @@ def note_poisoned(run_id: UUID, alias: str) -> None:
 
 @shared_task(name=_ANNOUNCE, bind=True, ignore_result=True)  # type: ignore[untyped-decorator]
 def announce_poisoned(own: Task, run_id: str, alias: str) -> None:
-    """Store a poisoned run's failure, for its task and for what follows that. No hook is called."""
+    """Fail the task of a poisoned run, as after the loss of its worker."""
     with suppress(RunNotFound):
         if (run := runs.get(run_id, using=alias)).state != "poisoned":
             return
         message = latest_message(run.args[0], run.saved_state)
-        task = own.app.tasks.get(message.name, own)
-        request = Context(tracer.readable_request(task, message))
-        error = WorkerLostError("the run is poisoned")
-        with backlog.exempt():  # for the error callbacks of its chord
-            task.backend.mark_as_failure(message.task_id, error, request=request, call_errbacks=False)
+        # Our backend then stores no result for the task, which would outlast an operator's retry.
+        before = current.attempt.set(current.Attempt(current.get().context, message))
+        try:
+            raise WorkerLostError("the run is poisoned")  # the hooks need a traceback
+        except WorkerLostError as error:
+            fail(own.app, message, error)
+        finally:
+            current.attempt.reset(before)
+
+
+def fail(app: Celery, message: Message, error: BaseException) -> None:
+    """Store a failure and call the error callbacks, and the hooks if the app has the task."""
+    if (task := app.tasks.get(message.name)) is not None:
+        tracer.fail(task, tracer.readable_request(task, message), error)
+        return
+    request = Context(tracer.readable_request(app.tasks[_ANNOUNCE], message))
+    with backlog.exempt():
+        app.backend.mark_as_failure(message.task_id, error, request=request)

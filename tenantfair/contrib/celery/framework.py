@@ -16,7 +16,7 @@ from django.db.models.fields.json import KT
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle, pruning, transport
+from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle, pruning, revoking, transport
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
@@ -62,6 +62,10 @@ class CeleryFramework(Framework):
         attempts.celery_task(name)
         return _executing_task(name)
 
+    def find_abandoned_task(self, name: str) -> AnyTask:
+        """Return that task for any name. It fails with `NotRegistered` if Celery still has none."""
+        return _executing_task(name)
+
     def wants_isolation(self, args: Any, state: Any) -> bool:
         """Isolate a task or a call with a soft limit of its own: only a signal can end a sleep or a wait."""
         with suppress(LookupError, TypeError, ValueError):  # the attempt will report what is wrong
@@ -75,8 +79,12 @@ class CeleryFramework(Framework):
         attempts.report_failure(cast("RunContext", context), error)
 
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
-        """Have the result backend told."""
+        """Have the result backend, the hooks and the error callbacks told."""
         ends.note_poisoned(run_id, alias)
+
+    def on_cancelled(self, runs: QuerySet[Any]) -> None:
+        """Announce the tasks as revoked."""
+        revoking.announce_cancelled(runs)
 
     def still_needed(self, runs: QuerySet[Any]) -> set[int]:
         """Keep what a chord or a replaced task can still read."""

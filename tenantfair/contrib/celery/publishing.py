@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext, suppress
+from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 from uuid import UUID, uuid5
+
+from django.db import connections
 
 from tenantfair import databases, runs
 from tenantfair.backend import TenantFairBackend
@@ -23,8 +27,10 @@ from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import backlog
 from tenantfair.runs.enqueuing import create
-from tenantfair.runs.new import run_defaults
+from tenantfair.runs.new import Preparation, run_defaults
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, current_tenant
+
+T = TypeVar("T")
 
 _HIGHEST_PRIORITY: Final = 100
 
@@ -45,8 +51,10 @@ def publish(message: Message) -> None:
         message = replace(message, sender=attempt.sender)
     if (held := current.held.get()) is not None:
         held.append(message)
+    elif is_sent_at_once(options.get_app().tasks.get(message.name)):
+        _insert_at_once(message, new_run(message))
     else:
-        insert(message, new_run(message))
+        current.write(partial(insert, message, run := new_run(message)), [run])
     if attempt is not None:
         replacing.note_step(attempt, message)
 
@@ -60,11 +68,43 @@ def insert(message: Message, run: runs.NewRun) -> None:
             _publish_again(message, run)
 
 
+def is_sent_at_once(task: object) -> bool:
+    """Return whether the task has the option with which it is sent outside the caller's transaction."""
+    return bool(getattr(task, "send_at_once", False))
+
+
+def _insert_at_once(message: Message, run: runs.NewRun) -> None:
+    def commit() -> None:
+        # With bounded waits, because the caller's own transaction may hold a lock that this needs.
+        with databases.get(alias).short_transaction():
+            insert(message, run)
+
+    if databases.get(alias := database_of(run)).in_transaction:
+        on_other_connections(commit)
+    else:
+        insert(message, run)
+
+
+def on_other_connections(function: Callable[[], T]) -> T:
+    """Return `function()` from another thread, whose connections are closed afterwards."""
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            return thread.submit(copy_context().run, function).result()
+        finally:
+            thread.submit(connections.close_all)
+
+
+def database_of(run: runs.NewRun) -> str:
+    """Return the alias of the database on which `run` will be created."""
+    return databases.for_tenant(Preparation().tenant(run.tenant_id), run_defaults(run.task).database)
+
+
 def quota_of(messages: Iterable[Message]) -> AbstractContextManager[None]:
     """Return the context in which to insert the messages. The later parts of a canvas are never refused."""
     attempt = current.attempt.get()
     follows = attempt is not None and any(
-        each.task_id in attempt.following or each.name == UNLOCK for each in messages
+        each.task_id in attempt.following or each.name == UNLOCK or each.nesting > attempt.message.nesting
+        for each in messages
     )
     return backlog.exempt() if follows or _is_from_join() else nullcontext()
 

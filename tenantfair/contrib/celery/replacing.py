@@ -18,7 +18,7 @@ from tenantfair import runs
 from tenantfair.contrib.celery import canvas, current, ends, options, revoking
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.exceptions import RunBusy, RunNotActive
-from tenantfair.runs.manage import run_now
+from tenantfair.runs.manage import cancel_unannounced, run_now
 
 # The signal that tells a run which has given up from one that was revoked, or cancelled by an operator.
 _GIVEN_UP: Final = "given up"
@@ -63,7 +63,7 @@ def give_up(run_id: UUID, alias: str) -> bool:
         if runs.signal(run_id, _GIVEN_UP, using=alias).pending_signals != [_GIVEN_UP]:
             transaction.set_rollback(True, using=alias)
             return False
-        runs.cancel(run_id, using=alias)
+        cancel_unannounced(run_id, using=alias)
     return True
 
 

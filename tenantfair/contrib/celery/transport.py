@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import ContextVar, copy_context
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 from uuid import uuid4
@@ -14,12 +13,14 @@ from django.db import OperationalError, connections
 from kombu import serialization
 from kombu.transport import virtual
 
+from tenantfair import databases
 from tenantfair.contrib.celery import control, current, inspection, options
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
-from tenantfair.contrib.celery.publishing import publish
+from tenantfair.contrib.celery.publishing import on_other_connections, publish
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull
+from tenantfair.execution.connections import close_broken
 
 T = TypeVar("T")
 
@@ -182,11 +183,19 @@ def _reconnecting(function: Callable[[], T]) -> T:
     Django replaces a dead connection only between requests. Without this, `celery beat` would lose the first
     task after a restart of the database, and all later ones. A worker repeats the whole attempt instead.
     """
+    if current.attempt.get() is not None:
+        # A soft time limit can interrupt a query of the task's, or one of these.
+        ours = [connections[alias] for alias in databases.aliases()]
+        close_broken([each for each in ours if each.autocommit])
+        try:
+            return function()
+        finally:
+            close_broken([each for each in ours if each.autocommit])
     try:
         return function()
     except OperationalError as error:
         opened = [each for each in connections.all(initialized_only=True) if each.connection is not None]
-        is_repeatable = current.attempt.get() is None and all(each.autocommit for each in opened)
+        is_repeatable = all(each.autocommit for each in opened)
         if not (is_repeatable and sqlstates.is_disconnect(error)):
             raise
         for each in opened:
@@ -202,9 +211,5 @@ def outside_event_loop(function: Callable[[], T]) -> T:
     except RuntimeError:
         pass
     else:
-        with ThreadPoolExecutor(1) as thread:
-            try:
-                return thread.submit(copy_context().run, function).result()
-            finally:
-                thread.submit(connections.close_all)
+        return on_other_connections(function)
     return function()

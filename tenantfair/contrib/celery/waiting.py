@@ -45,6 +45,15 @@ def poll(
     `group` has them as members, or is None. Raises Celery's `TimeoutError`, `WaitRefused` or `ResultLost`.
     With a timeout, the last two are also a `TimeoutError`, which is what the caller is prepared for.
     """
+    try:
+        yield from _poll(awaited, group, timeout, on_interval)
+    finally:
+        watching.show_wait(None)
+
+
+def _poll(
+    awaited: list[Any], group: Any, timeout: float | None, on_interval: Callable[[], object] | None
+) -> Iterator[tuple[Any, results.Found]]:
     deadline = None if timeout is None else time.monotonic() + timeout
     pauses = watching.pauses()
     left = dict(enumerate(awaited))
@@ -93,6 +102,7 @@ def _require_possible(result: Any, lineage: list[str], found: dict[str, results.
         watching.require_view_of_end(Database(alias))
     if attempt is not None:
         running = attempt.context.running
+        watching.show_wait(runs[0].run_id if runs else None)
         for run in runs:
             with suppress(RunNotFound):
                 is_alone = not running.monitor.expects_other_code

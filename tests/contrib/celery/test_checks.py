@@ -2,6 +2,7 @@
 
 import pytest
 from celery import signals
+from celery.worker.control import Panel
 from django.core.checks import run_checks
 from kombu.common import Broadcast
 
@@ -48,6 +49,7 @@ def test_a_bad_option_is_named(celery_project, options, said):
         ("task_send_sent_event", True, "W203"),
         ("result_backend", "rpc://", "E202"),
         ("worker_max_tasks_per_child", 10, "W203"),
+        ("worker_pool", "solo", "W203"),
         ("task_queues", [Broadcast("all")], "W203"),
         ("task_soft_time_limit", 10, "W204"),
         ("broker_transport_options", {"queue_order_strategy": "priority"}, "W205"),
@@ -58,7 +60,10 @@ def test_a_setting_that_does_not_work_as_before_is_reported(conf, name, value, e
     assert ids() == [expected]
 
 
-@pytest.mark.parametrize(("name", "value"), [("rate_limit", "10/m"), ("Request", "shop.requests:Request")])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("rate_limit", "10/m"), ("reject_on_worker_lost", False), ("Request", "shop.requests:Request")],
+)
 def test_an_option_of_a_task_without_effect_is_reported(monkeypatch, name, value):
     monkeypatch.setattr(note, name, value)
     assert ids() == ["W203"]
@@ -90,3 +95,15 @@ def test_most_runs_without_a_tenant_are_reported():
     assert ids(databases=["default"]) == []
     note.delay()
     assert (ids(databases=["default"]), ids()) == (["W206"], [])
+
+
+def test_a_projects_control_command_is_reported(monkeypatch):
+    monkeypatch.setitem(Panel.data, "refresh", lambda state: None)
+    assert ids() == ["W203"]
+
+
+def test_an_expiry_of_results_is_reported_until_a_retention_replaces_it(conf, settings):
+    conf.update(result_backend="tenantfair://", result_expires=3600)
+    assert ids() == ["W203"]
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": "1h"}}
+    assert ids() == []

@@ -216,3 +216,15 @@ def test_another_result_backend_joins_a_chord_by_its_own_means():
     result = chord(numbers(3), total.s())()
     drain()
     assert (result.get(), Batch.objects.exists(), type(app.backend).__name__) == (3, False, "CacheBackend")
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_retry_of_only_the_failed_task_mends_a_chord_whose_batch_does_not_count_it(is_nested):
+    stored.broken.add("a")
+    step = stored.fragile.si("a")
+    result = chord([chord([step], echo.si("a")) if is_nested else echo.si(1) | step, echo.si(2)], echo.s())()
+    drain(now=LATER)
+    stored.broken.clear()
+    runs.retry(Run.objects.get(task_path="celery:fragile", status="failed").run_id)
+    drain(now=LATER)
+    assert result.get(timeout=1) == ["a", 2]

@@ -9,6 +9,7 @@ from celery.exceptions import ChordError
 from tenantfair import policy, runs
 from tenantfair.contrib.celery import chords
 from tenantfair.exceptions import BacklogFull, InvalidPayload
+from tenantfair.models import Run
 from tenantfair.testing import drain
 from tests.contrib.celery import stored
 from tests.contrib.celery.stored import any_backend, broken, calls, echo, fragile, stored_project, text, total  # noqa: F401
@@ -46,6 +47,23 @@ def test_what_a_task_sends_itself_counts_against_the_quota():
     fill_quota()
     drain()
     assert runs.get(result.id).errors[0]["exception_class_path"].endswith(BacklogFull.__name__)
+
+
+@pytest.mark.parametrize("shape", [group, lambda members: chord(members, total.s())], ids=["group", "chord"])
+def test_a_group_is_refused_as_a_whole(shape, any_backend):  # noqa: F811
+    policy.synchronize()
+    policy.configure("acme", max_backlog=4)
+    with pytest.raises(BacklogFull):
+        shape([chord([echo.s(1)], total.s()), *(echo.s(1) for _ in range(4))]).delay()
+    assert not Run.objects.exists()
+
+
+@pytest.mark.parametrize(("how", "expected"), [("group", ["a", "b"]), ("chain", "b")])
+def test_a_task_replaces_itself_at_the_quota(how, expected, any_backend):  # noqa: F811
+    result = stored.become.delay(how, "a", "b")
+    fill_quota()
+    drain(now=LATER)
+    assert result.get(timeout=1) == expected
 
 
 @pytest.fixture

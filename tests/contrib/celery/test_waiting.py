@@ -93,3 +93,17 @@ def test_a_task_cannot_wait_in_drain():
     drain()
     with pytest.raises(WaitRefused, match="only thread"):
         result.get()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("threads", "reserve", "cap"), [(3, 0, 100), (4, 1, 100), (8, 0, 3)])
+def test_tasks_that_together_keep_their_subtasks_from_starting_do_not_wait_for_ever(
+    threads, reserve, cap, settings
+):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "SHARE": "slots"}
+    policy.synchronize()
+    policy.put_override("acme", cap)
+    results = [wait_for.delay("acme") for _ in range(4)]
+    with running(Worker(concurrency=threads, reserve=reserve, interval=0.05)):
+        outcomes = [result.get(propagate=False, timeout=30) for result in results]
+    assert {type(each) for each in outcomes if each != "waited"} == {WaitRefused}

@@ -84,3 +84,9 @@ def body(numbers):
 @app.task(name="errback")
 def errback(request, error, traceback):
     note("errback", error=repr(error))
+
+
+@app.task(name="slow_query", base=Noting)
+def slow_query():
+    note("start")
+    connection.cursor().execute("SELECT pg_sleep(%s)", [_HANG_SECONDS])

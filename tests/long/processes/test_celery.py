@@ -99,3 +99,19 @@ def test_a_member_that_is_killed_at_its_hard_limit_fails_its_chord(stage):
     ((error,),) = until(lambda: noted(stage, "errback", "error"), "the chord fails")
 
     assert "TimeLimitExceeded(1" in error
+
+
+@pytest.mark.parametrize("is_child", [True, False])
+def test_a_soft_limit_in_a_query_reaches_the_callbacks_after_one_start(stage, monkeypatch, is_child):
+    monkeypatch.setenv("PROCESS_SOFT_LIMIT", "0" if is_child else "2")
+    options = "soft_time_limit=2, link=body.si([1]), link_error=body.si([2])"
+    send(stage, f"hang.apply_async(['query'], {options})", f"slow_query.apply_async({options})")
+    stage.start_worker()
+
+    until(
+        lambda: not stage.query("SELECT id FROM tenantfair_run WHERE finished_at IS NULL"), "all have ended"
+    )
+
+    assert sorted(noted(stage, "body", "total")) == [(1,), (2,)]
+    assert noted(stage, "start", "is_child") == noted(stage, "soft", "is_child") == [(is_child,)]
+    assert noted(stage, "failure", "error") == [("SoftTimeLimitExceeded",)]

@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import subprocess
 import sys
 import tempfile
@@ -10,6 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
+import psutil
 import psycopg
 
 from example_project.devserver.postgres import PrivateServer
@@ -67,10 +67,29 @@ class Client:
         raise self.failure("ended")
 
     def threads(self):
-        """Return the number of the process's threads."""
-        if not (tasks := Path(f"/proc/{self._process.pid}/task")).exists():
-            raise NotRun("needs /proc")
-        return len(list(tasks.iterdir()))
+        """Return the number of threads of the process and its descendants."""
+        return self._total(psutil.Process.num_threads)
+
+    def megabytes(self):
+        """Return their proportional set size, in which a shared page is divided among its users."""
+        if not psutil.LINUX:
+            raise NotRun("needs Linux")
+        return self._total(lambda process: process.memory_full_info().pss) / 1e6
+
+    def cpu_seconds(self):
+        """Return their user and system time, with that of the children that have ended."""
+        return self._total(lambda process: sum(process.cpu_times()[:4]))
+
+    def _tree(self):
+        root = psutil.Process(self._process.pid)
+        return [root, *root.children(recursive=True)]
+
+    def _total(self, figure):
+        total = 0
+        for process in self._tree():
+            with suppress(psutil.NoSuchProcess):
+                total += figure(process)
+        return total
 
     def failure(self, what):
         self._log.seek(0)
@@ -78,11 +97,13 @@ class Client:
 
     def close(self):
         with self._process, self._log:
+            tree = self._tree()
             self._process.terminate()
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(5)
-            with suppress(ProcessLookupError):
-                os.killpg(self._process.pid, signal.SIGKILL)
+            for process in tree:
+                with suppress(psutil.NoSuchProcess):
+                    process.kill()
 
 
 class WorkloadEnvironment:

@@ -66,7 +66,7 @@ def throughput(bench):
         "django-tasks-db": (bench.rival("django_tasks_db"), 1000),
     }
     if shutil.which("redis-server"):
-        rivals["Celery"] = bench.rival("celery", BENCH_BROKER=_start_redis(bench)), 3000
+        rivals["Celery"] = bench.rival("celery", BENCH_BROKER=start_redis(bench)), 3000
     else:
         yield Row("Celery needs redis-server")
     sides = [(ours, 8000, 1), (ours, 8000, 2), *rivals.values()]
@@ -112,9 +112,7 @@ def coroutines(bench):
 
 
 def celery(bench):
-    if not shutil.which("redis-server"):
-        raise NotRun("needs redis-server")
-    ours, redis = bench.celery("celery_on_ours", "tenantfair://"), bench.celery("celery", _start_redis(bench))
+    ours, redis = bench.celery("celery_on_ours", "tenantfair://"), bench.celery("celery", start_redis(bench))
     sides = [(redis, 3000), (ours, 5000, 1), (ours, 5000, 2)]
     theirs, one, two = workers.compare(bench, *(partial(workers.measure, bench, *side) for side in sides))
 
@@ -124,8 +122,10 @@ def celery(bench):
     yield ratio("delay() to start", one[1], "on Redis", theirs[1])
 
 
-def _start_redis(bench):
+def start_redis(bench):
     """Start a Redis without persistence on a free loopback port, and return its URL."""
+    if not shutil.which("redis-server"):
+        raise NotRun("needs redis-server")
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
     command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]

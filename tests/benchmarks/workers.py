@@ -2,6 +2,7 @@
 
 import re
 import time
+from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
 
@@ -9,7 +10,10 @@ import psycopg
 
 SLOTS = 16
 NAP_SLOTS = 1000
-_PATIENCE_SECONDS = 60
+POOL_SLOTS = 8
+NEIGHBOURS = 3
+# Longer than the default lease.
+_PATIENCE_SECONDS = 120
 
 
 def measure(bench, client, runs=5000, processes=1):
@@ -88,6 +92,85 @@ def measure_naps(bench, client, runs):
     # The first fifth is warm-up.
     ends = sorted(end for end, _ in _read(log, runs, worker))[runs // 5 :]
     return (len(ends) - 1) / (ends[-1] - ends[0]), threads, connections
+
+
+def measure_memory(bench, client):
+    """Return the megabytes of a worker's processes, once all its threads are busy after a backlog."""
+    with _worker(bench, client, SLOTS) as (worker, log):
+        runs = bench.size(1000)
+        client.enqueue_backlog(runs)
+        _wait_for(log, runs, worker)
+        with _holding(client, worker, log, SLOTS):
+            return worker.megabytes()
+
+
+def measure_crash(bench, client, *flags):
+    """Return the seconds from a task's segfault until the last of its neighbours has started again."""
+    with _worker(bench, client, SLOTS, *flags) as (worker, log), _holding(client, worker, log, NEIGHBOURS):
+        client.enqueue_segfault()
+        crash, *restarts = (start for start, _ in _read(log, 2 * NEIGHBOURS + 1, worker)[NEIGHBOURS:])
+    return max(restarts) - crash
+
+
+def measure_pool(bench, client, *flags):
+    """Drain a backlog once all of a pool's processes are up. Return runs a second, and its connections."""
+    runs = bench.size(5000, least=50)
+    count = (
+        "SELECT count(*) FROM pg_stat_activity"
+        " WHERE datname = current_database() AND backend_type = 'client backend' AND backend_start > %s"
+    )
+    client.enqueue_backlog(1)  # so that the client has connected before the worker does
+    with psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection:
+        (since,) = connection.execute("SELECT clock_timestamp()").fetchone()
+        with _worker(bench, client, POOL_SLOTS, *flags) as (worker, log):
+            _wait_for(log, 1, worker)
+            with _holding(client, worker, log, POOL_SLOTS):
+                client.enqueue_backlog(runs)
+                client.vacuum()
+                log.write_text("")
+            connections = 0
+            for tenth in range(1, 11):
+                _wait_for(log, runs * tenth // 10, worker)
+                connections = max(connections, connection.execute(count, [since]).fetchone()[0])
+    # The first fifth is warm-up.
+    starts = sorted(start for start, _ in _read(log, runs, worker))[runs // 5 :]
+    return (len(starts) - 1) / (starts[-1] - starts[0]), connections
+
+
+def cpu_per_run(client, worker, task_name, runs):
+    """Let a running worker drain a backlog. Return the CPU milliseconds of all its processes for each run."""
+    deadline, before = time.monotonic() + _PATIENCE_SECONDS, worker.cpu_seconds()
+    client.enqueue_named(task_name, runs)
+    while not client.is_drained():
+        if time.monotonic() > deadline:
+            raise worker.failure(f"did not finish {runs} runs")
+        time.sleep(0.1)
+    return 1000 * (worker.cpu_seconds() - before) / runs
+
+
+@contextmanager
+def _worker(bench, client, *arguments):
+    """Yield a new worker, and the empty log of its starts."""
+    log = Path(client.environment["BENCH_STARTS"])
+    log.write_text("")
+    with bench.scope():
+        worker = bench.beside(client)
+        worker.send("work", *arguments)
+        yield worker, log
+
+
+@contextmanager
+def _holding(client, worker, log, slots):
+    """Keep `slots` tasks running during the block. The log then begins with their starts."""
+    gate = log.with_suffix(".gate")
+    gate.unlink(missing_ok=True)
+    log.write_text("")
+    client.enqueue_holders(slots, str(gate))
+    try:
+        _wait_for(log, slots, worker)
+        yield
+    finally:
+        gate.touch()
 
 
 def compare(bench, *sides, rounds=3):

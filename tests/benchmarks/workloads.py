@@ -1,6 +1,6 @@
 """The workloads of `make bench`. Each yields rows; a row without a target is only reported.
 
-Each workload runs the working tree beside the last release. Some also compare it with an easier case.
+Most workloads run the working tree beside the last release. Some also compare it with an easier case.
 """
 
 from contextlib import ExitStack
@@ -10,6 +10,7 @@ import psycopg
 
 from tests.benchmarks import workers
 from tests.benchmarks.report import Row, ratio
+from tests.benchmarks.rivals import start_redis
 from tests.support.releases import LAST_RELEASE
 
 CALLS = 20
@@ -244,8 +245,37 @@ def snapshot(bench):
 def worker(bench):
     sides = (partial(workers.measure, bench, client) for client in bench.both())
     (new_rates, new_waits), (old_rates, old_waits) = workers.compare(bench, *sides, rounds=6)
-    yield _rate_row(f"no-op runs, {workers.SLOTS} threads", new_rates, old_rates)
+    yield ratio(
+        f"no-op runs, {workers.SLOTS} threads", new_rates, LAST_RELEASE, old_rates, "runs/s", at_least=0.95
+    )
     yield ratio("enqueue to start", new_waits, LAST_RELEASE, old_waits, at_most=1 + NOISE)
+
+
+def memory(bench):
+    sides = (partial(workers.measure_memory, bench, client) for client in bench.both())
+    new, old = bench.alternate(*sides, rounds=2)
+    yield ratio("PSS of all of a worker's processes", new, LAST_RELEASE, old, "MB", at_most=1.3)
+
+
+def crash(bench):
+    ours, release = bench.both(LEASE_SECONDS=bench.size(60, least=3))
+    # One round, because the release waits for a lease. Without the flag, nothing would replace its worker.
+    new, old = workers.measure_crash(bench, ours), workers.measure_crash(bench, release, "--processes=1")
+    what = f"{workers.NEIGHBOURS} neighbours restart after a segfault"
+    yield ratio(what, [new], LAST_RELEASE, [old], "s", at_most=0.1)
+
+
+def pool(bench):
+    sides = [
+        (bench.ours(LEASE_SECONDS=60), "--pool=processes"),
+        (bench.celery("celery", start_redis(bench)),),
+    ]
+    (rates, connections), (theirs, _) = workers.compare(
+        bench, *(partial(workers.measure_pool, bench, *side) for side in sides)
+    )
+    what = f"no-op runs, {workers.POOL_SLOTS} task processes"
+    yield ratio(what, rates, "Celery's prefork on Redis", theirs, "runs/s", at_least=0.8)
+    yield Row("the same: connections", max(connections), str(max(connections)), at_most=6)
 
 
 def idle(bench):
@@ -255,13 +285,17 @@ def idle(bench):
 
 
 def isolation(bench):
-    sides, runs = bench.both(), bench.size(500, least=20)
+    # The system counts CPU time in steps of 10 ms.
+    sides, runs = [(client, bench.beside(client)) for client in bench.both()], bench.size(2000, least=200)
+    for _, process in sides:
+        process.send("work", workers.SLOTS)
     for task, what in (("noop", "no-op"), ("use_thread_local", "thread-local"), ("query", "one query")):
-        new, old = bench.alternate(*(partial(client.cpu_per_run, task, runs) for client in sides), rounds=8)
+        new, old = bench.alternate(
+            *(partial(workers.cpu_per_run, *side, task, runs) for side in sides), rounds=8
+        )
         yield _time_row(f"worker CPU for a run: {what}", new, old)
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
-WORKLOADS = {
-    each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, batch, worker, idle, isolation)
-}
+_WORKERS = (worker, memory, crash, pool, idle, isolation)
+WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, batch, *_WORKERS)}

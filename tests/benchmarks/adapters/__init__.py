@@ -6,7 +6,9 @@ a task that awaits `nap()`. Functions named `time_*` return milliseconds.
 """
 
 import asyncio
+import json
 import os
+import sys
 import time
 from functools import cache
 
@@ -33,6 +35,13 @@ def record(enqueued_at):
     os.write(_starts(), f"{time.time()} {enqueued_at}\n".encode())
 
 
+def hold(gate):
+    """Log the start of a task, and keep its slot until the file `gate` exists."""
+    record(0)
+    while not os.path.exists(gate):
+        time.sleep(0.02)
+
+
 async def nap():
     """Wait 100 ms, and log the end. This is all that a waiting task does."""
     await asyncio.sleep(0.1)
@@ -52,13 +61,22 @@ def timed(function, *args, **kwargs):
 
 
 def setup_django(app, backend, **more):
+    if settings.configured:  # a worker imports the adapter for its tasks
+        return
     url = conninfo_to_dict(URL)
     database = {"NAME": url["dbname"], "USER": url["user"], "HOST": url["host"], "CONN_MAX_AGE": None}
-    settings.configure(
+    chosen = dict(
         DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **database}},
         INSTALLED_APPS=[*(["django_tasks"] if django.VERSION < (6,) else []), app],
         TASKS={"default": {"BACKEND": backend}},
         SECRET_KEY="only for benchmarks",
         **more,
     )
+    os.environ.update(BENCH_DJANGO=json.dumps(chosen), DJANGO_SETTINGS_MODULE=f"{__name__}.django_settings")
     django.setup()
+
+
+def become_worker(slots, *flags):
+    """Replace this process with the worker's command. `call_command()` would give an embedded worker."""
+    command = [sys.executable, "-P", "-m", "django", "tenantfair_worker", f"--concurrency={slots}", *flags]
+    os.execv(sys.executable, command)

@@ -5,7 +5,7 @@ import time
 
 from celery import Celery
 
-from tests.benchmarks.adapters import record
+from tests.benchmarks.adapters import hold, record
 
 app = Celery(broker=os.environ["BENCH_BROKER"])
 
@@ -15,6 +15,11 @@ def noop(enqueued_at):
     record(enqueued_at)
 
 
+@app.task(name="holding")
+def holding(gate):
+    hold(gate)
+
+
 def install():
     """Redis needs no schema."""
 
@@ -22,6 +27,11 @@ def install():
 def enqueue_backlog(runs):
     for _ in range(runs):
         noop.delay(0)
+
+
+def enqueue_holders(number, gate):
+    for _ in range(number):
+        holding.delay(gate)
 
 
 def enqueue_one():

@@ -5,7 +5,7 @@ from itertools import cycle
 from django.core.management import call_command
 from django.db import transaction
 
-from tests.benchmarks.adapters import celery, setup_django
+from tests.benchmarks.adapters import become_worker, celery, setup_django
 from tests.benchmarks.adapters.celery import enqueue_one  # noqa: F401
 
 _tenants = cycle(f"t{number}" for number in range(100))
@@ -35,4 +35,4 @@ def enqueue_backlog(runs):
 
 
 def work(slots):
-    call_command("tenantfair_worker", concurrency=slots)
+    become_worker(slots)

@@ -6,6 +6,8 @@ It uses only the public API and the tables, so that it runs on both.
 import json
 import os
 import random
+import resource
+import signal
 import threading
 import time
 import tracemalloc
@@ -16,7 +18,7 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from django.db.models.functions import Now
 
-from tests.benchmarks.adapters import nap, record, setup_django, timed, vacuum
+from tests.benchmarks.adapters import become_worker, hold, nap, record, setup_django, timed, vacuum
 
 setup_django(
     "tenantfair",
@@ -32,7 +34,6 @@ from tenantfair.backend import for_tenant
 from tenantfair.compat import task
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Run
-from tenantfair.worker import Worker
 
 _local = threading.local()
 _preferences = cycle(["ready", "expired"])
@@ -60,6 +61,20 @@ def use_thread_local():
 def query():
     with connection.cursor() as cursor:
         cursor.execute("SELECT 1")
+
+
+@task
+def holding(gate):
+    hold(gate)
+
+
+@task(takes_context=True)
+def segfault(context):
+    """Crash the process at the first start."""
+    if Run.objects.get(run_id=context.task_result.id).claim_attempts == 1:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        record(0)
+        signal.raise_signal(signal.SIGSEGV)
 
 
 def package_path():
@@ -264,17 +279,25 @@ def enqueue_naps(number):
     enqueue_backlog(number, napping)
 
 
-def cpu_per_run(task_name, number):
-    """Drain a backlog in this process, and return its CPU time for each run in milliseconds."""
+def enqueue_named(task_name, number):
     enqueue_backlog(number, globals()[task_name])
-    began = time.process_time()
-    Worker(until_idle=True, listen=False).run()
-    return 1000 * (time.process_time() - began) / number
+
+
+def enqueue_holders(number, gate):
+    runs.enqueue_many(runs.NewRun(task=holding, args=[gate], tenant_id=f"t{n}") for n in range(number))
+
+
+def enqueue_segfault():
+    runs.enqueue(segfault, tenant_id="bad")
+
+
+def is_drained():
+    return not Run.objects.filter(status="running").exists()
 
 
 def enqueue_one():
     for_tenant(noop, "t0").enqueue(time.time())
 
 
-def work(slots):
-    call_command("tenantfair_worker", concurrency=slots)
+def work(slots, *flags):
+    become_worker(slots, *flags)

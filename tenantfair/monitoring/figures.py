@@ -69,6 +69,8 @@ class Totals:
     is_paused: bool
     # The end of the survey that supplied the "surveyed" counts.
     surveyed_at: datetime | None
+    # The live workers that claim no more and still have runs.
+    retiring_workers: int = 0
 
 
 class Running(NamedTuple):
@@ -198,13 +200,18 @@ class Figures:
         count_own_writes(self._database)
         with index_scans_only(self.using):
             [row] = self._database.dicts("count_domain", {"count_limit": LIVE_ROWS})
-        workers = WorkerStatus.objects.using(self.using).live().only("threads", "busy", "is_listening")
+        workers = (
+            WorkerStatus.objects.using(self.using)
+            .live()
+            .only("threads", "busy", "is_listening", "is_draining")
+        )
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
         is_surveyed = any(count.kind == "surveyed" for count in counts.values())
         return Totals(
             expired_leases=counts.pop("expired"),
             **counts,
             live_workers=len(workers),
+            retiring_workers=sum(worker.is_draining and worker.busy > 0 for worker in workers),
             threads=sum(worker.threads for worker in workers),
             busy_threads=sum(worker.busy for worker in workers),
             listeners_up=sum(worker.is_listening is True for worker in workers),

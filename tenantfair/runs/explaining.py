@@ -25,7 +25,7 @@ from tenantfair.core.display import quoted
 from tenantfair.core.reasons import BATCH_ENDS, NOT_DUE, WORDING, Reason
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
-from tenantfair.models import Partition, Run
+from tenantfair.models import Partition, Run, WorkerStatus
 from tenantfair.runs import isolating
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
@@ -88,6 +88,8 @@ class Explanation:
     stage_error: str | None = None
     # Whether threads are free, but reserved for tenants below their share.
     held_by_reserve: bool = False
+    # Whether the run's worker is being replaced, because a run of this task had to be stopped by force.
+    worker_retiring: bool = False
 
     @property
     def sentence(self) -> str:
@@ -282,9 +284,15 @@ def _with_isolation(now: datetime | None, why: Explanation, database: Database) 
     }
     if is_run and why.reason == "finished":
         return why
-    now, marks, task_path, has_restarted = database.one("explain_isolation", params)
+    now, marks, task_path, has_restarted, since = database.one("explain_isolation", params)
     if mark := isolating.find_mark(isolating.read_marks(marks), why.tenant_id, task_path, now):
-        return replace(why, isolation=mark.harm, isolated_for=mark.task_path)
+        # A mark does not move an attempt that had begun before it.
+        marked_at = mark.until - isolating.mark_params(mark.harm)["seconds"]
+        if since is None or why.lease_expired or marked_at <= since.timestamp():
+            return replace(why, isolation=mark.harm, isolated_for=mark.task_path)
+        if (mark.harm, mark.task_path) == ("blocked", task_path):
+            draining = WorkerStatus.objects.using(database.alias).live().filter(is_draining=True)
+            why = replace(why, worker_retiring=draining.filter(run_ids__contains=[str(why.run_id)]).exists())
     if is_run and (has_restarted or why.lease_expired):
         return replace(why, isolation="restarted")
     return replace(why, isolation="requested") if task_path and isolating.is_requested(task_path) else why
@@ -359,6 +367,10 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("The group's parent is %s.") % quoted(why.parent)
     if why.will_be_poisoned and why.subject == "run":
         yield _("The run has started too often without an outcome, so its next turn poisons it.")
+    if why.worker_retiring:
+        yield _(
+            "Its worker is being replaced. A task that is stuck past its limit ends within FREEZE_TIMEOUT."
+        )
     if why.isolation is not None and why.reason != "poisoned":
         yield from _isolation(why)
 

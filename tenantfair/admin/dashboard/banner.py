@@ -109,6 +109,11 @@ def _listener_down(problem: Problem, links: Links) -> Alert:
     return _of_workers(problem, links, _("A worker gets no notifications."), detail)
 
 
+def _workers_retiring(problem: Problem, links: Links) -> Alert:
+    detail = _("Workers that only wait for their last runs: %d.") % problem.value
+    return _of_workers(problem, links, _("A worker is being stopped or replaced."), detail)
+
+
 def _connections_scarce(problem: Problem, links: Links) -> Alert:
     detail = _(
         "Up to %(needed)d are needed, and it allows %(allowed)d. Raise its limit or run fewer threads."
@@ -307,6 +312,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "long_at_cap": _long_at_cap,
     "connections_scarce": _connections_scarce,
     "listener_down": _listener_down,
+    "workers_retiring": _workers_retiring,
     "schedule_skipping": _schedule_skipping,
     "schedule_unknown": _schedule_unknown,
     "schedules_unchecked": _schedules_unchecked,

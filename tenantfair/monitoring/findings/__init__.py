@@ -25,6 +25,7 @@ _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Ki
     workers.long_waits: {"long_wait"},
     workers.counts: {"expired_leases", "backlog"},
     workers.listeners: {"listener_down"},
+    workers.retiring: {"workers_retiring"},
     connections.scarce: {"connections_scarce"},
     failures.rising: {"too_many_failures", "failures_rising"},
     failures.lasting: {"runs_failing"},

@@ -40,6 +40,7 @@ WarningKind = Literal[
     "workers_behind",
     "long_at_cap",
     "listener_down",
+    "workers_retiring",
     "schedule_skipping",
     "schedule_unknown",
     "schedules_unchecked",

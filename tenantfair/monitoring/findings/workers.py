@@ -74,3 +74,9 @@ def listeners(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find workers that should get notifications and only poll."""
     if figures.among is None and (down := figures.totals.listeners_down):
         yield Problem("listener_down", down, 0, f"Workers that get no notifications: {down}.")
+
+
+def retiring(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find workers that are being stopped or replaced, and still have runs."""
+    if figures.among is None and (count := figures.totals.retiring_workers):
+        yield Problem("workers_retiring", count, 0, f"Workers that only wait for their last runs: {count}.")

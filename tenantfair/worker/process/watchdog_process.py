@@ -16,7 +16,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from tenantfair.process_table import kill_marked
+from tenantfair import process_table
 from tenantfair.worker.process.lease_table import (
     ALIVE_AT,
     FROZEN_SECONDS,
@@ -91,12 +91,12 @@ class _Watch:
                     self._query(self._given["sql"], self._table.rows())
         if self._table.rows():
             # The worker has died, and may have no supervisor to clean up.
-            kill_marked(*self._given["leftovers"])
+            process_table.kill_marked(*self._given["leftovers"])
 
     def _check_freeze(self) -> None:
         if time.monotonic() - self._table[ALIVE_AT] < FROZEN_SECONDS:
             self._table[LOST_AT] = 0.0
-        elif _status(self._worker, slice(1, 2), "ppid") not in ("", str(self._given["supervisor"])):
+        elif not exists(self._given["supervisor"]):
             # The command was killed. Its worker cannot notice that, and would keep its leases for ever.
             os.killpg(self._worker, signal.SIGKILL)
         elif not self._table[LOST_AT]:
@@ -154,7 +154,11 @@ def is_stopped(pid: int) -> bool:
 
 def exists(pid: int) -> bool:
     """Return whether a process exists and has not ended."""
-    return _status(pid, slice(1), "state")[:1] not in ("", "Z", "X")
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return not process_table.EXISTS or process_table.read(pid) is not None
 
 
 def _status(pid: int, fields: slice, keyword: str) -> str:

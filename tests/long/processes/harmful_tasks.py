@@ -35,12 +35,9 @@ def _segfault():
 
 
 def _kill_container():
-    """End the worker and its watchdog at once, as the end of a container's first process does."""
+    """End the worker and its supervisor at once, as the end of a container does."""
     if not ledger.is_isolated():
-        for children in Path("/proc/self/task").glob("*/children"):
-            for pid in children.read_text().split():
-                if "watchdog_process" in Path(f"/proc/{pid}/cmdline").read_text():
-                    os.kill(int(pid), signal.SIGKILL)
+        os.kill(os.getppid(), signal.SIGKILL)
     _segfault()
 
 

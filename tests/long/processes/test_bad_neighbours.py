@@ -6,10 +6,10 @@ from collections import Counter
 import pytest
 
 from tests.long.processes.harmful_tasks import QUIET
-from tests.long.processes.stage import until
+from tests.long.processes.stage import require_init, until
 
 TASKS = "tests.long.processes.harmful_tasks"
-OPTIONS = {"lone": (), "supervised": ("--processes=2", "--concurrency=6")}
+OPTIONS = {"lone": (), "PID 1": (), "supervised": ("--processes=2", "--concurrency=6")}
 DIED, TIMED_OUT = "tenantfair.exceptions.ProcessDied", "tenantfair.exceptions.TaskTimeout"
 # By harm: the task, and the class and the text of the guilty run's error.
 HARMS = {
@@ -28,6 +28,7 @@ HARMS = {
     [
         *((how, "lone") for how in ("exit", "container", "sleep", "gil_asleep", "lock")),
         *((how, "supervised") for how in ("segfault", "memory", "sleep", "gil_asleep")),
+        *((how, "PID 1") for how in ("segfault", "sleep", "gil_asleep")),
     ],
 )
 def test_quiet_tenants_lose_nothing(make_stage, how, worker):
@@ -42,6 +43,9 @@ def test_quiet_tenants_lose_nothing(make_stage, how, worker):
         MAX_ATTEMPTS=3,
         PERIODIC={"tick": schedule},
     )
+    if worker == "PID 1":
+        require_init()
+        stage.as_init = True
     stage.start_worker(*options)
     quiet = [stage.enqueue("harmful_tasks.long", 10, tenant=tenant)[0] for tenant in QUIET]
     for run_id in quiet:

@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -39,6 +40,9 @@ def until(condition, what):
 
 
 class Deployment:
+    # Whether workers start as PID 1.
+    as_init = False
+
     def __init__(self, folder, stack):
         self.folder = folder
         self.collected = Collectors()
@@ -97,7 +101,8 @@ class Deployment:
 
     @contextmanager
     def worker(self, *flags):
-        worker = self._start("opentelemetry-instrument", "python", "manage.py", "tenantfair_worker", *flags)
+        command = ["opentelemetry-instrument", "python", "manage.py", "tenantfair_worker", *flags]
+        worker = self._start(*(stage.AS_INIT if self.as_init else ()), *command, is_init=self.as_init)
         try:
             yield worker
         finally:
@@ -105,12 +110,12 @@ class Deployment:
             print(worker.said())
         assert "Traceback" not in worker.said()
 
-    def _start(self, *command, **options):
+    def _start(self, *command, is_init=False, **options):
         log = self.folder / f"{len(self._processes)}.log"
         with log.open("wb") as said:
             streams = {"stdin": subprocess.DEVNULL, "stdout": said, "stderr": said}
             popen = subprocess.Popen(command, cwd=self.folder, env=self._environment, **streams, **options)
-        self._processes.append(process := stage.WorkerProcess(popen, log))
+        self._processes.append(process := stage.WorkerProcess(popen, log, is_init=is_init))
         self._stack.callback(_stop, process)
         return process
 
@@ -131,7 +136,7 @@ class Deployment:
 
 
 def _stop(process):
-    process.process.terminate()
+    process.signal(signal.SIGTERM)
     try:
         process.exit_code()
     finally:

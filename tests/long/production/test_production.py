@@ -6,6 +6,7 @@ from urllib.error import HTTPError
 
 import pytest
 
+from tests.long.processes.stage import require_init
 from tests.long.production.deployment import deployed, until
 
 pytestmark = pytest.mark.skipif(not shutil.which("redis-server"), reason="needs redis-server")
@@ -15,9 +16,12 @@ ERRORS = {"fail": "LookupError", "overrun": "TaskTimeout"}
 LOOK_UPS = {"book": 2, "fetch": 1}
 
 
-@pytest.fixture(scope="module")
-def shop(tmp_path_factory):
+@pytest.fixture(scope="module", params=[False, True], ids=["ordinary", "PID 1"])
+def shop(request, tmp_path_factory):
+    if request.param:
+        require_init()
     with deployed(tmp_path_factory.mktemp("shop")) as shop:
+        shop.as_init = request.param
         yield shop
 
 

@@ -1,28 +1,16 @@
 """The soak's worker commands, each kept running as a process manager would."""
 
 import os
-import re
 import signal
 import threading
 from contextlib import suppress
-from pathlib import Path
 
-from tests.long.processes.stage import is_running, until
+from tests.long.processes.stage import children, is_running, until
 from tests.long.soak import record
 
 # Bounds the waits, so that a soak that hangs ends with a verdict.
 PATIENCE_SECONDS = 120
 COMMANDS = {"lone": ["--concurrency=6"], "supervised": ["--processes=2", "--concurrency=3", "--event-loop"]}
-# What a worker or its watchdog says before the process is replaced.
-_HAS_ENDED = re.compile(r"Worker \S+ (stopped|ends its process|leaves)|; ending the process")
-
-
-def children(pid):
-    found = []
-    for path in Path(f"/proc/{pid}/task").glob("*/children"):
-        with suppress(OSError):  # the thread has ended
-            found += map(int, path.read_text().split())
-    return found
 
 
 def family(pid):
@@ -52,7 +40,7 @@ class Fleet:
                     continue
                 if worker:
                     self._note_exit(name, worker)
-                launcher = ["env", f"{record.WORKER}={name}"]
+                launcher = ["env", f"{record.WORKER}={name}", f"{record.COMMAND}={len(self._stage.workers)}"]
                 self._workers[name] = self._stage.start_worker(*options, ready=False, launcher=launcher)
 
     def serving(self, name):
@@ -89,12 +77,10 @@ class Fleet:
         self._stage.close()
 
     def _note_exit(self, name, worker):
-        last_words = worker.said().rpartition(" started on ")[2]
         record.write(
             "exit",
             target=name,
             pid=worker.pid,
             code=worker.process.returncode,
             log=worker.log.name,
-            was_serving=not _HAS_ENDED.search(last_words),
         )

@@ -14,6 +14,13 @@ from tests.long.processes import ledger
 
 # The name of the worker command, which all its processes inherit.
 WORKER = "SOAK_WORKER"
+# The number of that command's start.
+COMMAND = "SOAK_COMMAND"
+
+
+def process(pid):
+    """Return a name for one of this command's processes. In PID namespaces, the ids alone repeat."""
+    return f"{os.environ[COMMAND]}:{pid}"
 
 
 def write(event, **facts):
@@ -41,7 +48,7 @@ def execution(context, **facts):
         queue=lease.queue_name,
         database=lease.database,
         worker=os.environ[WORKER],
-        pid=os.getpid(),
+        pid=process(os.getpid()),
         ancestors=_ancestors(),
         attempt=lease.attempt,
         claimed=lease.claimed_at.timestamp(),
@@ -64,4 +71,4 @@ def _ancestors():
     found = [os.getppid()]
     with suppress(OSError):  # it has just been killed
         found.append(int(Path(f"/proc/{found[0]}/stat").read_text().rpartition(") ")[2].split()[1]))
-    return found
+    return list(map(process, found))

@@ -49,8 +49,8 @@ def disturbed(kind, began, at, target="lone", pid=1):
     return line("disturbance", at, began=began, kind=kind, target=target, pid=pid)
 
 
-def exited(at, code, *, was_serving=True):
-    return line("exit", at, target="lone", pid=1, code=code, log="", was_serving=was_serving)
+def exited(at, code):
+    return line("exit", at, target="lone", pid=1, code=code, log="")
 
 
 def enqueued(run, task="work", **facts):
@@ -163,7 +163,7 @@ CASES = [
     (
         "a_worker_ends_only_when_told",
         disturbed("terminate", 1, 2),
-        exited(2, -15, was_serving=False),
+        exited(2, 0),
         exited(2, -15),
     ),
     ("a_cap_holds", TWO_AT_ONCE, edit("cap", 2, 1), edit("cap", 1, 1)),

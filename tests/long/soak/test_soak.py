@@ -3,12 +3,18 @@
 import subprocess
 import sys
 
-from tests.long.processes.stage import ROOT
+import pytest
+
+from tests.long.processes.stage import ROOT, require_init
 from tests.long.soak.features.moves import ORDERS
 
 
-def test_every_feature_at_once_breaks_no_rule():
+@pytest.mark.parametrize("as_init", [False, True], ids=["ordinary", "PID 1"])
+def test_every_feature_at_once_breaks_no_rule(as_init):
     command = [sys.executable, "-m", "tests.long.soak", "--seed=1", "--seconds=20"]
+    if as_init:
+        require_init()
+        command.append("--init")
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as soak:
         try:
             said, _ = soak.communicate(timeout=600)

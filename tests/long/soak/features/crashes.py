@@ -18,7 +18,9 @@ from tests.long.soak.tenants import ALIASES, QUIET
 def crash(context, by_signal):
     with record.execution(context):
         worker = os.environ[record.WORKER]
-        record.write("disturbance", began=time.time(), kind="crash", target=worker, pid=os.getpid())
+        record.write(
+            "disturbance", began=time.time(), kind="crash", target=worker, pid=record.process(os.getpid())
+        )
         if by_signal:
             os.kill(os.getpid(), signal.SIGKILL)
         os._exit(3)

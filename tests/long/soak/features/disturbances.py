@@ -20,8 +20,8 @@ _NOTICE_SECONDS = 1
 def kill(soak, worker, rng):
     """Kill the command's own process. Those that it has started have to notice."""
     soak.fleet.orphans += family(worker.pid)
-    worker.signal(signal.SIGKILL)
-    # The children of a supervisor drain first.
+    # For PID 1 this is `unshare`, whose death ends the whole namespace.
+    worker.process.kill()
     worker.exit_code()
 
 
@@ -56,7 +56,7 @@ def disturb(soak, rng, name, ways):
 
 
 def act_on_the_lone_worker(soak, rng):
-    disturb(soak, rng, "lone", [kill, stop, terminate])
+    disturb(soak, rng, "lone", [kill, kill_child, stop, terminate])
 
 
 def act_on_the_supervised_worker(soak, rng):
@@ -75,7 +75,7 @@ def _has_lost_a_child_in_its_drain(history, end):
     """Return whether a task has crashed its process while the supervisor of that was stopping."""
     crashes = history.lines("disturbance", kind="crash", target=end.target)
     return any(
-        crash.pid != end.pid and stop.began - _NOTICE_SECONDS < crash.at < end.at
+        stop.began - _NOTICE_SECONDS < crash.at < end.at
         for stop in history.lines("disturbance", kind="terminate", pid=end.pid)
         for crash in crashes
     )
@@ -83,11 +83,10 @@ def _has_lost_a_child_in_its_drain(history, end):
 
 def rule_a_worker_ends_only_when_told(history):
     for end in history.lines("exit"):
-        # A process that is replacing itself holds no runs, and does not handle SIGTERM yet.
-        terminated = [0, 75] if end.was_serving else [0, 75, -signal.SIGTERM]
+        terminated = [0, 75]
         if _has_lost_a_child_in_its_drain(history, end):
             terminated.append(1)
-        codes = {"kill": [-signal.SIGKILL], "terminate": terminated, "crash": [-signal.SIGKILL, 3]}
+        codes = {"kill": [-signal.SIGKILL], "terminate": terminated}
         if not any(
             end.code in codes.get(line.kind, []) for line in history.lines("disturbance", pid=end.pid)
         ):

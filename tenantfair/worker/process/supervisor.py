@@ -209,7 +209,7 @@ class Supervisor:
         if any(table.rows() for table in child.tables) and not self._stops[1:]:
             cause = child.killed_as or ("stopped" if report.is_finished else "crashed")
             self._settle(slot, child.file, Death(cause, now, report))
-            slot.is_done = False
+            slot.is_done &= not self._options["batch"]
         else:
             child.file.close()
         if is_current := child is slot.child:
@@ -238,7 +238,8 @@ class Supervisor:
                 log.critical("process_unfit", "%s; all are stopped", ended)
         else:
             self._count("crashed")
-            if now - child.started_at > _LONGEST_BACKOFF:
+            # A task's crash does not repeat, because its tenant is isolated now.
+            if now - child.started_at > _LONGEST_BACKOFF or any(table.running() for table in child.tables):
                 slot.failures = 0
             if self._tasks_left == 0:
                 self._codes.add(EXIT_UNDRAINED if child.killed_as else EXIT_FORCED)

@@ -206,7 +206,7 @@ class Dispatcher(Service):
         return demand
 
     def _is_spreading(self) -> bool:
-        """Return whether to claim in small steps, so that one process does not take a burst of long runs."""
+        """Return whether to claim in small steps, so that one process does not take all the long runs."""
         return self.config.has_siblings and time.monotonic() - self._threads.pool.last_end > _MORE_SECONDS
 
     def _gather_and_reserve(self) -> int:

@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial, wraps
 from multiprocessing.process import BaseProcess
 from types import MethodType
@@ -89,7 +89,7 @@ def _popen(start: Callable[..., None], handle: subprocess.Popen[Any], /, *args: 
     caller = sys._getframe(2).f_globals.get("__name__")
     # A process of asyncio can only be used on its loop, and a task's own loop ends with the attempt.
     is_on_own_loop = caller == "asyncio.unix_events" and owner.control.loop_thread == threading.get_ident()
-    is_private = is_on_own_loop or caller in ("subprocess", __name__)
+    is_private = is_on_own_loop or caller == "subprocess"
     with processes.starting(owner, handle, is_private=is_private) as mark:
         if process_table.EXISTS and len(args) <= _ENV_POSITION:
             given = os.environ if kwargs.get("env") is None else kwargs["env"]
@@ -97,20 +97,9 @@ def _popen(start: Callable[..., None], handle: subprocess.Popen[Any], /, *args: 
         start(handle, *args, **kwargs)
 
 
-def _system(system: Callable[..., int], command: Any) -> int:
-    """Run a command as `os.system()` does, which would not tell the id of its process."""
-    if owners.current() is None or os.name != "posix":
-        return system(command)
-    code = subprocess.Popen(os.fspath(command), shell=True, close_fds=False).wait()  # noqa: S602 - the task's
-    return code << 8 if code >= 0 else -code
-
-
 def _start_process(start: Callable[..., None], handle: BaseProcess) -> None:
-    if (owner := owners.current()) is None:
-        start(handle)
-        return
-    # `multiprocessing.Pool` replaces a killed worker, and then hangs in its finalizer, in any thread.
-    with processes.starting(owner, handle, is_spared="PoolWorker-" in handle.name):
+    owner = owners.current()
+    with nullcontext() if owner is None else processes.starting(owner, handle):
         start(handle)
 
 
@@ -118,7 +107,6 @@ _WRAPPERS: Final[list[tuple[object, str, Callable[..., Any]]]] = [
     (threading.Thread, "start", _start_thread),
     (ThreadPoolExecutor, "submit", _submit),
     (subprocess.Popen, "__init__", _popen),
-    (os, "system", _system),
     (BaseProcess, "start", _start_process),
 ]
 _RECEIVERS: Final = (connections.on_connect, threads.on_connect)

@@ -49,31 +49,22 @@ class _Started:
 
 
 _started: Final[dict[Owner, _Started]] = {}
-# The processes that have outlived their attempt. They end when the worker's process is replaced or cut off.
-_spared: Final[set[Child]] = set()
 
 
 @contextmanager
-def starting(
-    owner: Owner, handle: Handle, *, is_private: bool = False, is_spared: bool = False
-) -> Iterator[str]:
+def starting(owner: Owner, handle: Handle, *, is_private: bool = False) -> Iterator[str]:
     """Note the process that `handle` starts in the block. Yield the mark for its environment."""
     child = Child(weakref.ref(handle), owners.helpers.get(threading.get_ident()), is_private)
-    is_spared = is_spared or owner.has_ended
-    if not is_spared:
-        # Before the start, because the task may be interrupted at any point.
-        started = _started.get(owner) or _started.setdefault(owner, _Started(process_table.pids()))
-        started.children.append(child)
+    # Before the start, because the task may be interrupted at any point.
+    started = _started.get(owner) or _started.setdefault(owner, _Started(process_table.pids()))
+    started.children.append(child)
     try:
         yield child.mark
     finally:
         if (pid := _pid(handle)) is not None:
             child.root = process_table.read(pid)
-        if is_spared:
-            _spare([child])
-        elif owner.has_ended:  # meanwhile, in its own thread
+        if owner.has_ended:  # in its own thread
             _started.pop(owner, None)
-            _spare([child])
 
 
 def started_by(owner: Owner) -> list[Child]:
@@ -98,8 +89,10 @@ def stop(children: Collection[Child]) -> None:
 
 def any_left(owner: Owner) -> bool:
     """Return whether a process that a running attempt has started, or a descendant, still runs."""
-    started = _started.get(owner)
-    return bool(started and _alive(started.children, started.older, detached_too=True))
+    if (started := _started.get(owner)) is None:
+        return False
+    table = Table(started.older, None)
+    return any(_runs(child) or table.family(child.root, child.mark) for child in started.children)
 
 
 def end(owner: Owner, *, is_normal: bool) -> None:
@@ -109,47 +102,22 @@ def end(owner: Owner, *, is_normal: bool) -> None:
     """
     if (started := _started.get(owner)) is None:
         return
-    alive = _alive(started.children, started.older, detached_too=False)
     at_work = list(owners.helpers.values()) if is_normal else []
-    doomed = _private([child for child in alive if child.helper not in at_work])
+    doomed = _private([child for child in started.children if child.helper not in at_work])
     _kill(doomed, started.older, detached_too=False)
-    for child in doomed:
-        _has_ended(child)  # reaps it
-    _spare(set(alive).difference(doomed))
     _started.pop(owner, None)
 
 
 def kill_all() -> None:
-    """Kill the processes of running attempts, and the spared ones that are not detached."""
+    """Kill the processes of running attempts, and those of earlier ones that are not detached."""
     _kill([child for owner in list(_started) for child in started_by(owner)], (), detached_too=True)
-    _kill(list(_spared), (), detached_too=False)
+    if process_table.EXISTS:
+        process_table.kill_marked(process_table.MARK_PREFIX, os.getsid(0))
 
 
 def forget() -> None:
     """Forget all processes, in a forked child."""
     _started.clear()
-    _spared.clear()
-
-
-def _spare(children: Collection[Child]) -> None:
-    if children:
-        _spared.difference_update([child for child in list(_spared) if not _runs(child)])
-        _spared.update(children)
-
-
-def _runs(child: Child) -> bool:
-    if not process_table.EXISTS:
-        return not _has_ended(child)
-    now = child.root and process_table.read(child.root.pid)
-    return bool(now and child.root and now.started == child.root.started)
-
-
-def _alive(children: Collection[Child], older: Collection[int], *, detached_too: bool) -> list[Child]:
-    """Return those of `children` that run or have a descendant that does."""
-    if not process_table.EXISTS:
-        return list(filter(_runs, children))
-    table = Table(older, None if detached_too else os.getsid(0))
-    return [child for child in children if table.family(child.root, child.mark)]
 
 
 def _private(children: Collection[Child]) -> list[Child]:
@@ -176,12 +144,12 @@ def _kill_by_handle(children: Collection[Child], *, detached_too: bool) -> None:
                 handle.kill()
 
 
-def _has_ended(child: Child) -> bool:
+def _runs(child: Child) -> bool:
     # The standard library keeps the handle of a process for as long as that runs.
     handle = child.handle()
     if handle is None or _pid(handle) is None:
-        return True
-    return not handle.is_alive() if isinstance(handle, BaseProcess) else handle.poll() is not None
+        return False
+    return handle.is_alive() if isinstance(handle, BaseProcess) else handle.poll() is None
 
 
 def _pid(handle: Handle) -> int | None:

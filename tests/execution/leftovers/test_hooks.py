@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import threading
 
@@ -17,7 +16,7 @@ from tests.worker.worker_tasks import thread_name
 
 
 def state():
-    return [threading.Thread.start, subprocess.Popen.__init__, os.system, list(connection_created.receivers)]
+    return [threading.Thread.start, subprocess.Popen.__init__, list(connection_created.receivers)]
 
 
 @pytest.fixture(autouse=True)

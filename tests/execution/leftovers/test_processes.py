@@ -103,7 +103,6 @@ BLOCKING = {
     "orphan that holds the pipe": lambda sleeper: subprocess.getoutput(f"{sleeper.line} &"),
     "empty environment": lambda sleeper: subprocess.getoutput(f"env -i /bin/{sleeper.line}; true"),
     "new session": lambda sleeper: subprocess.run(sleeper.argv, start_new_session=True, check=False),
-    "system": lambda sleeper: os.system(f"{sleeper.line}; sleep 90"),
     "thread pool": lambda sleeper: in_pool(ThreadPoolExecutor(), subprocess.call, sleeper.argv),
 }
 # Other runs could be using these.
@@ -114,7 +113,6 @@ SHAREABLE = {
 }
 FORGETTING = {
     "background": lambda sleeper: subprocess.call(f"{sleeper.line} &", shell=True),
-    "system": lambda sleeper: os.system(f"{sleeper.line} &"),
     "thread": lambda sleeper: in_thread(lambda: subprocess.call(f"{sleeper.line} &", shell=True)),
 }
 
@@ -278,8 +276,6 @@ def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
 def test_commands_give_a_task_what_they_give_any_program(attempts):
     def commands():
         return [
-            os.system("exit 3"),
-            os.system(b"kill -TERM $$"),
             subprocess.check_output("echo $A$HOME", shell=True, env={"A": "a"}, text=True),
             subprocess.getoutput("echo $PATH"),
         ]

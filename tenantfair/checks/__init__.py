@@ -7,6 +7,7 @@ No check reports unapplied migrations: Django does, and `migrate` must pass the 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from importlib.util import find_spec
 from typing import Any
 
 import django
@@ -48,6 +49,8 @@ def register_checks() -> None:
     register(check_frameworks, "tenantfair")
     register(check_database, "tenantfair", Tags.database)
     register(check_deployment, "tenantfair", deploy=True)
+    # Django prefers psycopg 3, so installing tenantfair has changed the driver of a project on psycopg2.
+    register(check_driver, "tenantfair", deploy=find_spec("psycopg2") is None)
 
 
 def _error(check_id: str, detail: str) -> Error:
@@ -212,13 +215,14 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
     messages: list[CheckMessage] = []
     if cached := cached_by_cacheops():
         messages.append(_error("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
-    if django.VERSION < (6,) and not apps.is_installed("django_tasks"):
+    # A project that has only Celery's tasks does not use the backport's app.
+    if django.VERSION < (6,) and any(_our_entries()) and not apps.is_installed("django_tasks"):
         messages.append(_warning("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
     return messages
 
 
 def check_deployment(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Check for a retention, a time limit and the compiled driver (W009 to W011)."""
+    """Check for a retention and a time limit (W009, W010)."""
     settings = _settings()
     if settings is None or _is_dormant(settings):
         return []
@@ -229,10 +233,16 @@ def check_deployment(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[
     if settings.default_timeout is None:
         detail = "TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a task that hangs never frees its thread"
         messages.append(_warning("tenantfair.W010", detail))
-    if psycopg.pq.__impl__ == "python":
-        detail = "psycopg runs in pure Python, which slows all queries of the project"
-        messages.append(_warning("tenantfair.W011", detail))
     return messages
+
+
+def check_driver(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Check that psycopg is compiled (W011)."""
+    settings = _settings()
+    if settings is None or _is_dormant(settings) or psycopg.pq.__impl__ != "python":
+        return []
+    detail = "psycopg runs in pure Python, which slows all queries of the project"
+    return [_warning("tenantfair.W011", detail)]
 
 
 def _frameworks() -> list[frameworks.Framework]:

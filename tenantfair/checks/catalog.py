@@ -129,7 +129,7 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.W011",
-            "psycopg runs in pure Python, which slows all queries of the project (`--deploy` only).",
+            "psycopg runs in pure Python, which slows all queries (`--deploy` only, unless beside psycopg2).",
             'Install "psycopg[binary]" or "psycopg[c]".',
         ),
     )

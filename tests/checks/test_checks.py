@@ -184,11 +184,13 @@ def test_e004_the_middleware_without_its_setting_is_reported_beside_e002(setting
     assert list(found()) == ["tenantfair.E002", "tenantfair.E004"]
 
 
-def test_w004_the_backport_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_w004_the_backport_is_not_installed(monkeypatch: pytest.MonkeyPatch, settings: Any) -> None:
     monkeypatch.setattr(checks.django, "VERSION", (5, 2))
     monkeypatch.setattr(checks.apps, "is_installed", lambda name: name == "tenantfair")
 
     assert list(found()) == ["tenantfair.W004"]
+    settings.TASKS = {}
+    assert "tenantfair.W004" not in found()
 
 
 @database

@@ -3,6 +3,9 @@
 import psycopg
 import pytest
 from django.core.checks import run_checks
+from django.core.checks.registry import registry
+
+from tenantfair import checks
 
 READY = {"DEFAULT_MAX_ACTIVE_RUNS": 7, "RETENTION": {"completed": "7d"}, "DEFAULT_TIMEOUT": "30min"}
 
@@ -28,6 +31,18 @@ def test_only_the_deployment_check_names_what_production_lacks(settings, monkeyp
     monkeypatch.setattr(psycopg.pq, "__impl__", driver)
 
     assert (found(deploy=True), found(deploy=False)) == (ids, [])
+
+
+def test_a_project_that_had_psycopg2_hears_of_the_slow_driver_at_once(monkeypatch, tmp_path):
+    (tmp_path / "psycopg2.py").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(registry, "registered_checks", set())
+    checks.register_checks()
+
+    monkeypatch.setattr(psycopg.pq, "__impl__", "binary")
+    assert found(deploy=False) == []
+    monkeypatch.setattr(psycopg.pq, "__impl__", "python")
+    assert found(deploy=False) == ["tenantfair.W011"]
 
 
 def test_invalid_settings_are_reported_once(settings):

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from celery import Celery
+from celery._state import _get_active_apps
 from celery.fixups.django import DjangoFixup
 
 
@@ -16,7 +17,8 @@ def without_django_fixup(app: Celery) -> Iterator[None]:
     """Keep Celery from setting Django up again, and from closing its connections around every task."""
     inert = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
     with ExitStack() as stack:
-        for fixup in app._fixups:
+        # Signals reach the fixups of all apps in the process.
+        for fixup in [fixup for each in {app, *_get_active_apps()} for fixup in each._fixups]:
             if isinstance(fixup, DjangoFixup):
                 stack.callback(setattr, fixup, "worker_fixup", fixup._worker_fixup)
                 fixup.worker_fixup = inert

@@ -1,7 +1,7 @@
 """What a Celery project uses and tenantfair does not have is reported, never ignored."""
 
 import pytest
-from celery import signals
+from celery import Celery, signals
 from celery.worker.control import Panel
 from django.core.checks import run_checks
 from kombu.common import Broadcast
@@ -107,3 +107,11 @@ def test_an_expiry_of_results_is_reported_until_a_retention_replaces_it(conf, se
     assert ids() == ["W203"]
     settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": "1h"}}
     assert ids() == []
+
+
+def test_a_second_app_does_not_start_the_checks_again(monkeypatch):
+    apps = [Celery(name, broker="tenantfair://", set_as_current=False) for name in ("ours", "other")]
+    monkeypatch.setattr("tests.contrib.celery.project.app", apps[0])
+    nested = []
+    monkeypatch.setattr("celery.fixups.django.DjangoWorkerFixup.validate_models", lambda _: nested.append(1))
+    assert (ids(), nested) == ([], [])

@@ -213,7 +213,8 @@ def test_a_random_life_leaves_no_finding(seed: int) -> None:
     for _ in range(4):
         for _ in range(40):
             walk.step()
-        assert doctor.examine().findings == ()
+        # The walk dates runs back by years, and no worker takes them.
+        assert ids(doctor.examine()) <= {"stalled"}
 
 
 @pytest.mark.slow

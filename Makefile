@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long lint types docs pictures demo admin proof soak mutants snapshot test-matrix test-celery test-pretalx bench bench-peers clean rebuild
+.PHONY: help test test-long lint types docs pictures demo admin proof soak mutants snapshot test-matrix test-celery test-products bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -40,7 +40,7 @@ $(VENV)/.stamp: rebuild
 endif
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects; SHUFFLE=seed)
 	@$(PYTEST) --dist=worksteal -m 'not slow' $(ARGS)
@@ -86,8 +86,8 @@ test-matrix: $(VENV)/.stamp ## Run a slice of the tests on other versions of Pyt
 test-celery: $(VENV)/.stamp ## Run Celery's own tests of tasks and canvas (needs redis-server; VERSION=5.6.3)
 	@$(PY) -m tests.long.celery.upstream $(if $(VERSION),--version $(VERSION)) $(ARGS)
 
-test-pretalx: $(VENV)/.stamp ## Run pretalx, a Celery project, and django-celery-beat on tenantfair
-	@$(PY) -m tests.long.celery.pretalx
+test-products: $(VENV)/.stamp ## Switch pretalx, pretix and Weblate from Celery by the guide (needs redis-server)
+	@$(PY) -m tests.long.celery.products $(ARGS)
 
 bench: $(VENV)/.stamp ## Measure speed beside the last release (half an hour; QUICK=1: a short trial)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)

@@ -1,4 +1,4 @@
-"""Celery's add-ons for Django keep working. `make test-pretalx` tries django-celery-beat."""
+"""Celery's add-ons for Django keep working. `make test-products` tries django-celery-beat."""
 
 from tests.long.processes.stage import until
 

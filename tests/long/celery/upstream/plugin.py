@@ -5,21 +5,18 @@ signals. No test is repeated, although Celery marks most as flaky.
 """
 
 import os
-import socket
-import subprocess
 import sys
 import threading
-import time
 from contextlib import ExitStack
 
 import django
 import pytest
-import redis
 from django.conf import settings
 from django.core.management import call_command
 
 from example_project.devserver.postgres import PrivateServer
 from tests.long.celery.upstream.tally import Tally
+from tests.support.redis_server import private_redis
 
 URL = "tenantfair://"
 # Some tests fill a worker with four sleeping tasks.
@@ -62,30 +59,13 @@ def tenant_of(name, args, kwargs):
 def pytest_load_initial_conftests(early_config):
     early_config.add_cleanup(_cleanup.close)
     server = _cleanup.enter_context(PrivateServer())
-    port = _start_redis()
+    port = _cleanup.enter_context(private_redis())
     os.environ.update(TEST_BROKER=URL, TEST_BACKEND=URL, REDIS_HOST="127.0.0.1", REDIS_PORT=str(port))
     # Celery would prefer these to the tests' settings.
     for name in [name for name in os.environ if name.startswith("CELERY_")]:
         del os.environ[name]
     _refuse_other_addresses(("127.0.0.1", port))
     _set_up_django(server)
-
-
-def _start_redis():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
-    # `timeout` ends the server even if this process is killed.
-    command = ["timeout", "2h", "redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    process = _cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
-    _cleanup.callback(process.terminate)
-    while process.poll() is None:
-        try:
-            redis.Redis("127.0.0.1", port).ping()
-        except redis.ConnectionError:
-            time.sleep(0.05)
-        else:
-            return port
-    raise pytest.UsageError("redis-server did not start")
 
 
 def _refuse_other_addresses(allowed):

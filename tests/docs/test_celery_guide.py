@@ -1,0 +1,112 @@
+"""The Celery guide's steps and recipes, each in a new project whose lists of apps are tuples."""
+
+import re
+import shlex
+from textwrap import dedent
+
+import pytest
+
+from tests.install.projects.project import project_of
+from tests.support.celery_guide import commands, snippet
+
+pytestmark = pytest.mark.slow
+
+BEFORE = 'del TASKS, TENANTFAIR\nINSTALLED_APPS = ("django.contrib.contenttypes", "shop")\n'
+APP = """
+from django.db import connection
+
+app = Celery("shop")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+
+@app.task
+def where():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT current_schema()")
+        return cursor.fetchone()[0]
+"""
+SCENES = """
+from shop.celery import app, where
+from tenantfair.models import Run
+
+def outcomes():
+    return [[run.tenant_id, app.AsyncResult(str(run.run_id)).result] for run in Run.objects.order_by("pk")]
+"""
+
+
+def outcomes(folder, settings, celery, send, models=""):
+    """Follow the guide's commands, and return the tenant and the result of each task that `send` sends."""
+    files = {
+        "settings.py": BEFORE + settings,
+        "shop/__init__.py": "",
+        "shop/celery.py": celery,
+        "shop/models.py": models,
+        "scenes.py": SCENES + dedent(send),
+    }
+    _, *steps, worker = (shlex.split(command)[2:] for command in commands())
+    with project_of(folder, files) as project:
+        if models:
+            project.manage("makemigrations", "shop")
+        for step in steps:
+            # On Django 5.2, an entry of TASKS brings the advice to add the backport's app.
+            assert set(re.findall(r"\(tenantfair\.(\w+)\)", project.manage(*step).stderr)) <= {"W004"}
+        project.evaluate("send")
+        project.manage(*worker, "--batch")
+        return project.evaluate("outcomes")
+
+
+def with_recipe(heading):
+    return f"from celery import Celery\n{APP}\n{snippet(heading)}"
+
+
+def test_the_scope_of_django_scopes_is_the_tenant(tmp_path):
+    send = """
+        from types import SimpleNamespace
+        from django_scopes import scope
+
+        def send():
+            for organizer in (SimpleNamespace(pk=7), SimpleNamespace(pk=8), None):
+                with scope(organizer=organizer):
+                    where.delay()
+            where.delay()
+    """
+    found = outcomes(tmp_path, snippet("Switch"), with_recipe("With `django-scopes`"), send)
+    assert found == [[tenant, "public"] for tenant in ("7", "8", None, None)]
+
+
+def test_the_message_group_is_the_tenant(tmp_path):
+    send = """
+        def send():
+            where.apply_async(MessageGroupId="acme")
+            where.s().set(MessageGroupId="globex").delay()
+            where.delay()
+    """
+    found = outcomes(tmp_path, snippet("Switch"), with_recipe("With a message group"), send)
+    assert found == [[tenant, "public"] for tenant in ("acme", "globex", None)]
+
+
+@pytest.mark.parametrize("library", ["celery import Celery", "tenant_schemas_celery.app import CeleryApp"])
+def test_the_schema_of_django_tenants_is_the_tenant_and_the_task_runs_in_it(tmp_path, library):
+    settings = dedent("""
+        DATABASES["default"]["ENGINE"] = "django_tenants.postgresql_backend"
+        DATABASE_ROUTERS = ["django_tenants.routers.TenantSyncRouter"]
+        INSTALLED_APPS = SHARED_APPS = ("django_tenants", *INSTALLED_APPS)
+        TENANT_APPS = ("django.contrib.contenttypes",)
+        TENANT_MODEL, TENANT_DOMAIN_MODEL = "shop.Customer", "shop.Domain"
+    """)
+    settings += re.sub(r'"TENANT": .*', "", snippet("Switch")) + snippet("With `django-tenants`")
+    models = """
+        from django_tenants.models import DomainMixin, TenantMixin
+        class Customer(TenantMixin): pass
+        class Domain(DomainMixin): pass
+    """
+    send = """
+        from shop.models import Customer
+
+        def send():
+            for schema in ("acme", "globex"):
+                with Customer.objects.create(schema_name=schema):
+                    where.delay()
+            where.delay()
+    """
+    found = outcomes(tmp_path, settings, f"from {library} as Celery\n{APP}", send, models)
+    assert found == [["acme", "acme"], ["globex", "globex"], [None, "public"]]

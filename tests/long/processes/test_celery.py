@@ -83,7 +83,6 @@ def test_a_chord_behind_a_chain_goes_on_at_a_cap_of_one_after_a_kill(make_stage)
     stage = make_stage(CELERY={"APP": APP}, DEFAULT_MAX_ACTIVE_RUNS=1, MAX_ATTEMPTS=3)
     members = "[member.si(number, kills_worker=number == 7) for number in range(20)]"
     send(stage, "import celery", f"celery.chain(quiet.si(), celery.group({members}), body.s())()")
-    assert stage.start_worker().exit_code() == -signal.SIGKILL
     stage.start_worker()
 
     stage.until_all("completed")

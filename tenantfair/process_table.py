@@ -6,7 +6,6 @@ The watchdog uses this too, so it must not import Django.
 from __future__ import annotations
 
 import os
-import secrets
 import signal
 import time
 from collections import defaultdict
@@ -17,7 +16,7 @@ from typing import Final, NamedTuple
 # The environment variable by which a descendant is recognised after its parent has ended.
 MARK: Final = "TENANTFAIR_STARTED_BY"
 # The marks of this interpreter begin with it. A successor may have the same process id.
-MARK_PREFIX: Final = secrets.token_hex(4)
+MARK_PREFIX: Final = os.urandom(4).hex()
 # In a PID namespace that has not mounted its own /proc, the numbers there are those of other processes.
 EXISTS: Final = os.path.exists("/proc/self/stat") and os.readlink("/proc/self") == str(os.getpid())
 # PF_KTHREAD, among the flags of a process.
@@ -41,7 +40,7 @@ class Process(NamedTuple):
 
 def new_mark() -> str:
     """Return the mark for one process and its descendants."""
-    return MARK_PREFIX + secrets.token_hex(8)
+    return MARK_PREFIX + os.urandom(8).hex()
 
 
 def pids() -> set[int]:

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import threading
 import time
 from pathlib import Path
 
@@ -25,6 +26,8 @@ def work():
     if is_broken("work"):
         raise TimeoutError
     if is_broken("crash"):
+        if threading.current_thread() is not threading.main_thread():
+            os.kill(os.getppid(), signal.SIGKILL)  # the supervisor too, so that the lease is left to expire
         os.kill(os.getpid(), signal.SIGKILL)
 
 

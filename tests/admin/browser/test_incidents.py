@@ -33,6 +33,7 @@ from tenantfair.monitoring import activity
 from tests.admin.browser import incident_project
 from tests.admin.browser import incident_tasks as tasks
 from tests.admin.browser.site import CHROMIUM, MODES, ROOT, Site, chromium, log_in, reload_until, show_as
+from tests.long.processes.stage import WorkerProcess
 from tests.support.monitoring.figures import ago
 from tests.support.worker_parts import until
 
@@ -130,7 +131,7 @@ def a_queue_has_no_worker(scene):
 
 
 def all_workers_are_dead(scene):
-    scene.worker.kill()
+    WorkerProcess(scene.worker, None).end()
     scene.bury_worker()
     scene.expect("no_worker", "No worker is running", "manage.py tenantfair_worker")
     scene.shows("dead")
@@ -270,6 +271,6 @@ def test_each_incident_is_named_and_ends_with_its_remedy(
                 until_all_ended()
                 scene.expect_green()
         finally:
-            scene.worker.kill()
+            WorkerProcess(scene.worker, None).end()
             scene.worker.wait()
             connection.close()

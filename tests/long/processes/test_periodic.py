@@ -11,29 +11,26 @@ RARELY = 10**9
 
 def survive(stage, steps, make_due, has_fired, tenants):
     for _ in range(3):
-        stage.start_worker(ready=False)
+        stage.start_worker()
 
-    def alive():
-        return [worker for worker in stage.workers if worker.process.poll() is None]
+    def times_said(text):
+        return sum(worker.said().count(text) for worker in stage.workers)
 
     def runs():
         rows = stage.query("SELECT tenant_id, count(*) AS n FROM tenantfair_run GROUP BY tenant_id")
         return {row["tenant_id"]: row["n"] for row in rows}
 
     for ticks, step in enumerate(steps, 1):
-        for worker in alive():
-            worker.until_said(" started on ")
         (stage.folder / step).touch()
         until(lambda: stage.query(make_due), "a tick is made due")
-        until(lambda: len(alive()) == 2, f"a worker dies at {step}")
+        until(lambda ticks=ticks: times_said("killed by signal 9") == ticks, f"a worker dies at {step}")
         until(lambda: stage.query(f"SELECT 1 FROM {has_fired}"), "the tick fires")
         assert runs() == dict.fromkeys(tenants, ticks), step
-        stage.start_worker(ready=False)
+        until(lambda ticks=ticks: times_said(" started on ") == 3 + ticks, "it is replaced")
 
-    for worker in alive():
-        worker.until_said(" started on ")
+    for worker in stage.workers:
         worker.signal(signal.SIGTERM)
-    assert sorted(worker.exit_code() for worker in stage.workers) == [-signal.SIGKILL] * len(steps) + [0] * 3
+    assert sorted(worker.exit_code() for worker in stage.workers) == [0] * 3
     assert runs() == dict.fromkeys(tenants, len(steps))
 
 

@@ -45,6 +45,10 @@ class Framework:
         """Return the context manager that a worker enters before its first claim and leaves at its end."""
         return nullcontext()
 
+    def hosting(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+        """Return the context manager for a task process: after `preload()`, around all of its tasks."""
+        return nullcontext()
+
     def enter_thread(self) -> None:
         """Use the framework's own thread-locals in a new task thread, so that they count as no task's."""
 

@@ -12,7 +12,7 @@ from django.core.checks import CheckMessage, Error, Warning
 from kombu.common import Broadcast
 
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import options
+from tenantfair.contrib.celery import lifecycle, options
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.publishing import is_sent_at_once
 from tenantfair.contrib.celery.tasks import loaded_app
@@ -116,8 +116,10 @@ def _unused_code(app: Celery) -> Iterator[CheckMessage]:
     for name in _UNSENT_SIGNALS:
         if getattr(signals, name).receivers:
             yield _no_effect(f"A receiver of the signal {name}", "It is never sent.")
-    if app.steps["worker"] or app.steps["consumer"]:
-        yield _no_effect("A bootstep", "Use the signals worker_ready and worker_shutdown.")
+    for step in sorted(app.steps["worker"] | app.steps["consumer"], key=str):
+        if not lifecycle.only_needs_constructing(step):
+            hint = "Use the signals worker_ready and worker_shutdown."
+            yield _no_effect(f"The bootstep {getattr(step, 'name', step)}", hint)
 
 
 def _locks(app: Celery) -> Iterator[CheckMessage]:

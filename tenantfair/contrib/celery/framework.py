@@ -46,10 +46,15 @@ class CeleryFramework(Framework):
             loaded_app()
         except ImportError as error:
             raise ConfigurationError(f"Celery's tasks cannot be imported: {error}") from error
+        lifecycle.import_project()
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Send Celery's worker signals."""
         return lifecycle.serving(loaded_app(), concurrency, queues)
+
+    def hosting(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+        """Set a task process up as a child of Celery's worker is."""
+        return lifecycle.hosting(loaded_app(), concurrency, queues)
 
     def enter_thread(self) -> None:
         """Use Celery's thread-locals. They hold the app and its result backend, and nothing of a tenant."""

@@ -7,48 +7,109 @@ import os
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from functools import cache
+from types import SimpleNamespace
+from typing import Any, Final
 
 from celery import Celery, signals
+from celery.bootsteps import Step
+from django.core.checks import run_checks
+from kombu import Queue
 
+from tenantfair.contrib.celery import logs
 from tenantfair.contrib.celery.internals import without_django_fixup
 from tenantfair.contrib.celery.tracer import hostname
 
+_logger: Final = logging.getLogger(__name__)
 _entering: Final = threading.RLock()
 # The apps that have been set up, each with the id of that process: a fork has to do it again.
 _entered: Final[dict[Celery, int]] = {}
 
 
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class Worker:
-    """The sender of the worker signals. It has those attributes of Celery's worker that make sense here."""
+    """The sender of the worker signals. It stands for Celery's worker, and for that worker's consumer."""
 
     app: Celery
     hostname: str
     concurrency: int
     pool_cls: str = "threads"
+    queues: Sequence[str] | None = None
+    # Held because signals refer to their receivers weakly, and a step's method may be one.
+    steps: list[Any] = field(default_factory=list)
+
+    @property
+    def controller(self) -> Worker:
+        """The consumer's worker."""
+        return self
+
+    @property
+    def task_consumer(self) -> SimpleNamespace:
+        """An object whose `queues` are those that the worker was given, or else the app's."""
+        known = self.app.amqp.queues
+        return SimpleNamespace(queues=[known.get(name) or Queue(name) for name in self.queues or known])
+
+
+@cache
+def import_project() -> None:
+    """Run Django's checks as Celery's worker does, for the tasks that only URLs or template tags import."""
+    if not os.environ.get("CELERY_SKIP_CHECKS"):
+        try:
+            run_checks(databases=[])
+        except Exception:
+            _logger.exception("Django's checks raised an error, so some Celery tasks may be unknown")
 
 
 @contextmanager
 def serving(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iterator[None]:
     """Send the signals of a worker's start, and after the block those of its end, in Celery's order."""
-    worker = Worker(app, hostname(), concurrency)
+    with _set_up(app, concurrency, queues) as worker:
+        signals.worker_ready.send(sender=worker)
+        try:
+            yield
+        finally:
+            signals.worker_shutting_down.send(sender=worker.hostname, sig="SIGTERM", how="Warm", exitcode=0)
+            signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
+            signals.worker_shutdown.send(sender=worker)
+
+
+@contextmanager
+def hosting(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iterator[None]:
+    """Repeat in a task process the set-up that a child of Celery's worker inherits.
+
+    A receiver that works only once, as by binding a port, fails here. Celery logs that and calls the others.
+    """
+    with _set_up(app, concurrency, queues):
+        try:
+            yield
+        finally:
+            signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
+
+
+@contextmanager
+def _set_up(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iterator[Worker]:
+    worker = Worker(app, hostname(), concurrency, queues=queues)
     given = {"concurrency": concurrency, "queues": list(queues or ())}
     signals.celeryd_init.send(sender=worker.hostname, instance=worker, conf=app.conf, options=given)
-    _announce_logging(app)
     with without_django_fixup(app):
         signals.worker_init.send(sender=worker)
-    signals.celeryd_after_setup.send(sender=worker.hostname, instance=worker, conf=app.conf)
-    _entered.pop(app, None)
-    enter_process(app)
-    signals.worker_ready.send(sender=worker)
-    try:
-        yield
-    finally:
-        signals.worker_shutting_down.send(sender=worker.hostname, sig="SIGTERM", how="Warm", exitcode=0)
-        signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
-        signals.worker_shutdown.send(sender=worker)
+    with logs.configured(app):
+        for step in filter(only_needs_constructing, (*app.steps["worker"], *app.steps["consumer"])):
+            try:
+                worker.steps.append(step(worker))
+            except Exception:
+                _logger.exception("The bootstep %s cannot be constructed", step.name)
+        signals.celeryd_after_setup.send(sender=worker.hostname, instance=worker, conf=app.conf)
+        _entered.pop(app, None)
+        enter_process(app)
+        yield worker
+
+
+def only_needs_constructing(step: Any) -> bool:
+    """Return whether a bootstep does all its work in `__init__()`."""
+    is_step = isinstance(step, type) and issubclass(step, Step)
+    return is_step and not hasattr(step, "start") and step.create is Step.create
 
 
 def enter_process(app: Celery) -> None:
@@ -65,12 +126,3 @@ def enter_process(app: Celery) -> None:
             app.loader.init_worker_process()
             signals.worker_process_init.send(sender=None)
             _entered[app] = os.getpid()
-
-
-def _announce_logging(app: Celery) -> None:
-    """Send the logging signals, and leave the handlers as Django's LOGGING has them."""
-    root = logging.getLogger()
-    facts = {"loglevel": root.level, "logfile": None, "format": app.conf.worker_log_format, "colorize": False}
-    if not signals.setup_logging.send(sender=None, **facts):
-        signals.after_setup_logger.send(sender=None, logger=root, **facts)
-        signals.after_setup_task_logger.send(sender=None, logger=logging.getLogger("celery.task"), **facts)

@@ -1,0 +1,1 @@
+"""The same scenarios on Celery with Redis and on tenantfair."""

@@ -7,6 +7,8 @@ import threading
 from pathlib import Path
 
 from celery import Celery, Task, bootsteps, current_task, signals
+from celery.contrib.abortable import AbortableTask
+from celery.exceptions import Ignore
 from celery.utils.log import get_task_logger
 
 app = Celery("differential", task_cls=f"{__name__}:Noting")
@@ -140,6 +142,35 @@ def talk():
 @app.task(soft_time_limit=0.5)
 def hang():
     threading.Event().wait()
+
+
+@app.task(bind=True, base=AbortableTask)
+def abort(self):
+    before = self.is_aborted()
+    self.AsyncResult(self.request.id).abort()
+    return before, self.is_aborted()
+
+
+@app.task(bind=True, track_started=True)
+def started(self):
+    result = self.AsyncResult(self.request.id)
+    return result.state, sorted(result.info)
+
+
+@app.task(bind=True)
+def ignore(self):
+    self.update_state(state="SUCCESS", meta="by hand")
+    raise Ignore
+
+
+@app.task
+def unserializable():
+    return {1}
+
+
+@app.task
+def nest(how):
+    return add(1, 2) if how == "call" else add.delay(1, 2).get(timeout=10)
 
 
 @app.task

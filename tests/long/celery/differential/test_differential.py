@@ -12,6 +12,7 @@ from tests.support.redis_server import private_redis
 # The scenarios that differ on purpose, each with the guide's words for it.
 DELIBERATE = {
     "rollback": "`.delay()` is part of your transaction.",
+    "get in a task": "A task may call `get()`.",
     "main thread": "Tasks run in threads",
 }
 

@@ -89,6 +89,8 @@ def main(product):
     with PrivateServer() as server, private_redis() as port, tempfile.TemporaryDirectory() as folder:
         site = Site(product, Path(folder), server, port)
         site.create_tables()
+        if product == "pretalx":  # its worker reads a manifest of static files when it starts
+            site.run("python manage.py collectstatic --no-input")
         old_broker = redis.Redis("127.0.0.1", port, db=1)
         old_broker.flushall()
         site.switch_and_use()

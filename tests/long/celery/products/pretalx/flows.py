@@ -5,7 +5,6 @@ import json
 import zipfile
 from datetime import date, timedelta
 
-from django.core.management import call_command
 from django.test import Client
 from django_celery_beat.models import IntervalSchedule, PeriodicTask
 from django_scopes import scope, scopes_disabled
@@ -87,7 +86,6 @@ def fire_from_the_database(event):
 
 def flows():
     GlobalSettings().settings.update_check_enabled = False
-    call_command("collectstatic", interactive=False, verbosity=0)
     user = create_user(email="orga@pretalx.test", name="Orga", is_administrator=True)
     organiser, _ = create_organiser_with_team(name="Seasons", slug="seasons", users=[user])
     events = [make_event(slug, organiser) for slug in SPEAKERS]

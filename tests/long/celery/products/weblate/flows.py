@@ -27,7 +27,7 @@ from tests.long.celery.products.using import (
 )
 
 STRINGS = {"atlas": 700, "compass": 20}
-READERS = {"atlas": 25, "compass": 2}
+READERS = {"atlas": 60, "compass": 2}
 LANGUAGES = ("de", "cs")
 REPOSITORIES = FOLDER / "repositories"
 
@@ -52,7 +52,8 @@ def make_project(slug):
     (folder := REPOSITORIES / slug).mkdir()
     for language in LANGUAGES:
         entries = {"": rf"Content-Type: text/plain; charset=UTF-8\nLanguage: {language}\n"}
-        entries |= {f"Page {n} of {slug}": f"{slug} {language} {n}" for n in range(STRINGS[slug])}
+        sources = (f"Turn to page {n} of the {slug} to see this map" for n in range(STRINGS[slug]))
+        entries |= {source: f"{source} in {language}" for source in sources}
         text = "\n".join(f'msgid "{source}"\nmsgstr "{target}"\n' for source, target in entries.items())
         (folder / f"{language}.po").write_text(text)
     git = ["git", "-C", folder, "-c", "user.name=Author", "-c", f"user.email=author@{slug}.test"]
@@ -118,6 +119,7 @@ def flows():
     assert mails_to("admin@weblate.test") == []
     yield "beat sent the heartbeat, and Weblate's own check of Celery finds nothing"
 
-    assert all(map(had_large_message, ("update_memory_bulk", "send_mails")))
+    assert had_large_message("update_memory_bulk")
+    assert had_large_message("send_mails")
     for task in ("component_after_save", "update_memory_bulk", "send_mails"):
         assert tenants_of(task).keys() == STRINGS.keys(), task

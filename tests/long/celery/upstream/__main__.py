@@ -28,8 +28,9 @@ def fetch(version: str) -> Path:
         subprocess.run(
             [*pip, "download", "--no-deps", "--no-binary=celery", "-d", folder, celery], check=True
         )
-        # The extra brings a Redis client that this version's tests work with.
-        packages = [f"celery[redis]=={version}", *PACKAGES]
+        # The tests of 5.6 block on Redis for longer than a newer client's default timeout.
+        client = "redis<7" if version.startswith("5.6.") else "redis"
+        packages = [celery, client, *PACKAGES]
         subprocess.run([*pip, "install", "--target", folder / "packages", *packages], check=True)
         with tarfile.open(folder / f"celery-{version}.tar.gz") as archive:
             archive.extractall(folder, filter="data")

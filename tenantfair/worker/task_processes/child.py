@@ -1,0 +1,218 @@
+"""What runs in a task process.
+
+The main thread calls one task after another. A second thread receives the worker's messages, interrupts the
+task at its time limit, and sends its progress.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import math
+import os
+import queue
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from functools import partial
+from multiprocessing.connection import Connection
+from typing import Any, Final
+
+from tenantfair import __version__, frameworks
+from tenantfair.core.task_options import options_of
+from tenantfair.db import sqlstates
+from tenantfair.execution import LeaseMonitor, UnknownTask, execute, leftovers, pools
+from tenantfair.execution.connections import TaskConnections, disconnect_waiting
+from tenantfair.execution.control import CallControl
+from tenantfair.execution.interrupting import interrupt, interrupt_softly
+from tenantfair.execution.isolation import SharedCaches
+from tenantfair.execution.resolve import find_task
+from tenantfair.metrics import store
+from tenantfair.runs import Outcome
+from tenantfair.runs.progress import Report
+from tenantfair.telemetry.logs import naming_database
+from tenantfair.worker.process.memory import resident_bytes
+from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.task_processes import messages
+from tenantfair.worker.task_processes.messages import Declined, Order, Request, Setup
+
+_CHECK_SECONDS: Final = 0.05
+_REPORT_SECONDS: Final = 0.25
+_STDERR: Final = 2
+
+
+class Child:
+    """Makes attempts for the `worker`. The project's code was loaded by the timestamp `loaded_at`."""
+
+    def __init__(self, worker: Connection[Any, Any], setup: Setup, loaded_at: float) -> None:
+        self._worker, self._setup, self._loaded_at = worker, setup, loaded_at
+        self._orders: queue.SimpleQueue[Order | None] = queue.SimpleQueue()
+        self._answers: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        # A message can take several writes, and another must not come between them.
+        self._sending = threading.Lock()
+        self._sessions, self._caches = TaskConnections(), SharedCaches()
+        self._generation = self._attempts = 0
+        self._accepted_paths: set[str] = set()
+        # The state of the current attempt, or of the last.
+        self._monitor = LeaseMonitor()
+        self._is_busy = self._is_timed = self._must_cut_off = False
+        self._reported: Report | None = None
+        self._report_at = 0.0
+
+    def serve(self) -> None:
+        """Make attempts until the worker is done with this process."""
+        setup, stops = self._setup, StopRequests()
+        # After a fatal signal, the worker's output shows where the task was.
+        faulthandler.enable(file=_STDERR)
+        signal.signal(signal.SIGURG, lambda *_: None)
+        threading.Thread(target=self._listen, name="tenantfair-link", daemon=True).start()
+        with ExitStack() as stack:
+            for framework in frameworks.enabled().values():
+                stack.enter_context(framework.hosting(setup.concurrency, setup.queues))
+            stack.enter_context(leftovers.watching())
+            stack.callback(self._sessions.close)
+            stops.install()
+            self._send(__version__)
+            while (order := self._orders.get()) is not None:
+                answer = self._answer(order)
+                # A service manager may signal every process, and the task may have replaced the handlers.
+                stops.install()
+                self._is_busy = False
+                self._send(answer)
+
+    def _answer(self, order: Order) -> Declined | messages.Ended:
+        setup, control = self._setup, self._monitor.control
+        if order.generation != self._generation:
+            self._generation = order.generation
+            self._close_sessions()
+        self._sessions.before_task(control)
+        outcome = self._reason_to_decline(order.lease.task_path) or self._execute(order)
+        must_exit = setup.is_single_use or control.is_asked  # an interruption can leave any lock taken
+        try:
+            self._sessions.after_task()
+            if not setup.keeps_sessions:
+                self._close_sessions()
+            sys.stdout.flush()
+        except Exception:  # the task may have broken anything, and its outcome must still be sent
+            must_exit = True
+        if isinstance(outcome, Declined):
+            return outcome
+        self._attempts += 1
+        is_used_up = self._attempts == setup.max_tasks or (setup.max_rss and resident_bytes() > setup.max_rss)
+        return messages.Ended(outcome, store.take(), must_exit, bool(is_used_up))
+
+    def _execute(self, order: Order) -> Outcome:
+        attempt = partial(execute, order.lease, using=order.using, worker_id=self._setup.worker_id)
+        with naming_database(order.using, in_message=self._setup.names_database):
+            monitor = self._monitor
+            return leftovers.ending(monitor.control, partial(attempt, monitor=monitor, caches=self._caches))
+
+    def _close_sessions(self) -> None:
+        self._sessions.close()
+        pools.open_on_demand()
+
+    def _reason_to_decline(self, task_path: str) -> Declined | None:
+        """Import the task. A file that a deployment has replaced may not fit the modules loaded before it."""
+        if task_path in self._accepted_paths:
+            return None
+        loaded, now = set(sys.modules), time.time()
+        try:
+            task = find_task(task_path)
+        except UnknownTask:
+            return None  # the attempt puts the run off
+        if any(self._loaded_at < _changed_at(name) < now for name in set(sys.modules) - loaded):
+            return Declined.CODE_HAS_CHANGED
+        if options_of(task).isolated and not self._setup.is_single_use:
+            return Declined.NEEDS_OWN_PROCESS
+        self._accepted_paths.add(task_path)
+        return None
+
+    def _send(self, message: object) -> None:
+        with self._sending, suppress(OSError):  # without the worker, the listener ends this process
+            self._worker.send(message)
+
+    def _on_deadline(self, moment: float) -> None:
+        control, was_timed, self._is_timed = self._monitor.control, self._is_timed, 0.0 < moment < math.inf
+        if self._is_timed:
+            # This timer needs no GIL.
+            seconds = max(moment - time.monotonic(), 0.0) + messages.KILL_SECONDS
+            faulthandler.dump_traceback_later(seconds, exit=True, file=_STDERR)
+        elif was_timed:
+            faulthandler.cancel_dump_traceback_later()
+        if self._is_timed or was_timed:
+            self._send(messages.Deadline(moment, control.timeout, control.is_overdue))
+
+    def _is_excused(self, error: BaseException) -> bool:
+        signs = filter(sqlstates.is_unavailable, sqlstates.driver_errors(error))
+        if not (states := [sign.sqlstate for sign in signs]):
+            return False
+        self._send(messages.Outage(states))
+        return self._answers.get()
+
+    # The second thread
+
+    def _listen(self) -> None:
+        try:
+            while self._receive():
+                self._watch()
+        except (EOFError, OSError):
+            if self._is_busy:
+                # Without the worker the lease is not renewed, and the run will start again elsewhere.
+                os.killpg(0, signal.SIGKILL)
+            leftovers.kill_all()
+        self._orders.put(None)
+        time.sleep(messages.EXIT_SECONDS)
+        os.killpg(0, signal.SIGKILL)
+
+    def _receive(self) -> bool:
+        """Act on the next message, or wait briefly for one during an attempt. Return False after the last."""
+        match message := self._worker.recv() if not self._is_busy or self._worker.poll(_CHECK_SECONDS) else None:
+            case Order():
+                self._monitor = LeaseMonitor(excuses=self._is_excused)
+                self._monitor.control.on_deadline = self._on_deadline
+                self._is_busy, self._reported = True, None
+                self._orders.put(message)
+            case Request.DRAIN:
+                self._monitor.draining.set()
+            case Request.CUT_OFF:
+                self._must_cut_off = True
+            case Request.LOSE:
+                self._monitor.lost.set()
+            case messages.Silent(alias):
+                disconnect_waiting(alias)
+            case bool():
+                self._answers.put(message)
+        return message is not Request.EXIT
+
+    def _watch(self) -> None:
+        monitor, control, now = self._monitor, self._monitor.control, time.monotonic()
+        if not control.is_calling:
+            return
+        must_stop = monitor.lost.is_set() or control.is_overdue or (self._must_cut_off and control.cut_off())
+        if must_stop and not control.is_asked:
+            control.ask()
+            _interrupt(control, interrupt)
+        elif control.is_past_soft_limit:
+            _interrupt(control, interrupt_softly)
+        if (latest := monitor.meter.latest) != self._reported and now >= self._report_at:
+            self._reported, self._report_at = latest, now + _REPORT_SECONDS
+            with self._sending:
+                if self._is_busy:  # after the outcome, it would count for the next run
+                    self._worker.send(latest)
+
+
+def _interrupt(control: CallControl, how: Callable[[CallControl], None]) -> None:
+    how(control)
+    if (thread := control.thread) is not None:
+        # The signal ends a sleep or a wait, after which Python raises the interruption.
+        signal.pthread_kill(thread, signal.SIGURG)
+
+
+def _changed_at(module: str) -> float:
+    try:
+        # Not the time of modification, which rsync and tar copy from the source.
+        return os.stat(vars(sys.modules[module])["__file__"]).st_ctime
+    except (KeyError, TypeError, OSError):
+        return 0.0

@@ -1,0 +1,201 @@
+"""Starts task processes, by running the worker's command line again. Each leads a process group.
+
+A fork starts much faster, but lacks the threads of the project's setup and shares its sockets. So forks are
+used only with `--preload`, and for `isolated=True` if the setup has left neither. The worker's own threads
+hold locks and connections, so a *fork server* makes them: one more interpreter, which runs no task.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from typing import Any, Final, NamedTuple, NoReturn
+
+from django.core.cache import caches
+from django.db import connections
+
+from tenantfair import frameworks
+from tenantfair.execution import pools
+from tenantfair.execution.interrupting import in_thread
+from tenantfair.telemetry.failures import flush_reports, skip_unread_framework_records
+from tenantfair.worker.task_processes.child import Child
+from tenantfair.worker.task_processes.messages import EXIT_SECONDS, START_SECONDS, Setup
+
+# The environment variable that gives a new interpreter the file descriptor of its connection to the worker.
+_VARIABLE: Final = "TENANTFAIR_LAUNCHER"
+
+
+class Launched(NamedTuple):
+    """A process and the connection to it. `wait()` returns its exit code, or None if that is lost."""
+
+    pid: int
+    connection: Connection[Any, Any]
+    wait: Callable[[], int | None]
+
+    def send(self, message: object) -> None:
+        """Send a message, unless the process has ended."""
+        with suppress(OSError):
+            self.connection.send(message)
+
+    def greet(self, setup: Setup | None) -> Any:
+        """Send the first message, None to a fork server. Return the answer, or None if none comes in time."""
+        self.send(setup)
+        return _receive(self.connection, START_SECONDS)
+
+    def kill(self) -> None:
+        """Kill the process, and whatever its tasks have started."""
+        with suppress(OSError):  # none of them is left
+            os.killpg(self.pid, signal.SIGKILL)
+
+
+class Launcher:
+    """Starts processes in the folder and the environment that the worker had before its first task."""
+
+    def __init__(self, command: Sequence[str], environment: Mapping[str, str], *, preload: bool) -> None:
+        self._command, self._environment, self._folder = command, dict(environment), os.getcwd()
+        self._preload = preload
+        # The system libraries of macOS can crash in a fork.
+        self._can_fork = sys.platform != "darwin"
+        self._lock = threading.Lock()
+        self._server: Launched | None = None
+
+    def launch(self, *, is_single_use: bool) -> Launched:
+        """Start a task process. It may wait for the fork server to start. Raises `OSError`."""
+        return ((self._preload or is_single_use) and self._fork()) or self._spawn()
+
+    def stop_fork_server(self) -> None:
+        """End the fork server. Its forks go on, and the next one loads the project anew."""
+        server, self._server = self._server, None
+        if server is not None:
+            server.kill()
+            in_thread(server.wait)
+
+    def _spawn(self) -> Launched:
+        ours, theirs = Pipe()
+        with theirs:
+            process = subprocess.Popen(  # noqa: S603 - this command again
+                self._command,
+                env=self._environment | {_VARIABLE: str(theirs.fileno())},
+                cwd=self._folder,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+        return Launched(process.pid, ours, process.wait)
+
+    def _fork(self) -> Launched | None:
+        """Return a fork, or None if there must be none or the server has failed."""
+        with self._lock:
+            if (server := self._server) is None and self._can_fork:
+                server = self._server = self._spawn()
+                self._can_fork = server.greet(None) is not False or self._preload
+            if server is not None and self._can_fork:
+                (ours, theirs), (status, its_status) = Pipe(), Pipe()
+                with theirs, its_status, _socket_of(server.connection) as requests, suppress(OSError):
+                    socket.send_fds(requests, [b"."], [theirs.fileno(), its_status.fileno()])
+                if pid := _receive(status, START_SECONDS):
+                    return Launched(pid, ours, partial(_receive, status, None))
+            self.stop_fork_server()
+        return None
+
+
+def serve_if_asked() -> None:
+    """Be a task process or the fork server, and then exit, if a `Launcher` has started this process."""
+    if (number := os.environ.pop(_VARIABLE, None)) is None:
+        return
+    worker = _inherit(int(number))
+    for framework in frameworks.enabled().values():
+        framework.preload()
+    skip_unread_framework_records()
+    connections.close_all()
+    pools.open_on_demand()
+    if (setup := _receive(worker, None)) is not None:
+        Child(worker, setup, time.time()).serve()
+    else:
+        with suppress(ConnectionError):  # the worker has ended
+            _serve_forks(worker)
+    sys.exit(0)
+
+
+def _serve_forks(worker: Connection[Any, Any]) -> None:
+    caches.close_all()
+    sys.stdout.flush()
+    # A fork's collector would otherwise write to every object, and so copy all memory.
+    gc.freeze()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGCHLD):
+        signal.signal(number, signal.SIG_IGN)
+    loaded_at = time.time()
+    worker.send(_is_safe_to_fork(worker.fileno()))
+    with worker:
+        requests = _socket_of(worker)
+    while descriptors := socket.recv_fds(requests, 1, 2)[1]:
+        with _inherit(descriptors[0]) as link, _inherit(descriptors[1]) as status:
+            if os.fork() == 0:
+                requests.close()
+                _fork_and_wait(link, status, loaded_at)
+
+
+def _fork_and_wait(worker: Connection[Any, Any], status: Connection[Any, Any], loaded_at: float) -> NoReturn:
+    """Fork a task process and report its exit code, which so outlives the server. Run no exit hooks."""
+    try:
+        os.setsid()
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        if pid := os.fork():
+            worker.close()
+            status.send(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+        else:
+            os.setsid()
+            with status:
+                status.send(os.getpid())
+            Child(worker, worker.recv(), loaded_at).serve()
+            flush_reports(EXIT_SECONDS / 2)
+            logging.shutdown()
+    except (EOFError, ConnectionError):
+        pass  # the worker has ended
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        os._exit(0)
+
+
+def _is_safe_to_fork(own: int) -> bool:
+    """Return whether this process has one thread, and no open file but its logs and the descriptor `own`."""
+    if threading.active_count() > 1 or not os.path.isdir("/proc/self/fd"):
+        return False
+    import fcntl  # noqa: PLC0415 - Windows lacks it, and imports this module
+
+    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - {0, 1, 2, own}:
+        with suppress(OSError):  # it was that of the listing
+            if not fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_APPEND:
+                return False
+    return True
+
+
+def _receive(connection: Connection[Any, Any], seconds: float | None) -> Any:
+    try:
+        return connection.recv() if connection.poll(seconds) else None
+    except (EOFError, OSError):
+        return None
+
+
+def _inherit(descriptor: int) -> Connection[Any, Any]:
+    os.set_inheritable(descriptor, False)
+    return Connection(descriptor)
+
+
+def _socket_of(connection: Connection[Any, Any]) -> socket.socket:
+    copy = socket.socket(fileno=os.dup(connection.fileno()))
+    copy.settimeout(None)  # the project may have set a default
+    return copy

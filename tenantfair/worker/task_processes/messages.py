@@ -1,0 +1,86 @@
+"""What a worker and its task processes send each other, and the time limits that both know."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from tenantfair.claim.records import Lease
+from tenantfair.metrics.store import Key
+from tenantfair.runs import Outcome
+
+# How long a process may take to set the project up, to end an interrupted task, and to run its exit hooks.
+START_SECONDS: Final = 120.0
+KILL_SECONDS: Final = 1.0
+EXIT_SECONDS: Final = 5.0
+
+
+class Setup(NamedTuple):
+    """To a new process: its worker's options. Once it is ready, it answers with its version of tenantfair."""
+
+    worker_id: str
+    concurrency: int
+    queues: tuple[str, ...] | None
+    names_database: bool
+    # Whether its database sessions take the place of those of a task thread.
+    keeps_sessions: bool
+    max_tasks: int | None = None
+    max_rss: int | None = None
+    # Whether it is for one attempt of a task with `isolated=True`.
+    is_single_use: bool = False
+
+
+class Order(NamedTuple):
+    """To the process: the attempt to make. `generation` changes at each outage of a database."""
+
+    lease: Lease
+    using: str
+    generation: int
+
+
+class Request(Enum):
+    """To the process: the worker drains, has reached the drain timeout, has lost the run, or is done."""
+
+    DRAIN = auto()
+    CUT_OFF = auto()
+    LOSE = auto()
+    EXIT = auto()
+
+
+class Silent(NamedTuple):
+    """To the process: a database does not answer, so the task must not wait for it."""
+
+    alias: str
+
+
+class Declined(Enum):
+    """From the process: why it has not called the task."""
+
+    NEEDS_OWN_PROCESS = auto()
+    CODE_HAS_CHANGED = auto()
+
+
+class Deadline(NamedTuple):
+    """From the process: the call's deadline, as `CallControl.on_deadline` receives it."""
+
+    moment: float
+    timeout: float | None
+    is_overdue: bool
+
+
+class Outage(NamedTuple):
+    """From the process: the task's database errors. The worker answers whether an outage excuses them."""
+
+    # The SQLSTATE of each.
+    states: list[str | None]
+
+
+class Ended(NamedTuple):
+    """From the process: the outcome, and what the attempt has counted."""
+
+    outcome: Outcome
+    counters: dict[Key, float]
+    # The task's threads must end with the process, before the outcome is stored.
+    must_exit: bool
+    # It has reached `max_tasks` or `max_rss`.
+    is_used_up: bool

@@ -1,0 +1,197 @@
+"""Keeps a worker's task processes, and lends each to one attempt at a time.
+
+A process serves one *owner* for its whole life: an isolated tenant, all tenants, or a single attempt. Each
+has a thread here that starts it and waits for its end.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from tenantfair import __version__
+from tenantfair.worker.task_processes.launcher import Launched, Launcher
+from tenantfair.worker.task_processes.messages import EXIT_SECONDS, Request, Setup
+
+SHARED: Final = "shared"
+SINGLE_USE: Final = "single use"
+
+# Each is a whole copy of the project. Beyond this many, only a tenant that has none gets one.
+_MOST_ISOLATED: Final = 10
+# For one owner. A burst of short runs is over before more would be ready.
+_MOST_STARTING: Final = 4
+_IDLE_SECONDS: Final = 30.0
+_CHECK_SECONDS: Final = 0.1
+
+
+@dataclass(eq=False, slots=True)
+class TaskProcess:
+    """One process. Its connection closes when the last reference is dropped."""
+
+    owner: Hashable
+    state: Literal["starting", "idle", "busy", "exiting"] = "starting"
+    launched: Launched | None = None
+    # Until when it may be idle, or take to exit.
+    deadline: float = math.inf
+    ended: threading.Event = field(default_factory=threading.Event)
+    exit_code: int | None = None
+
+    def kill(self) -> None:
+        """Kill the process and its group."""
+        if self.launched is not None and not self.ended.is_set():
+            self.launched.kill()
+
+
+@dataclass(eq=False, slots=True)
+class _Waiter:
+    owner: Hashable
+    answer: TaskProcess | OSError | None = None
+
+
+class ProcessPool:
+    """Keeps `size` shared processes running, and starts further ones on demand. Any thread may call it."""
+
+    def __init__(self, launcher: Launcher, setup: Setup, size: int) -> None:
+        self.launcher, self._setup, self._size = launcher, setup, size
+        self._changed = threading.Condition()
+        self._all: list[TaskProcess] = []
+        self._waiters: list[_Waiter] = []
+        # After a failed start, only a run that needs a process starts another.
+        self._has_failed = False
+
+    def acquire(self, owner: Hashable, gives_up: Callable[[], bool]) -> TaskProcess | None:
+        """Wait in turn for a process. Return None if it `gives_up()`; raise `OSError` if none can start."""
+        with self._changed:
+            self._waiters.append(waiter := _Waiter(owner))
+            self._assign()
+            while waiter.answer is None:
+                if gives_up():
+                    self._waiters.remove(waiter)
+                    return None
+                self._changed.wait(_CHECK_SECONDS)
+        if isinstance(waiter.answer, OSError):
+            raise waiter.answer
+        return waiter.answer
+
+    def release(self, process: TaskProcess, *, can_stay: bool) -> None:
+        """Make a process available, or ask it to exit."""
+        with self._changed:
+            if can_stay and process.state != "exiting":
+                process.state, process.deadline = "idle", time.monotonic() + _IDLE_SECONDS
+            else:
+                self._retire(process)
+            self._assign()
+
+    def wait_for_replacements(self, gives_up: Callable[[], bool]) -> None:
+        """Wait until the shared processes that are starting now are ready."""
+        with self._changed:
+            starting = self._of(SHARED, "starting")
+            while any(each.state == "starting" for each in starting) and not gives_up():
+                self._changed.wait(_CHECK_SECONDS)
+
+    def tend(self) -> None:
+        """Start missing processes, retire those that were idle for long, and kill those that do not exit."""
+        with self._changed:
+            for process in [each for each in self._all if time.monotonic() > each.deadline]:
+                if process.state == "exiting":
+                    process.kill()
+                elif process.owner != SHARED or len(self._of(SHARED, "idle")) > max(self._size, 1):
+                    self._retire(process)
+            self._assign()
+
+    def close(self) -> None:
+        """Let the idle processes run their exit hooks, kill the others, and wait for all."""
+        with self._changed:
+            self._size, self._has_failed, processes = 0, True, self._all[:]
+            for process in processes:
+                if process.state in ("starting", "busy"):
+                    process.kill()
+                self._retire(process)
+        self.launcher.stop_fork_server()
+        for process in processes:
+            process.ended.wait(process.deadline - time.monotonic())
+            process.kill()
+
+    def _of(self, owner: Hashable, *states: str) -> list[TaskProcess]:
+        return [each for each in self._all if each.state in states and each.owner == owner]
+
+    def _assign(self) -> None:
+        """Give idle processes to the waiters in their order, and start the processes that are missing."""
+        unserved: dict[Hashable, int] = {}
+        for waiter in self._waiters[:]:
+            if idle := self._of(owner := waiter.owner, "idle"):
+                idle[0].state, idle[0].deadline = "busy", math.inf
+                self._answer(waiter, idle[0])
+                continue
+            unserved[owner] = min(unserved.get(owner, 0) + 1, _MOST_STARTING)
+            if unserved[owner] > len(self._of(owner, "starting")) and self._make_room(owner):
+                self._start(owner)
+        if not self._has_failed:
+            for _ in range(self._size - len(self._of(SHARED, "starting", "idle", "busy"))):
+                self._start(SHARED)
+
+    def _answer(self, waiter: _Waiter, answer: TaskProcess | OSError) -> None:
+        waiter.answer = answer
+        self._waiters.remove(waiter)
+        self._changed.notify_all()
+
+    def _make_room(self, owner: Hashable) -> bool:
+        """Return whether `owner` may have another process. Only isolation that no task asked for is limited."""
+        if owner in (SHARED, SINGLE_USE):
+            return True
+        kept = [each for each in self._all if each.owner not in (SHARED, SINGLE_USE) and each.state != "exiting"]
+        idle = [each for each in kept if each.state == "idle"]
+        if len(kept) - len(idle) >= _MOST_ISOLATED * (1 if self._of(owner, "starting", "busy") else 2):
+            return False
+        if idle and len(kept) >= _MOST_ISOLATED:
+            self._retire(min(idle, key=lambda each: each.deadline))
+        return True
+
+    def _retire(self, process: TaskProcess) -> None:
+        if process.state != "exiting":
+            process.state, process.deadline = "exiting", time.monotonic() + EXIT_SECONDS
+            if process.launched is not None:
+                process.launched.send(Request.EXIT)
+
+    def _start(self, owner: Hashable) -> None:
+        process = TaskProcess(owner)
+        with suppress(RuntimeError):  # the system has no thread; `tend()` tries again
+            threading.Thread(target=self._keep, args=[process], name="tenantfair-pool", daemon=True).start()
+            self._all.append(process)
+
+    def _keep(self, process: TaskProcess) -> None:
+        try:
+            self._run(process)
+        except OSError as error:
+            with self._changed:
+                self._has_failed = True
+                if waiter := next((each for each in self._waiters if each.owner == process.owner), None):
+                    self._answer(waiter, error)
+        finally:
+            with self._changed:
+                process.state = "exiting"
+                process.ended.set()
+                self._all.remove(process)
+                self._assign()
+
+    def _run(self, process: TaskProcess) -> None:
+        """Start the process, offer it once it is ready, and wait for its end."""
+        setup = self._setup._replace(is_single_use=process.owner == SINGLE_USE)
+        launched = process.launched = self.launcher.launch(is_single_use=setup.is_single_use)
+        version = launched.greet(setup) if process.state == "starting" else None
+        if version == __version__:
+            self._has_failed = False
+            self.release(process, can_stay=True)
+        else:
+            launched.kill()
+        process.exit_code = launched.wait()
+        launched.kill()
+        if version is None:
+            raise OSError("it has ended or hung while it set the project up")
+        if version != __version__:
+            raise OSError(f"tenantfair {version} has been installed; restart the worker")

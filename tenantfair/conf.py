@@ -184,6 +184,11 @@ def _framework_keys(raw: Mapping[Any, Any]) -> list[str]:
     return [name.upper() for name in installed_frameworks()] if raw.keys() - _RULES.keys() else []
 
 
+def is_set(key: str) -> bool:
+    """Return whether the project gives `key` a value, even if that is the default."""
+    return key in getattr(django_settings, SETTING, {})
+
+
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
         raise ConfigurationError(f"{SETTING} must be a dictionary, not {shown(raw)}")

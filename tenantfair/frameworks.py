@@ -27,6 +27,9 @@ __all__ = ["Framework"]
 class Framework:
     """What tenantfair asks of another framework. Only `find_task()` has no default."""
 
+    # Whether a drain waits for its running tasks, in a project that has set no drain timeout.
+    finishes_tasks: bool = False
+
     def ready(self) -> None:
         """Connect to the framework, once Django's apps are loaded."""
 

@@ -20,7 +20,7 @@ from django.db import connections
 
 from tenantfair import databases, frameworks, metrics
 from tenantfair.claim.claiming import validate_queues, validate_reserve
-from tenantfair.conf import get_settings
+from tenantfair.conf import get_settings, is_set
 from tenantfair.core import values
 from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
@@ -134,6 +134,7 @@ class Worker:
             has_siblings=has_siblings,
         )
         self.config = preflight.limit_to_pools(config)
+        self._has_drain_timeout = drain_timeout is not None or is_set("DRAIN_TIMEOUT")
         # Set once `run()` has ended.
         self.finished = threading.Event()
         # For the command: when a drain has to end by `time.monotonic()`, and what is told how many seconds
@@ -333,6 +334,10 @@ class Worker:
                 return self._abandon(EXIT_FORCED)
             if self.is_retiring:
                 self._ask_tasks_to_yield()
+            if deadline is not None and self._has_task_to_finish():
+                # Moved rather than lifted, so that a worker that freezes is still ended.
+                deadline = self.drain_deadline = time.monotonic() + self.config.drain_timeout
+                self.on_drain(self.config.drain_timeout)
             if self._must_cut_off(deadline):
                 return self._cut_off()
             if self._is_held_up() if deadline is None else time.monotonic() > deadline:
@@ -341,6 +346,14 @@ class Worker:
         has_ended = self._close(min(max(left, _SHORTEST_CLOSING), _LONGEST_CLOSING))
         self._log.info("worker_stopped", "Worker %s stopped", self.config.worker_id)
         return EXIT_DRAINED if has_ended else EXIT_UNDRAINED
+
+    def _has_task_to_finish(self) -> bool:
+        """Return whether a task runs that the default drain timeout must not interrupt."""
+        if self._has_drain_timeout or self._databases.fatal is not None:
+            return False
+        running = (held for runtime in self._runtimes for held in runtime.context.leases.unconcluded())
+        owners = (frameworks.owner(held.lease.task_path) for held in running)
+        return any(owner is not None and owner.finishes_tasks for owner in owners)
 
     def _ask_tasks_to_yield(self) -> None:
         """Tell the running tasks that the worker drains, and give back those that have not begun."""

@@ -27,6 +27,8 @@ from tenantfair.frameworks import Framework
 class CeleryFramework(Framework):
     """Celery on tenantfair."""
 
+    finishes_tasks = True
+
     def ready(self) -> None:
         """Let kombu and Celery know the URL `tenantfair://`."""
         BACKEND_ALIASES["tenantfair"] = f"{backend.__name__}:Backend"

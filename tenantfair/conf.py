@@ -34,6 +34,7 @@ TenantMode = Literal["required", "single", "none"]
 # The FIFO engine is stored and reported as "legacy". The setting takes "fifo" too.
 EngineName = Literal["tenant_fair", "legacy"]
 Share = Literal["starts", "slots"]
+Pool = Literal["threads", "processes"]
 LeaseRecovery = Literal["automatic", "manual"]
 ClaimCommits = Literal["synchronous", "asynchronous"]
 
@@ -50,6 +51,7 @@ class Settings:
     databases: tuple[str, ...] | None = None
     database_for_tenant: str | None = None
     concurrency: int = 10
+    pool: Pool = "threads"
     event_loop: bool = False
     event_loop_connections: int | None = None
     poll_interval: float = 1.0
@@ -227,6 +229,11 @@ def _check_combination(settings: Settings) -> None:
                 raise ConfigurationError(
                     f"{SETTING}[{key!r}] has no effect with the FIFO engine. Remove it, or {LEAVE_FIFO}"
                 )
+    if settings.pool == "processes" and settings.event_loop:
+        raise ConfigurationError(
+            f"{SETTING}['EVENT_LOOP'] cannot be combined with POOL 'processes'. Remove it, and start a"
+            " separate worker with --event-loop"
+        )
     if settings.databases is None and settings.database_for_tenant is not None:
         raise ConfigurationError(
             f"{SETTING}['DATABASE_FOR_TENANT'] needs {SETTING}['DATABASES'], a list of aliases"
@@ -374,6 +381,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "CLAIM_COMMITS": partial(_choice, ClaimCommits),
     "LEASE_RECOVERY": partial(_choice, LeaseRecovery),
     "SHARE": partial(_choice, Share),
+    "POOL": partial(_choice, Pool),
     "DEFAULT_MAX_ACTIVE_RUNS": partial(_integer, 1, MAX_CAP),
     "DEFAULT_RATE": _rate,
     "DEFAULT_BURST": partial(_integer, 1, MAX_BURST),

@@ -215,7 +215,7 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
     messages: list[CheckMessage] = []
     if cached := cached_by_cacheops():
         messages.append(_error("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
-    # A project that has only Celery's tasks does not use the backport's app.
+    # A project that has only another framework's tasks does not use the backport's app.
     if django.VERSION < (6,) and any(_our_entries()) and not apps.is_installed("django_tasks"):
         messages.append(_warning("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
     return messages

@@ -37,7 +37,7 @@ from tenantfair.compat import (
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import StaleClaim
+from tenantfair.exceptions import StaleClaim, TaskTimeout
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
 from tenantfair.runs.outcomes import retry_backoff
@@ -91,9 +91,10 @@ class Attempt:
     def is_excused(self, error: BaseException) -> bool:
         """Return whether an outage explains `error`. The monitor is asked once, because it counts excuses."""
         if self._verdict is None or self._verdict[0] is not error:
-            # A refusal has no SQLSTATE, which is all that the worker learns from an isolated attempt.
+            # A refusal has no SQLSTATE, which is all that the worker learns from a task process.
             sign = TooManyConnections() if sqlstates.is_refusal(error) else error
-            self._verdict = error, self.monitor.excuses(sign)
+            is_cut_off = self.monitor.control.is_cut_off and not isinstance(error, TaskTimeout)
+            self._verdict = error, is_cut_off or self.monitor.excuses(sign)
         return self._verdict[1]
 
     @property

@@ -29,7 +29,7 @@ def interrupt_softly(control: CallControl) -> None:
         in_thread(cancel_queries, waiting)
 
 
-def in_thread(function: Callable[..., None], *arguments: object) -> None:
+def in_thread(function: Callable[..., object], *arguments: object) -> None:
     """Call a function that may wait for the network or the project's code, without delaying other tasks."""
     try:
         threading.Thread(target=function, args=arguments, name="tenantfair-stop", daemon=True).start()

@@ -78,7 +78,7 @@ def turns_for_loop(aliases: Iterable[str]) -> Turns:
 
 
 def open_on_demand() -> None:
-    """Close the pools, and let new ones begin empty. For the launcher and its task processes."""
+    """Close the pools, and let new ones begin empty. For task processes."""
     for alias in pooled_aliases():
         options = connections.settings[alias]["OPTIONS"]
         internals.discard_pool(connections[alias], _CLOSING_SECONDS)

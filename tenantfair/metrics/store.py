@@ -70,8 +70,16 @@ def export() -> dict[Key, float]:
         return dict(_values)
 
 
+def take() -> dict[Key, float]:
+    """Return the export and clear it, so that another process can `merge()` it."""
+    with _lock:
+        taken = dict(_values)
+        _values.clear()
+    return taken
+
+
 def merge(exported: Mapping[Key, float]) -> None:
-    """Add the export of another process, which has ended."""
+    """Add what another process has counted."""
     _add(exported.items())
 
 

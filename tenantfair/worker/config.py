@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tenantfair.conf import Settings, Share
+from tenantfair.conf import Pool, Settings, Share
 from tenantfair.telemetry.logs import EventLog, naming_database
 
 logger = logging.getLogger("tenantfair.worker")
@@ -57,6 +57,11 @@ class WorkerConfig:
     began_at: float | None = None
     # Whether the command has other workers.
     has_siblings: bool = False
+    pool: Pool = "threads"
+    # After how many tasks a task process is replaced.
+    process_max_tasks: int | None = None
+    # Whether a change of code restarts the worker.
+    reloads: bool = False
 
     @property
     def has_supervisor(self) -> bool:

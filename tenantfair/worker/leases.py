@@ -40,7 +40,7 @@ class HeldLease:
     taken_at: float = field(default_factory=time.monotonic)
     # Whether the completer has its outcome.
     ended: bool = False
-    # Kills the process of an isolated attempt. None for a task that runs in a thread.
+    # Kills the task process of the attempt. None for a task that runs in a thread.
     kill_child: Callable[[], None] | None = None
     # For a stranded coroutine: returns whether threads still work for it.
     has_jobs: Callable[[], bool] = lambda: False
@@ -126,8 +126,6 @@ class HeldLeases:
         held = self._held.get(lease.claim_token)
         if isinstance(error, TaskTimeout) and held is not None and self.was_held_up(held):
             held.harm = held.harm or "suspected"
-            return True
-        if held is not None and held.monitor.control.is_cut_off and not isinstance(error, TaskTimeout):
             return True
         return self._availability.excuses(lease, began, error)
 

@@ -33,9 +33,9 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
     """Warn of pools whose stated size is too small, and return `config` with the threads that they can serve.
 
     Only the pools of the default alias and of the runs' aliases lower the concurrency. Few tasks may use
-    another alias, so those take turns instead. With a shared event loop all do.
+    another alias, so those take turns instead. With a shared event loop all do. A task process has its own.
     """
-    if config.event_loop:
+    if config.event_loop or config.pool == "processes":
         return config
     threads = config.concurrency
     for alias, size in pools.stated_sizes().items():
@@ -55,6 +55,12 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
     if (reserve := config.reserve) and reserve < config.concurrency:
         reserve = min(reserve, threads - 1)
     return replace(config, concurrency=threads, reserve=reserve)
+
+
+def check_task_processes(config: WorkerConfig) -> None:
+    """Warn if the settings ask for task processes, which a worker inside another program cannot start."""
+    if config.settings.pool == "processes" and not config.owns_process:
+        _warn(config, "POOL is 'processes', but a worker inside a debugger or another program uses threads")
 
 
 def check_retention(config: WorkerConfig) -> None:

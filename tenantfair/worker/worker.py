@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import os
 import secrets
@@ -20,7 +19,7 @@ from django.db import connections
 
 from tenantfair import databases, frameworks, metrics
 from tenantfair.claim.claiming import validate_queues, validate_reserve
-from tenantfair.conf import get_settings, is_set
+from tenantfair.conf import Pool, get_settings, is_set
 from tenantfair.core import values
 from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
@@ -28,12 +27,10 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import pools
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.runs import Outcome
-from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS
-from tenantfair.telemetry.unread import skip_unread_records
+from tenantfair.telemetry.failures import skip_unread_framework_records
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
-from tenantfair.worker.isolated.launcher import Launcher
 from tenantfair.worker.process.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.process.lease_table import LeaseTable
 from tenantfair.worker.process.memory import resident_bytes
@@ -42,6 +39,7 @@ from tenantfair.worker.process.project_metrics import open_server
 from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.task_processes.launcher import Launcher
 
 _SUPERVISE_SECONDS: Final = 1.0
 _DRAIN_STEP_SECONDS: Final = 0.05
@@ -100,6 +98,9 @@ class Worker:
         supervisor_pid: int | None = None,
         began_at: float | None = None,
         has_siblings: bool = False,
+        pool: Pool = "threads",
+        process_max_tasks: int | None = None,
+        reloads: bool = False,
     ) -> None:
         preflight.require_posix()
         settings = get_settings()
@@ -132,6 +133,9 @@ class Worker:
             supervisor_pid=supervisor_pid,
             began_at=began_at,
             has_siblings=has_siblings,
+            pool=pool,
+            process_max_tasks=process_max_tasks,
+            reloads=reloads,
         )
         self.config = preflight.limit_to_pools(config)
         self._has_drain_timeout = drain_timeout is not None or is_set("DRAIN_TIMEOUT")
@@ -179,8 +183,8 @@ class Worker:
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self.config)
-            for name in FRAMEWORK_LOGGERS:
-                skip_unread_records(logging.getLogger(name))
+            preflight.check_task_processes(self.config)
+            skip_unread_framework_records()
             with self._requests, pools.fitted_to(self.config.concurrency), ExitStack() as stack:
                 for framework in frameworks.enabled().values():
                     framework.preload()
@@ -206,8 +210,8 @@ class Worker:
             self._requests.pass_on(1)
 
     def isolate_with(self, launcher: Launcher) -> None:
-        """Let runs execute in the children of `launcher`. Call it before `run()`."""
-        self._executor.isolator.launcher = launcher
+        """Let runs execute in the task processes of `launcher`. Call it before `run()`."""
+        self._executor.isolator.use(launcher)
 
     @property
     def is_asked_to_stop(self) -> bool:
@@ -287,7 +291,7 @@ class Worker:
             self._runtimes = [*self._runtimes, runtime]
             runtime.start()
             queues = f" for the queues {', '.join(config.queues)}" if config.queues else ""
-            message, alias = "Worker %s started on %r with %d threads%s", state.config.using
+            message, alias = f"Worker %s started on %r with %d {config.pool}%s", state.config.using
             with config.naming_database(alias):
                 self._log.info("worker_started", message, config.worker_id, alias, config.concurrency, queues)
 
@@ -295,6 +299,8 @@ class Worker:
         config = self.config
         for runtime in self._runtimes:
             runtime.supervise()
+        if self._runtimes:
+            self._executor.isolator.tend(is_draining=self._is_draining)
         if config.until_idle and config.has_several:
             # No dispatcher notices when the last database to wait for begins to count as away.
             self._databases.stop_if_all_idle()
@@ -307,7 +313,7 @@ class Worker:
     def _check_memory(self) -> None:
         # Not before the first task: a limit below the size of a new process would restart it for ever.
         has_started_tasks = any(runtime.dispatcher.has_started_tasks for runtime in self._runtimes)
-        if self.config.max_rss is None or not has_started_tasks:
+        if self.config.max_rss is None or self.config.pool == "processes" or not has_started_tasks:
             return
         if (size := resident_bytes()) > self.config.max_rss:
             self._is_too_large = True

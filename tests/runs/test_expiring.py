@@ -18,7 +18,7 @@ from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.runs import NewRun, expiring, follow_ups
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
-from tenantfair.worker.isolated.isolator import Isolator
+from tenantfair.worker.task_processes.isolator import Isolator
 from tests.certify.scene import certified
 from tests.moving.support import ids_on, move, move_until
 from tests.runs.test_follow_ups import ERROR, claim, records
@@ -192,7 +192,7 @@ def test_a_worker_cancels_the_late_runs_that_it_claims(monkeypatch, event_loop):
 def test_a_late_run_gets_no_process():
     enqueue(expires=PAST)
     isolator = Isolator(worker_context().config)
-    isolator.launcher = object()
+    isolator.use(object())
     restart = claim()[0]._replace(work_class="expired", attempt=2)
     assert (isolator.wants(restart), isolator.wants(restart._replace(is_late=False))) == (False, True)
 

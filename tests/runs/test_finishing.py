@@ -412,7 +412,7 @@ def test_results_up_to_the_limit_are_stored() -> None:
 
 def test_values_the_database_refuses_end_their_own_run_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever slips past the checks: jsonb is the judge."""
-    monkeypatch.setattr(payloads, "encode", lambda value, what: '"\\u0000"' if value == "bad" else "1")
+    monkeypatch.setattr(payloads, "encode", lambda value, **_: '"\\u0000"' if value == "bad" else "1")
     leases = [claimed_lease() for _ in range(3)]
     batch = [
         runs.Completed(leases[0], "good"),
@@ -445,7 +445,7 @@ def test_what_a_trigger_of_the_hosts_refuses_for_its_result_ends_its_own_run_fai
 def test_a_value_that_raises_while_it_is_read_ends_its_own_run_failed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def encode(value: object, what: str) -> str:
+    def encode(value: object, what: str, **_: object) -> str:
         if value == "bad":
             raise RuntimeError("dictionary changed size during iteration")
         return "1"
@@ -474,7 +474,7 @@ def test_the_last_resort_is_fenced_too() -> None:
 def test_text_that_the_driver_refuses_ends_its_own_run_failed(
     text: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(payloads, "encode", lambda value, what: text if value == "bad" else "1")
+    monkeypatch.setattr(payloads, "encode", lambda value, **_: text if value == "bad" else "1")
     leases = [claimed_lease() for _ in range(2)]
     batch = [runs.Completed(leases[0], "bad"), runs.Completed(leases[1], "good")]
     assert runs.finish(batch) == {lease.run_id for lease in leases}

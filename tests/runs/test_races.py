@@ -292,7 +292,7 @@ def test_a_held_count_strands_no_other_tenant_and_makes_its_own_busy(
 def test_the_last_resort_waits_for_no_held_count_either(
     other: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(payloads, "encode", lambda value, what: '"\\u0000"')
+    monkeypatch.setattr(payloads, "encode", lambda value, **_: '"\\u0000"')
     lease = claimed_lease(tenant_id="held")
     hold_count(other, "held")
     settled = result(in_django_thread(lambda: runs.settle([runs.Completed(lease, 1)])))
@@ -589,7 +589,7 @@ def test_bad_values_outside_a_transaction_spoil_only_their_run(
     slip: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bad = '"\\u0000"' if slip == "data" else "\ud800"
-    monkeypatch.setattr(payloads, "encode", lambda value, what: bad if value == "bad" else "1")
+    monkeypatch.setattr(payloads, "encode", lambda value, **_: bad if value == "bad" else "1")
     leases = [claimed_lease() for _ in range(3)]
     batch = [
         runs.Completed(lease, value) for lease, value in zip(leases, ["good", "bad", "good"], strict=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import logging
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -23,8 +22,6 @@ from tenantfair.execution.control import CallControl
 from tenantfair.execution.turns import Turn, Turns
 from tenantfair.models import Run
 from tenantfair.runs import isolating
-from tenantfair.worker.isolated.attempt import IsolatedAttempt
-from tenantfair.worker.isolated.launcher import Fork
 from tenantfair.worker.loop.host import Host
 from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
@@ -33,6 +30,8 @@ from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.services.timeouts import Timeouts
+from tenantfair.worker.task_processes.attempt import ProcessAttempt
+from tenantfair.worker.task_processes.pool import TaskProcess
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import hold, run_until_idle, store, worker_context
 
@@ -155,10 +154,8 @@ def mark_failed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_crashed(monkeypatch: pytest.MonkeyPatch) -> None:
     context = worker_context(worker_id=WORKER)
-    with closing(Fork(launcher=None)) as fork:
-        attempt = IsolatedAttempt(hold(context, claimed_lease(tenant_id=TENANT)), context, fork)
-        attempt._pid = -1
-        attempt._outcome_without_answer()
+    process = TaskProcess("shared", launched=object(), exit_code=3)
+    ProcessAttempt(hold(context, claimed_lease(tenant_id=TENANT)), context, process)._outcome_without_answer()
 
 
 def isolation_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:

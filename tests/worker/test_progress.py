@@ -3,6 +3,7 @@
 import logging
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
+from multiprocessing import Pipe
 from uuid import uuid4
 
 import pytest
@@ -14,11 +15,13 @@ from tenantfair.exceptions import RunNotFound, WaitTimeout
 from tenantfair.models import Policy, Progress, Run
 from tenantfair.runs.progress import checked
 from tenantfair.worker import Worker, progress
-from tenantfair.worker.isolated import attempt
-from tenantfair.worker.isolated.child import _CHECK_SECONDS, _REPORT_SECONDS, Request, Started
-from tenantfair.worker.isolated.launcher import Fork
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services import reporter
+from tenantfair.worker.task_processes import attempt
+from tenantfair.worker.task_processes.child import _CHECK_SECONDS, _REPORT_SECONDS
+from tenantfair.worker.task_processes.launcher import Launched
+from tenantfair.worker.task_processes.messages import Request
+from tenantfair.worker.task_processes.pool import SHARED, ProcessPool, TaskProcess
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claimed_lease, policy_in_force, run_in, worker_status
 from tests.support.worker_parts import GATES, hold, run_until_idle, running, until, worker_context
@@ -150,16 +153,15 @@ def test_a_child_that_never_stops_reporting_is_told_of_its_loss_and_killed(monke
     # The worker then looks after the child only when a message comes.
     monkeypatch.setattr(attempt, "_CHECK_SECONDS", 3600)
     monkeypatch.setattr(attempt, "KILL_SECONDS", 0)
-    monkeypatch.setattr(attempt, "kill_group", (killed := []).append)
-    monkeypatch.setattr(attempt, "_EXIT_SECONDS", 0)
-    context, fork = worker_context(), Fork(launcher=None)
-    held, child = hold(context, claimed_lease()), fork.other_ends[0]
-    fork.close_other_ends = lambda: None
+    monkeypatch.setattr(attempt.ProcessAttempt, "_wait_for_exit", lambda _: None)
+    context, killed, (ours, child) = worker_context(), [], Pipe()
+    monkeypatch.setattr(Launched, "kill", lambda launched: killed.append(launched.pid))
+    held, process = hold(context, claimed_lease()), TaskProcess(SHARED, "busy", Launched(2**30, ours, None))
     held.monitor.lost.set()
-    following = in_django_thread(attempt.IsolatedAttempt(held, context, fork).run)
+    follower = attempt.ProcessAttempt(held, context, process)
+    following = in_django_thread(lambda: follower.run(ProcessPool(None, None, 0), 0))
 
-    with child, fork.other_ends[1]:
-        child.send(Started(pid=2**30))
+    with ours, child:
         child.recv()
         child.send(checked(1, 2, ""))
         until(child.poll, "the worker passes the loss on")

@@ -8,20 +8,19 @@ import sys
 from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, get_args
 
 from django.conf import settings as django_settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser, DjangoHelpFormatter
 
-from tenantfair.conf import get_settings, require_default_cap
+from tenantfair.conf import Pool, get_settings, require_default_cap
 from tenantfair.exceptions import InactiveEngine
-from tenantfair.management.base import EXIT_CONFIG, command_error, exit_codes, require_alias
+from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
 from tenantfair.quantities import DAY, HOUR
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.config import logger as worker_logger
-from tenantfair.worker.isolated import launcher
 from tenantfair.worker.process.children import Death
 from tenantfair.worker.process.commands import command_line, is_debugged, is_own_command_line, own_environment
 from tenantfair.worker.process.exit import exit_now
@@ -29,6 +28,7 @@ from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
 from tenantfair.worker.process.settling import Settler
 from tenantfair.worker.process.supervisor import LONGEST_WORKER_ID, Supervisor, log
+from tenantfair.worker.task_processes import launcher
 
 # The options that a supervisor reads, or hands to its children.
 _CHILD_OPTIONS: Final = (
@@ -43,6 +43,9 @@ _CHILD_OPTIONS: Final = (
     "max_tasks",
     "metrics_port",
     "no_listen",
+    "pool",
+    "preload",
+    "process_max_tasks",
     "processes",
     "queue",
     "reload",
@@ -64,7 +67,7 @@ yield until --drain-timeout and are then given back. A second signal ends the pr
 it is a SIGTERM within 2 s of the first, or a SIGINT within 0.5 s.
 
 A task that does not stop at its time limit or after a cancel is ended with its process, which is replaced.
-After that, or a crash, the runs of its tenant execute in child processes for a while.
+After that, or a crash, the runs of its tenant execute in task processes for a while.
 
 Exit codes: 0 drained, 1 forced by a second signal, one of its own threads has died or --batch could not reach
 a database, 2 wrong usage, 75 tasks still ran at the drain timeout, 78 settings or a schema that do not fit.
@@ -117,14 +120,18 @@ class Command(BaseCommand):
         options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
         launcher.serve_if_asked()
+        needs_supervisor = options["processes"] or options["pool"] == "processes"
+        can_repeat = self._owns_process and is_own_command_line()
+        # A debugger has started this very process, and would lose it.
+        supervises = not process.is_supervised and (needs_supervisor or (can_repeat and not is_debugged()))
+        if supervises:
+            options |= _pool_options(options)
         if options["reload"] is None:
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
             options["reload"] = django_settings.DEBUG and not ends_by_itself
-        can_repeat = self._owns_process and is_own_command_line()
         if "death" in options:
             _settle(process, options["death"])
-        # A debugger has started this very process, and would lose it.
-        elif not process.is_supervised and (options["processes"] or (can_repeat and not is_debugged())):
+        elif supervises:
             _supervise(options, repeat_command_line=can_repeat)
         elif not options["reload"]:
             process.leave(_run(process, _worker(process, options)), self.stderr.write)
@@ -155,6 +162,19 @@ class Command(BaseCommand):
         process.leave(code, self.stderr.write)
 
 
+def _pool_options(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that depend on the pool. A flag overrides a setting that contradicts it."""
+    if options["pool"] not in (None, *get_args(Pool)):  # `call_command()` checks no keyword
+        raise CommandError("--pool must be threads or processes", returncode=EXIT_USAGE)
+    if options["pool"] == "processes" and options["event_loop"]:
+        raise CommandError("--event-loop cannot be combined with --pool processes", returncode=EXIT_USAGE)
+    with exit_codes():
+        pool = options["pool"] or ("threads" if options["event_loop"] else get_settings().pool)
+    if pool == "threads":
+        return {"pool": pool, "process_max_tasks": None}
+    return {"pool": pool, "process_max_tasks": options["max_tasks"], "max_tasks": None, "event_loop": False}
+
+
 def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
     # `call_command()` passes a keyword on as it is.
     queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
@@ -178,6 +198,9 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             supervisor_pid=options.get("supervisor_pid"),
             began_at=options.get("began_at"),
             has_siblings=(options["processes"] or 1) > 1,
+            pool=options["pool"] or "threads",
+            process_max_tasks=options.get("process_max_tasks"),
+            reloads=options["reload"],
         )
 
 
@@ -203,7 +226,7 @@ def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
     command, environment = command_line(), own_environment()
     if not repeat_command_line:
         if "DJANGO_SETTINGS_MODULE" not in environment:
-            raise CommandError("--processes needs DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
+            raise CommandError("--processes and --pool need DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
         command = [sys.executable, "-m", "django", "tenantfair_worker"]
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
     supervisor = Supervisor(command, environment, {name: options[name] for name in _CHILD_OPTIONS})
@@ -263,6 +286,16 @@ def _add_flags(parser: CommandParser) -> None:
         help='tasks at once; TENANTFAIR["CONCURRENCY"] unless given',
     )
     parser.add_argument(
+        "--pool",
+        choices=get_args(Pool),
+        help='run tasks in threads, or in lasting processes; TENANTFAIR["POOL"] unless given',
+    )
+    parser.add_argument(
+        "--preload",
+        action="store_true",
+        help="fork task processes from one copy of the project, which must be safe to fork",
+    )
+    parser.add_argument(
         "--event-loop",
         action=BooleanOptionalAction,
         default=None,
@@ -272,7 +305,7 @@ def _add_flags(parser: CommandParser) -> None:
         "--processes",
         type=integer(1, 256),
         metavar="N",
-        help="supervise N worker processes, each with --concurrency threads (default: one)",
+        help="supervise N worker processes, each with its own --concurrency (default: one)",
     )
     parser.add_argument(
         "--queue",
@@ -297,13 +330,14 @@ def _add_flags(parser: CommandParser) -> None:
         "--max-tasks",
         type=integer(1),
         metavar="N",
-        help="start N tasks, then drain and end with 0; with --processes, replace each after N tasks",
+        help="start N tasks, then drain and end with 0; with --processes or --pool processes,"
+        " replace each process after N tasks",
     )
     parser.add_argument(
         "--max-rss",
         type=size,
         metavar="SIZE",
-        help="replace a worker process that uses more memory than this, such as 512M or 2G",
+        help="replace a process that uses more memory than this, such as 512M or 2G",
     )
     parser.add_argument(
         "--interval",
@@ -348,9 +382,10 @@ def _add_flags(parser: CommandParser) -> None:
         default=None,
         help="start again when code changes (default: as DEBUG, unless --batch or --max-tasks)",
     )
-    # Abbreviations that 0.1.0 accepted and that newer flags made ambiguous. This keeps them out of the help.
+    # Abbreviations that a release accepted and newer flags made ambiguous. This keeps them out of the help.
     flags = parser._option_string_actions
     flags |= dict.fromkeys(("--ma", "--max", "--max-"), flags["--max-tasks"])
+    flags["--pr"] = flags["--processes"]
     flags |= dict.fromkeys(("--r", "--re"), ArgumentParser().add_argument("--reload", action="store_true"))
 
 

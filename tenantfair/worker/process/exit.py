@@ -21,7 +21,6 @@ from typing import Final, NoReturn
 from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
-from tenantfair.worker.process.commands import command_line, own_environment  # noqa: F401
 from tenantfair.worker.process.signals import on_next_stop
 
 log = EventLog(logging.getLogger("tenantfair.worker"))

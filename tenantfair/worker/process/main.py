@@ -21,11 +21,11 @@ from typing import Any, Final
 from tenantfair.metrics.store import export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.config import logger
-from tenantfair.worker.isolated.launcher import Launcher
 from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.children import DUMP_SIGNAL, VARIABLE, Report
 from tenantfair.worker.process.commands import command_line, is_debugged, own_environment
 from tenantfair.worker.process.exit import STDERR, abort_if_frozen, call_later, exit_now, limit_exit
+from tenantfair.worker.task_processes.launcher import Launcher
 
 _SWITCH_SECONDS: Final = 0.001
 _REPORT_SECONDS: Final = 0.5
@@ -79,7 +79,7 @@ class WorkerProcess:
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         if self.is_supervised:
             worker.tables = _report_of(worker).tables(self.file)
-            worker.isolate_with(Launcher(command_line(), self._environment))
+            worker.isolate_with(Launcher(command_line(), self._environment, preload=self.options["preload"]))
             project_metrics.offer(socket.socket(fileno=self._metrics), worker.config.aliases)
             faulthandler.register(DUMP_SIGNAL, STDERR, chain=True)
         else:

@@ -82,8 +82,12 @@ class StopRequests:
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
             self._previous_fd = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
-            self._previous = {number: signal.signal(number, self._handle) for number in _SIGNALS}
+            self._previous = self.install()
         return self
+
+    def install(self) -> dict[int, Any]:
+        """Handle the signals from now on, and return their previous handlers."""
+        return {number: signal.signal(number, self._handle) for number in _SIGNALS}
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None

@@ -89,8 +89,9 @@ class _Watch:
                 before, used = used, cpu_time(self._worker)
                 if time.monotonic() - self._table[RENEWED_AT] > _SILENCE * interval and used != before:
                     self._query(self._given["sql"], self._table.rows())
-        if self._table.rows():
+        if rows := self._table.rows():
             # The worker has died, and may have no supervisor to clean up.
+            process_table.kill_led_by({row.group for row in rows if row.group})
             process_table.kill_marked(*self._given["leftovers"])
 
     def _check_freeze(self) -> None:

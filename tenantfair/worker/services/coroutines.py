@@ -15,12 +15,12 @@ from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.resolve import find_task
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
-from tenantfair.worker.isolated.isolator import Isolator
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.loop.host import Host
 from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
 from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.task_processes.isolator import Isolator
 
 
 class Coroutines:

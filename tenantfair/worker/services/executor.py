@@ -29,10 +29,10 @@ from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about, run_facts
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.worker.config import WorkerConfig, logger, worker_log
-from tenantfair.worker.isolated.isolator import Isolator
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.coroutines import Coroutines
+from tenantfair.worker.task_processes.isolator import Isolator
 
 # The error of an attempt that leaves no outcome at all.
 _LOST: Final = {
@@ -233,7 +233,7 @@ class Executor:
     def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
         held = job.held
         if self.isolator.wants(held.lease):
-            return self.isolator.run(held, job.completer.context)
+            return self.isolator.run(held, job.completer.context, slot.generation)
         attempt = partial(
             execute,
             held.lease,

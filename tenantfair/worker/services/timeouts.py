@@ -8,7 +8,7 @@ From the second step on, a worker that owns its process no longer trusts it. It 
 claims no more, and is replaced once its other tasks have ended. A stuck run waits for those for at most
 `FREEZE_TIMEOUT`. In any other process the worker abandons a stuck thread.
 
-An isolated task is not stopped here, but by the thread that follows it. Coroutines that are stranded
+A task in a task process is not stopped here, but by the thread that follows it. Coroutines that are stranded
 behind one that blocks their shared event loop are given back once no thread works for them.
 """
 
@@ -146,7 +146,9 @@ class Timeouts(Service):
         deadline = time.monotonic() + _UNWINDING_SECONDS
         while True:
             for held in self._leases.unconcluded():
-                if held.monitor.control.cut_off():
+                if held.kill_child is not None:
+                    held.monitor.control.is_cut_off = True  # the thread that follows it passes this on
+                elif held.monitor.control.cut_off():
                     held.monitor.control.ask()
                     interrupt(held.monitor.control)
             if self.are_all_stuck or time.monotonic() > deadline:

@@ -84,7 +84,7 @@ class ProcessAttempt:
                 if connection.poll():
                     continue
             # A process that the task has forked can keep the connection open.
-            if self._process.ended.is_set() or time.monotonic() >= self._kill_at:
+            if time.monotonic() >= self._kill_at or (self._process.ended.is_set() and not connection.poll()):
                 return
             self._pass_on_requests()
 

@@ -16,7 +16,6 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from functools import partial
 from multiprocessing.connection import Connection
 from typing import Any, Final
 
@@ -28,6 +27,7 @@ from tenantfair.execution.connections import TaskConnections, disconnect_waiting
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.interrupting import interrupt, interrupt_softly
 from tenantfair.execution.isolation import SharedCaches
+from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import find_task
 from tenantfair.metrics import store
 from tenantfair.runs import Outcome
@@ -104,10 +104,18 @@ class Child:
         return messages.Ended(outcome, store.take(), must_exit, bool(is_used_up))
 
     def _execute(self, order: Order) -> Outcome:
-        attempt = partial(execute, order.lease, using=order.using, worker_id=self._setup.worker_id)
-        with naming_database(order.using, in_message=self._setup.names_database):
-            monitor = self._monitor
-            return leftovers.ending(monitor.control, partial(attempt, monitor=monitor, caches=self._caches))
+        monitor, setup, using = self._monitor, self._setup, order.using
+
+        def attempt() -> Outcome:
+            outcome = execute(
+                order.lease, using=using, worker_id=setup.worker_id, monitor=monitor, caches=self._caches
+            )
+            if monitor.control.is_asked:
+                processes.kill_all()  # this process ends, so no later run can use them
+            return outcome
+
+        with naming_database(using, in_message=setup.names_database):
+            return leftovers.ending(monitor.control, attempt)
 
     def _close_sessions(self) -> None:
         self._sessions.close()
@@ -168,7 +176,9 @@ class Child:
 
     def _receive(self) -> bool:
         """Act on the next message, or wait briefly for one during an attempt. Return False after the last."""
-        match message := self._worker.recv() if not self._is_busy or self._worker.poll(_CHECK_SECONDS) else None:
+        match (
+            message := self._worker.recv() if not self._is_busy or self._worker.poll(_CHECK_SECONDS) else None
+        ):
             case Order():
                 self._monitor = LeaseMonitor(excuses=self._is_excused)
                 self._monitor.control.on_deadline = self._on_deadline

@@ -109,14 +109,14 @@ class Isolator:
         elif not isinstance(outcome, Abandoned | Released) and isolating.can_clear(lease):
             context.marks.clear(lease)
         if held.harm and process.owner == SHARED and self.distrusts(lease):
-            # The run keeps its slot meanwhile, so its tenant's cap limits how many processes it puts out of use.
+            # The run keeps its slot meanwhile, so its tenant's share limits the processes that it wastes.
             pool.wait_for_replacements(gives_up)
         return outcome
 
-    def tend(self) -> None:
+    def tend(self, *, is_draining: bool) -> None:
         """Look after the task processes. Call it about once a second."""
         if self._pool is not None:
-            self._pool.tend()
+            self._pool.tend(is_draining=is_draining)
 
     def close(self) -> None:
         """End the task processes."""

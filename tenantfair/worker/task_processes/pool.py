@@ -94,9 +94,11 @@ class ProcessPool:
             while any(each.state == "starting" for each in starting) and not gives_up():
                 self._changed.wait(_CHECK_SECONDS)
 
-    def tend(self) -> None:
+    def tend(self, *, is_draining: bool) -> None:
         """Start missing processes, retire those that were idle for long, and kill those that do not exit."""
         with self._changed:
+            if is_draining:
+                self._size = 0
             for process in [each for each in self._all if time.monotonic() > each.deadline]:
                 if process.state == "exiting":
                     process.kill()
@@ -141,10 +143,12 @@ class ProcessPool:
         self._changed.notify_all()
 
     def _make_room(self, owner: Hashable) -> bool:
-        """Return whether `owner` may have another process. Only isolation that no task asked for is limited."""
+        """Return whether `owner` may have another process. Only automatic isolation is limited."""
         if owner in (SHARED, SINGLE_USE):
             return True
-        kept = [each for each in self._all if each.owner not in (SHARED, SINGLE_USE) and each.state != "exiting"]
+        kept = [
+            each for each in self._all if each.owner not in (SHARED, SINGLE_USE) and each.state != "exiting"
+        ]
         idle = [each for each in kept if each.state == "idle"]
         if len(kept) - len(idle) >= _MOST_ISOLATED * (1 if self._of(owner, "starting", "busy") else 2):
             return False

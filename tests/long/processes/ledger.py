@@ -20,18 +20,22 @@ from typing import Any
 VARIABLE = "PROCESS_LEDGER"
 
 
-def is_isolated() -> bool:
-    """Return whether this process is a child of a worker's launcher."""
-    environment = Path("/proc/self/environ").read_bytes()
-    return b"TENANTFAIR_LAUNCHER=" in environment or b"TENANTFAIR_INTERPRETER=" in environment
+def is_isolated(pid: int | str = "self") -> bool:
+    """Return whether the process is a task process, or one that forks those."""
+    return b"TENANTFAIR_LAUNCHER=" in Path(f"/proc/{pid}/environ").read_bytes()
+
+
+def parent_of(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[1])
 
 
 @cache
 def worker_pid() -> int:
     """Return the process id of the worker that runs this task, in a thread or in a child."""
-    if not is_isolated():
-        return os.getpid()
-    return int(Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(") ")[2].split()[1])
+    pid = os.getpid()
+    while is_isolated(pid):
+        pid = parent_of(pid)
+    return pid
 
 
 @contextmanager

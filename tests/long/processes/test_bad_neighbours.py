@@ -10,6 +10,7 @@ from tests.long.processes.stage import require_init, until
 
 TASKS = "tests.long.processes.harmful_tasks"
 OPTIONS = {"lone": (), "PID 1": (), "supervised": ("--processes=2", "--concurrency=6")}
+OPTIONS |= dict.fromkeys(["pool", "pool as PID 1"], ("--pool=processes",))
 DIED, TIMED_OUT = "tenantfair.exceptions.ProcessDied", "tenantfair.exceptions.TaskTimeout"
 # By harm: the task, and the class and the text of the guilty run's error.
 HARMS = {
@@ -29,6 +30,8 @@ HARMS = {
         *((how, "lone") for how in ("exit", "container", "sleep", "gil_asleep", "lock")),
         *((how, "supervised") for how in ("segfault", "memory", "sleep", "gil_asleep")),
         *((how, "PID 1") for how in ("segfault", "sleep", "gil_asleep")),
+        *((how, "pool") for how in ("memory", "sleep", "lock")),
+        *((how, "pool as PID 1") for how in ("segfault", "gil_asleep")),
     ],
 )
 def test_quiet_tenants_lose_nothing(make_stage, how, worker):
@@ -43,7 +46,7 @@ def test_quiet_tenants_lose_nothing(make_stage, how, worker):
         MAX_ATTEMPTS=3,
         PERIODIC={"tick": schedule},
     )
-    if worker == "PID 1":
+    if "PID 1" in worker:
         require_init()
         stage.as_init = True
     stage.start_worker(*options)
@@ -90,6 +93,6 @@ def test_quiet_tenants_lose_nothing(make_stage, how, worker):
     for run_id in (*quiet, *(run["run_id"] for run in fired)):
         run = stage.run(run_id)
         assert (run["status"], run["failures"], run["errors"]) == ("completed", 0, []), run["task_path"]
-        assert 1 <= starts[run_id] <= 3
+        assert 1 <= starts[run_id] <= (1 if "pool" in worker else 3)
     assert guilty["errors"][-1]["exception_class_path"] == error_class
     assert error_text in guilty["errors"][-1]["traceback"]

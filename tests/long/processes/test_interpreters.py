@@ -1,4 +1,4 @@
-"""Isolation that no task asked for does not fork a project whose setup has left threads or sockets."""
+"""Isolation that no task asked for uses new interpreters, each of which serves one tenant."""
 
 import json
 import os
@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from tenantfair.worker.isolated.interpreters import _MOST_BUSY
+from tenantfair.worker.task_processes.pool import _MOST_ISOLATED
 from tests.long.processes.stage import until
 from tests.long.processes.test_isolated_runs import children, first_error, until_gone
 
@@ -34,11 +34,21 @@ def exited(stage):
 
 
 @pytest.mark.parametrize(("held", "is_fork"), [("nothing", True), ("thread", False), ("socket", False)])
-def test_only_a_project_that_holds_nothing_is_forked(stage, monkeypatch, held, is_fork):
+def test_only_a_task_that_asks_is_forked_and_only_if_the_setup_holds_nothing(
+    stage, monkeypatch, held, is_fork
+):
     monkeypatch.setenv("PROCESS_HOLDS", held)
     stage.start_worker()
 
-    assert where(stage)["is_fork"] is is_fork
+    assert not where(stage)["is_fork"]
+    assert where(stage, task="where_apart")["is_fork"] is is_fork
+
+
+def test_preload_forks_whatever_the_setup_holds(stage):
+    stage.start_worker("--preload")
+
+    assert where(stage)["is_fork"]
+    assert where(stage, task="where_apart")["is_fork"]
 
 
 def test_an_interpreter_serves_one_tenant_and_exits_with_its_hooks(stage):
@@ -57,7 +67,6 @@ def test_a_task_that_asks_for_isolation_keeps_a_process_for_each_attempt(stage):
     stage.start_worker()
 
     assert where(stage, task="where_apart") != where(stage, task="where_apart")
-    assert where(stage, "unmarked", "where_apart")["is_fork"]
 
 
 @pytest.mark.parametrize(
@@ -78,7 +87,7 @@ def test_an_interpreter_that_was_harmed_is_replaced(stage, how, error):
 def test_an_interpreter_that_dies_while_idle_costs_no_attempt(stage):
     stage.start_worker()
     os.kill(first := where(stage)["pid"], signal.SIGKILL)
-    until(lambda: not os.path.exists(f"/proc/{first}"), "the launcher notices")
+    until(lambda: not os.path.exists(f"/proc/{first}"), "the worker notices")
 
     assert where(stage)["pid"] != first
 
@@ -104,12 +113,12 @@ def test_busy_and_idle_interpreters_end_with_a_killed_worker(stage):
 
 
 def test_one_tenants_flood_starts_few_interpreters_and_leaves_room_for_another(stage):
-    stage.enqueue("hold", str(gate := stage.gate()), count=3 * _MOST_BUSY)
-    stage.start_worker(f"--concurrency={4 * _MOST_BUSY}")
-    until(lambda: len(stage.ledger.events("start")) >= _MOST_BUSY, "the flood starts")
+    stage.enqueue("hold", str(gate := stage.gate()), count=3 * _MOST_ISOLATED)
+    stage.start_worker(f"--concurrency={4 * _MOST_ISOLATED}")
+    until(lambda: len(stage.ledger.events("start")) >= _MOST_ISOLATED, "the flood starts")
 
     where(stage, "globex")
 
     gate.open()
     stage.until_all("completed")
-    assert len({line["child"] for line in stage.ledger.events("start")}) == _MOST_BUSY
+    assert len({line["child"] for line in stage.ledger.events("start")}) == _MOST_ISOLATED

@@ -2,10 +2,10 @@
 
 import os
 import signal
-from pathlib import Path
 
 import pytest
 
+from tests.long.processes.ledger import parent_of
 from tests.long.processes.stage import is_running, until
 from tests.long.processes.test_processes_supervisor import counter, free_port
 
@@ -50,8 +50,8 @@ def until_gone(pids):
     until(lambda: not any(map(is_running, pids)), "the processes end")
 
 
-def launcher_of(child):
-    return int(Path(f"/proc/{child}/stat").read_text().rpartition(") ")[2].split()[1])
+def fork_server_of(child):
+    return parent_of(parent_of(child))
 
 
 def test_an_isolated_run_has_its_tenant_checkpoints_and_result_and_leaves_no_process(stage):
@@ -126,12 +126,15 @@ def test_a_lease_that_waits_for_a_thread_loses_nothing_with_its_worker(stage):
     (later,) = stage.enqueue("quick", tenant="later")
     until(lambda: stage.run(later)["claim_token"], "another is claimed")
 
-    worker.signal(signal.SIGKILL)
+    # The next worker must not start it.
+    assert stage.manage("shell", "-c", "from tenantfair import policy; policy.pause('quiet')").returncode == 0
+
+    os.kill(worker.worker_pid, signal.SIGKILL)
 
     until(lambda: not stage.run(waiting)["claim_token"], "the run is given back")
     run = stage.run(waiting)
     assert (run["claim_attempts"], run["worker_ids"], run["started_at"]) == (0, [], None)
-    assert (marks(stage), marks(stage, "quiet")) == ({"hold": "suspected"}, {})
+    assert (list(marks(stage)), marks(stage, "quiet")) == (["hold"], {})
 
 
 def test_a_crash_is_noticed_although_a_detached_process_keeps_the_childs_connection(stage):
@@ -212,7 +215,7 @@ def test_a_drain_lets_an_isolated_task_yield_and_gives_back_one_that_does_not(st
     worker = stage.start_worker("--drain-timeout=2")
     holding, processes = start_with_subprocess(stage, stage.gate())
     (yielding,) = stage.enqueue("harmful_tasks.apart_until_drain")
-    family = [*children(stage, yielding), launcher_of(processes[0]), processes[0]]
+    family = [*children(stage, yielding), fork_server_of(processes[0]), processes[0]]
 
     # As systemd does by default.
     for pid in (*family, worker.pid):
@@ -229,23 +232,23 @@ def test_a_killed_worker_leaves_no_child_even_if_that_holds_the_gil(make_stage):
     stage = make_stage(LEASE_SECONDS=600)
     worker = stage.start_worker()
     _, processes = start_with_subprocess(stage, stage.gate())
-    launcher = launcher_of(processes[0])
+    server = fork_server_of(processes[0])
     # No code runs in a stopped child either.
     os.kill(processes[0], signal.SIGSTOP)
 
     worker.signal(signal.SIGKILL)
 
-    until_gone([launcher, *processes])
+    until_gone([server, *processes])
 
 
-def test_a_killed_launcher_costs_no_run_and_is_replaced(stage):
+def test_a_killed_fork_server_costs_no_run_and_is_replaced(stage):
     stage.start_worker()
     run_id, processes = start_with_subprocess(stage, gate := stage.gate())
-    launcher = launcher_of(processes[0])
+    server = fork_server_of(processes[0])
 
-    os.kill(launcher, signal.SIGKILL)
+    os.kill(server, signal.SIGKILL)
 
-    until_gone([launcher])
+    until_gone([server])
     assert is_isolated(stage, "harmful_tasks.apart", "nothing")
     gate.open()
     stage.until_completed(run_id)

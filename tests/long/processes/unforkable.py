@@ -16,5 +16,5 @@ elif os.environ["PROCESS_HOLDS"] == "socket":
     sockets = socket.socketpair()
 atexit.register(ledger.append, {"event": "exit", "pid": os.getpid()})
 
-if "TENANTFAIR_INTERPRETER" in os.environ and "PROCESS_CANNOT_START" in os.environ:
+if "TENANTFAIR_LAUNCHER" in os.environ and "PROCESS_CANNOT_START" in os.environ:
     raise SystemExit(1)

@@ -27,11 +27,11 @@ from tests.long.soak.tenants import ALIASES
 MOST_SHOWN = 5
 
 
-def soak(seed, seconds, folder, *, as_init):
+def soak(seed, seconds, folder, *, as_init, pool):
     """Run a soak on servers of its own, and return its history."""
     with ExitStack() as stack:
         servers = {alias: stack.enter_context(PrivateServer()) for alias in ALIASES}
-        stage = Stage(servers["default"], "postgres", folder, DATABASES=ALIASES)
+        stage = Stage(servers["default"], "postgres", folder, DATABASES=ALIASES, POOL=pool)
         stage.as_init = as_init
         stage.settings = os.environ["DJANGO_SETTINGS_MODULE"] = "tests.long.soak.settings"
         os.environ["PROCESS_SERVERS"] = json.dumps({alias: server.url() for alias, server in servers.items()})
@@ -73,13 +73,16 @@ def main():
         "--keep", action="store_true", help="keep the ledger and the logs of a soak that passes"
     )
     parser.add_argument("--init", action="store_true", help="start each command as PID 1 of a namespace")
+    parser.add_argument(
+        "--pool", choices=["threads", "processes"], default="threads", help="of the lone worker"
+    )
     options = parser.parse_args()
     # Leave through the `finally` blocks, which end the workers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     folder = Path(tempfile.mkdtemp(prefix="tenantfair-soak-"))
     print(f"seed {options.seed}, {options.seconds:g} s, ledger and logs in {folder}", flush=True)
 
-    history = soak(options.seed, options.seconds, folder, as_init=options.init)
+    history = soak(options.seed, options.seconds, folder, as_init=options.init, pool=options.pool)
     print(summary(history))
     broken = features.violations(history)
     for rule, found in broken.items():

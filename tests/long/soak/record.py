@@ -7,7 +7,6 @@ import os
 import time
 import uuid
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 from tenantfair.execution import AttemptEnded
 from tests.long.processes import ledger
@@ -67,8 +66,9 @@ def execution(context, **facts):
 
 
 def _ancestors():
-    """Return the parent and its parent: for an isolated run, the launcher and the worker."""
+    """Return the ancestors up to the worker of a task process, or the supervisor of a worker."""
     found = [os.getppid()]
     with suppress(OSError):  # it has just been killed
-        found.append(int(Path(f"/proc/{found[0]}/stat").read_text().rpartition(") ")[2].split()[1]))
+        while ledger.is_isolated(found[-1]):
+            found.append(ledger.parent_of(found[-1]))
     return list(map(process, found))

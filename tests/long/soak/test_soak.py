@@ -9,9 +9,9 @@ from tests.long.processes.stage import ROOT, require_init
 from tests.long.soak.features.moves import ORDERS
 
 
-@pytest.mark.parametrize("as_init", [False, True], ids=["ordinary", "PID 1"])
-def test_every_feature_at_once_breaks_no_rule(as_init):
-    command = [sys.executable, "-m", "tests.long.soak", "--seed=1", "--seconds=20"]
+@pytest.mark.parametrize(("pool", "as_init"), [("threads", False), ("threads", True), ("processes", True)])
+def test_every_feature_at_once_breaks_no_rule(pool, as_init):
+    command = [sys.executable, "-m", "tests.long.soak", "--seed=1", "--seconds=20", f"--pool={pool}"]
     if as_init:
         require_init()
         command.append("--init")

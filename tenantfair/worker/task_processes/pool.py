@@ -23,7 +23,7 @@ SINGLE_USE: Final = "single use"
 
 # Each is a whole copy of the project. Beyond this many, only a tenant that has none gets one.
 _MOST_ISOLATED: Final = 10
-# For one owner. A burst of short runs is over before more would be ready.
+# For one owner. Short runs are over before more would be ready.
 _MOST_STARTING: Final = 4
 _IDLE_SECONDS: Final = 30.0
 _CHECK_SECONDS: Final = 0.1

@@ -24,7 +24,8 @@ def act(crashes: int, long_seconds: float, server_url: str) -> Iterator[str]:
             **service.environment,
             "DJANGO_SETTINGS_MODULE": "example_project.demo.settings_crash",
         }
-        worker = ("tenantfair_worker", "--processes=1", "--concurrency=16", "--drain-timeout=0")
+        # Without --preload, each crash would wait for a new interpreter.
+        worker = ("tenantfair_worker", "--preload", "--concurrency=16", "--drain-timeout=0")
         with service.running(*worker), service.feeding(long + short) as feed:
             service.wait_until("all_started", len(QUIET))
             service.execute("enqueue_crashes", CRASHING, crashes)

@@ -31,7 +31,7 @@ async def describe(context):
         return {"tenant": current_tenant(), "is_apart": ledger.is_isolated()}
 
 
-@placed(retry_limit=0)
+@placed(retry_on=ConnectionError)
 async def fail(context):
     raise LookupError(f"{context.run_id} has no invoice")
 
@@ -43,6 +43,6 @@ async def wait(context):
         await asyncio.sleep(90)  # until it is interrupted
 
 
-@placed(timeout=1, retry_limit=0)
+@placed(timeout=1, retry_on=ConnectionError)
 async def overrun(context):
     await wait.func(context)

@@ -73,6 +73,11 @@ def test_quiet_tenants_lose_nothing(make_stage, how, worker):
             " HAVING bool_and(finished_at IS NOT NULL OR poisoned_at IS NOT NULL)",
             "the quiet runs end",
         )
+        # A crashed run waits behind its tenant's backlog, and each crash costs a start of Django.
+        stage.query(
+            "DELETE FROM tenantfair_run WHERE id IN (SELECT id FROM tenantfair_run"
+            " WHERE tenant_id = 'bad' AND claim_token IS NULL ORDER BY id OFFSET 2 FOR UPDATE SKIP LOCKED)"
+        )
         set_aside = "poisoned_at IS NOT NULL" if error_class == DIED else "failures > 0"
         (guilty,) = serve_until(
             f"SELECT errors FROM tenantfair_run WHERE tenant_id = 'bad' AND {set_aside}"

@@ -43,7 +43,7 @@ class Deployment:
     # Whether workers start as PID 1.
     as_init = False
 
-    def __init__(self, folder, stack):
+    def __init__(self, folder, stack, pool):
         self.folder = folder
         self.collected = Collectors()
         self._stack = stack
@@ -58,6 +58,7 @@ class Deployment:
         self._environment = {
             "PATH": os.pathsep.join([str(folder / "venv/bin"), os.environ["PATH"]]),
             "HOME": str(folder),
+            "POOL": pool,
             "REDIS_URL": f"unix://{folder}/redis",
             **{f"PG{key.upper()}": address[key] for key in ("host", "port", "user") if key in address},
             **stack.enter_context(self.collected.serving()),
@@ -144,9 +145,9 @@ def _stop(process):
 
 
 @contextmanager
-def deployed(folder):
+def deployed(folder, pool):
     with ExitStack() as stack:
-        deployment = Deployment(folder, stack)
+        deployment = Deployment(folder, stack, pool)
         deployment.install()
         deployment.serve()
         yield deployment

@@ -13,15 +13,16 @@ pytestmark = pytest.mark.skipif(not shutil.which("redis-server"), reason="needs 
 
 # How each task ends: with this error, or with a result after this many look-ups.
 ERRORS = {"fail": "LookupError", "overrun": "TaskTimeout"}
-LOOK_UPS = {"book": 2, "fetch": 1}
+LOOK_UPS = {"book": 2, "fetch": 1, "convert": 2, "mail": 1}
 
 
-@pytest.fixture(scope="module", params=[False, True], ids=["ordinary", "PID 1"])
+@pytest.fixture(scope="module", params=["threads", "threads as PID 1", "processes as PID 1"])
 def shop(request, tmp_path_factory):
-    if request.param:
+    pool, _, as_init = request.param.partition(" as ")
+    if as_init:
         require_init()
-    with deployed(tmp_path_factory.mktemp("shop")) as shop:
-        shop.as_init = request.param
+    with deployed(tmp_path_factory.mktemp("shop"), pool) as shop:
+        shop.as_init = bool(as_init)
         yield shop
 
 
@@ -32,7 +33,7 @@ def one_of_each(shop, *tenants):
 def hold(shop, name, *tenants):
     """Return a gate, and two runs of each tenant that wait there."""
     gate = shop.collected.gates[name]
-    orders = [shop.enqueue(tenant, task, name)[0] for tenant in tenants for task in LOOK_UPS]
+    orders = [shop.enqueue(tenant, task, name)[0] for tenant in tenants for task in ("book", "fetch")]
     until(lambda: len(gate.arrivals) == len(orders), "the runs start")
     return gate, orders
 
@@ -48,7 +49,7 @@ def verify(shop, orders):
             assert (run["status"], run["failures"]) == ("failed", 1)
         else:
             assert not run["errors"], run["errors"][0]["traceback"]
-            assert set(run["result"]) == {order.tenant}
+            assert order.task == "mail" or set(run["result"]) == {order.tenant}
     for order in orders:
         verify_log(shop.collected.records, order)
         verify_spans(shop.collected.spans, order)
@@ -123,6 +124,11 @@ def test_a_tasks_queries_are_traced_and_the_workers_polls_are_not(shop):
     assert any(span.name == "SELECT" and span.parent in attempts for span in spans)
     statements = {span.attributes.get("db.statement", "") for span in spans}
     assert [each for each in statements if "LISTEN" in each or '"tenantfair_survey"' in each] == []
+
+
+def test_tasks_that_ask_for_a_process_share_no_connection_and_lose_no_report(shop):
+    with shop.worker():
+        verify(shop, [shop.enqueue(tenant, task)[0] for tenant in "abc" for task in ("convert", "mail")])
 
 
 def test_a_time_limit_fails_only_the_late_runs(shop):

@@ -8,7 +8,7 @@ from logging.handlers import QueueHandler, QueueListener, SocketHandler
 import sentry_sdk
 import structlog
 from shop.settings import *  # noqa: F403
-from shop.settings import DATABASES, INSTALLED_APPS
+from shop.settings import DATABASES, INSTALLED_APPS, TENANTFAIR
 
 DEBUG = False
 ALLOWED_HOSTS = ["127.0.0.1"]
@@ -17,6 +17,7 @@ DATABASES["default"] |= {"ATOMIC_REQUESTS": True, "OPTIONS": {"pool": True}}
 CACHES = {
     "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": os.environ["REDIS_URL"]}
 }
+TENANTFAIR |= {"POOL": os.environ["POOL"], "CELERY": {"APP": "shop.tasks.app"}}
 
 sentry_sdk.init()
 

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import sentry_sdk
 import structlog
+from celery import Celery
 from django.contrib.auth.models import Group
 from django.core.cache import cache
 from opentelemetry import trace
@@ -16,14 +17,15 @@ from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.tenants import current_tenant
 
+app = Celery("shop", broker="tenantfair://")
 log = structlog.get_logger("shop")
 tracer = trace.get_tracer("shop")
 
 
-def begin(context):
+def begin(run_id):
     """Tell each library who the customer is, as a middleware does for a request."""
     assert structlog.contextvars.get_contextvars() == {}
-    structlog.contextvars.bind_contextvars(customer=current_tenant(), run=str(context.run_id))
+    structlog.contextvars.bind_contextvars(customer=current_tenant(), run=str(run_id))
     sentry_sdk.set_tag("customer", current_tenant())
     log.info("begun")
     return current_tenant()
@@ -41,7 +43,7 @@ def look_up(tenant):
 
 @task(takes_context=True)
 def book(context, gate=None):
-    tenant = begin(context)
+    tenant = begin(context.run_id)
     # The task keeps its own connection while its jobs need theirs.
     own = Group.objects.get(name=tenant).name
     if gate:
@@ -54,7 +56,7 @@ def book(context, gate=None):
 
 @task(takes_context=True)
 async def fetch(context, gate=None):
-    tenant = begin(context)
+    tenant = begin(context.run_id)
     own = (await Group.objects.aget(name=tenant)).name
     if gate:
         await asyncio.to_thread(ask, f"gate/{gate}")
@@ -66,7 +68,7 @@ async def fetch(context, gate=None):
 @task_options(retry_limit=0)
 @task(takes_context=True)
 def fail(context):
-    tenant = begin(context)
+    tenant = begin(context.run_id)
     log.info("ended")
     raise LookupError(tenant)
 
@@ -74,9 +76,22 @@ def fail(context):
 @task_options(timeout=2, retry_limit=0)
 @task(takes_context=True)
 def overrun(context):
-    begin(context)
+    begin(context.run_id)
     try:
         while True:
             time.sleep(0.05)  # the work that the time limit interrupts
     finally:
         log.info("ended")
+
+
+@task_options(isolated=True)
+@task(takes_context=True)
+def convert(context):
+    return book.call(context)
+
+
+@app.task(bind=True, soft_time_limit=600)
+def mail(self):
+    tenant = begin(self.request.id)
+    assert set(look_up(tenant)) == {tenant}
+    log.info("ended")

@@ -7,13 +7,16 @@ from django.views.decorators.csrf import csrf_exempt
 from opentelemetry import trace
 from shop import tasks
 
+from tenantfair import tenants
+
 
 @csrf_exempt
 def enqueue(request, tenant, name):
     order = json.loads(request.body)
     Group.objects.get_or_create(name=tenant)
-    task = getattr(tasks, name).using(tenant=tenant)
-    ids = [task.enqueue(*order["args"]).id for _ in range(order["count"])]
+    send = tasks.mail.delay if name == "mail" else getattr(tasks, name).enqueue
+    with tenants.tenant(tenant):
+        ids = [send(*order["args"]).id for _ in range(order["count"])]
     if order["fails"]:
         raise RuntimeError("the request fails after its enqueue")
     return JsonResponse({"ids": ids, "trace": f"{trace.get_current_span().get_span_context().trace_id:032x}"})

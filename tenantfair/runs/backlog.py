@@ -24,6 +24,9 @@ from tenantfair.exceptions import BacklogFull, RunExists
 from tenantfair.runs.new import Columns
 
 _is_exempt: Final = ContextVar("tenantfair_is_exempt_from_quota", default=False)
+_has_margin: Final = ContextVar("tenantfair_has_margin_above_quota", default=False)
+# The margin is as large as the quota, but a small quota must leave room for an ordinary fan-out too.
+_SMALLEST_MARGIN: Final = 1000
 
 
 @contextmanager
@@ -34,6 +37,16 @@ def exempt() -> Iterator[None]:
         yield
     finally:
         _is_exempt.reset(before)
+
+
+@contextmanager
+def with_margin() -> Iterator[None]:
+    """Raise the quota in the block, where accepted work splits itself up. It could do so without end."""
+    before = _has_margin.set(True)
+    try:
+        yield
+    finally:
+        _has_margin.reset(before)
 
 
 @dataclass(slots=True)
@@ -106,8 +119,10 @@ class Backlogs:
         if not self._by_scope or _is_exempt.get():
             return
         for scope, number in Counter(row.tenant_id or "" for row in rows).items():
-            backlog = self._by_scope.get(scope)
-            if backlog is not None and backlog.unfinished + number > backlog.quota:
+            if (backlog := self._by_scope.get(scope)) is None:
+                continue
+            margin = max(backlog.quota, _SMALLEST_MARGIN) if _has_margin.get() else 0
+            if backlog.unfinished + number > backlog.quota + margin:
                 if used := database.value("used_run_id", {"run_ids": [row.run_id for row in rows]}):
                     raise RunExists(used)
                 metrics.increment("tenantfair_backlog_refusals_total")

@@ -186,7 +186,7 @@ def _add_members(runs: list[NewRun], batch_id: UUID, using: str | None) -> list[
             members = Members(batch_id, batch.tenant_id, database, is_chosen=using is not None)
             rows = members.columns(runs, batch.stage)
             is_accepted = _is_called_by_member(database, batch_id, batch.tenant_id)
-            with backlog.exempt() if is_accepted else nullcontext():
+            with backlog.with_margin() if is_accepted else nullcontext():
                 insert_members(database, rows, members.given_ids(runs, rows))
         return [row.run_id for row in rows]
 

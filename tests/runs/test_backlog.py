@@ -376,8 +376,19 @@ def test_a_refusal_is_counted_and_its_message_names_no_tenant(settings):
 
 @task_options(retry_limit=0)
 @task
-def add_members(batch_id):
-    runs.enqueue_many(many(3), batch_id=batch_id)
+def add_members(batch_id, number=3):
+    runs.enqueue_many(many(number), batch_id=batch_id)
+
+
+@pytest.mark.parametrize(("quota", "number", "total"), [(1, 3, 4), (1, 4, 1), (4, 7, 8), (4, 8, 1)])
+def test_a_member_exceeds_the_quota_only_by_a_margin(settings, monkeypatch, quota, number, total):
+    monkeypatch.setattr("tenantfair.runs.backlog._SMALLEST_MARGIN", 3)
+    default_quota(settings, quota)
+    batch_id = uuid.uuid4()
+    adding = NewRun(task=add_members, args=[str(batch_id), number], tenant_id="acme")
+    runs.enqueue_batch([adding], batch_id=batch_id)
+    testing.drain()
+    assert runs.get_batch(batch_id).total == total
 
 
 def test_only_a_member_adds_to_its_batch_above_the_quota(settings):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import copy_context
@@ -99,14 +99,14 @@ def database_of(run: runs.NewRun) -> str:
     return databases.for_tenant(Preparation().tenant(run.tenant_id), run_defaults(run.task).database)
 
 
-def quota_of(messages: Iterable[Message]) -> AbstractContextManager[None]:
+def quota_of(messages: Sequence[Message]) -> AbstractContextManager[None]:
     """Return the context in which to insert the messages. The later parts of a canvas are never refused."""
-    attempt = current.attempt.get()
-    follows = attempt is not None and any(
-        each.task_id in attempt.following or each.name == UNLOCK or each.nesting > attempt.message.nesting
-        for each in messages
-    )
-    return backlog.exempt() if follows or _is_from_join() else nullcontext()
+    if (attempt := current.attempt.get()) is None:
+        return nullcontext()
+    if _is_from_join() or any(each.task_id in attempt.following or each.name == UNLOCK for each in messages):
+        return backlog.exempt()
+    is_replacement = any(each.nesting > attempt.message.nesting for each in messages)
+    return backlog.with_margin() if is_replacement else nullcontext()
 
 
 def _is_from_join() -> bool:

@@ -66,6 +66,15 @@ def test_a_task_replaces_itself_at_the_quota(how, expected, any_backend):  # noq
     assert result.get(timeout=1) == expected
 
 
+def test_a_replacement_beyond_the_quotas_margin_is_refused_whole(any_backend, monkeypatch):  # noqa: F811
+    monkeypatch.setattr("tenantfair.runs.backlog._SMALLEST_MARGIN", 5)
+    result = stored.become.delay("group", *"abcdef")
+    fill_quota()
+    drain(now=LATER)
+    assert (result.state, Run.objects.count()) == ("FAILURE", 1)
+    assert "BacklogFull" in runs.get(result.id).errors[0]["exception_class_path"]
+
+
 @pytest.fixture
 def small(settings):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 4000}

@@ -8,20 +8,23 @@ states itself.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass
 from functools import cache
-from typing import Any
+from typing import Any, Literal
 from uuid import UUID
 
 from django.core.checks import CheckMessage
 from django.db.models import Expression, QuerySet
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.conf import SETTING, get_settings, installed_frameworks
+from tenantfair.conf import SETTING, Pool, get_settings, installed_frameworks
 from tenantfair.exceptions import ConfigurationError
 
 __all__ = ["Framework"]
+
+Phase = Literal["started", "stopping", "stopped"]
 
 
 class Framework:
@@ -47,6 +50,20 @@ class Framework:
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Return the context manager that a worker enters before its first claim and leaves at its end."""
         return nullcontext()
+
+    def delegating(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+        """Return what replaces `serving()` in a worker that runs all its tasks in task processes."""
+        return self.serving(concurrency, queues)
+
+    def on_phase(self, phase: Phase) -> None:
+        """Handle a phase of the worker's command. One worker is told, however many the command starts."""
+
+    def on_delegated(self, args: Any, state: Any, attempt: int) -> None:
+        """Handle in the worker a run with these stored values, before it goes to a task process."""
+
+    def process_limits(self) -> tuple[int | None, int | None]:
+        """Return a task process's defaults for `--max-tasks` and, in bytes, for `--max-rss`."""
+        return None, None
 
     def hosting(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Return the context manager for a task process: after `preload()`, around all of its tasks."""
@@ -91,6 +108,39 @@ class Framework:
     def searched_arguments(self) -> Expression | None:
         """Return the text in which a search looks for a run's arguments; None for the stored values."""
         return None
+
+
+@dataclass(slots=True)
+class Lifecycle:
+    """Sets the frameworks up in one worker, and tells them the phases of its command."""
+
+    # Only one worker of a command announces phases. Its successor goes on from its last one.
+    is_announcer: bool = True
+    phase: Phase = "stopped"
+    is_to_be_replaced: Callable[[], bool] = lambda: False
+
+    @contextmanager
+    def serving(self, pool: Pool, concurrency: int, queues: Sequence[str] | None) -> Iterator[None]:
+        """Surround all of the worker's work."""
+        with ExitStack() as stack:
+            for framework in enabled().values():
+                framework.preload()
+                enter = framework.serving if pool == "threads" else framework.delegating
+                stack.enter_context(enter(concurrency, queues))
+            self.announce("started")
+            try:
+                yield
+            finally:
+                if not self.is_to_be_replaced():
+                    self.announce("stopping")
+                    self.announce("stopped")
+
+    def announce(self, phase: Phase) -> None:
+        """Tell the frameworks of `phase`, unless it has begun already."""
+        if self.is_announcer and phase != self.phase:
+            self.phase = phase
+            for framework in enabled().values():
+                framework.on_phase(phase)
 
 
 def enabled() -> Mapping[str, Framework]:

@@ -9,7 +9,6 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
 from datetime import timedelta
 from pathlib import Path
 from typing import Final
@@ -150,6 +149,7 @@ class Worker:
         self.postponed: dict[UUID, Outcome] = {}
         # Whether tasks were cut off: they have their outcomes, but run until the process ends.
         self.has_cut_off = False
+        self.lifecycle = frameworks.Lifecycle()
         self._log = worker_log(self.config.worker_id)
         self._is_too_large = False
         self._is_draining = False
@@ -185,10 +185,8 @@ class Worker:
             preflight.check_reserve(self.config)
             preflight.check_task_processes(self.config)
             skip_unread_framework_records()
-            with self._requests, pools.fitted_to(self.config.concurrency), ExitStack() as stack:
-                for framework in frameworks.enabled().values():
-                    framework.preload()
-                    stack.enter_context(framework.serving(self.config.concurrency, self.config.queues))
+            serving = self.lifecycle.serving(self.config.pool, self.config.concurrency, self.config.queues)
+            with self._requests, pools.fitted_to(self.config.concurrency), serving:
                 return self._work()
         finally:
             self._requests.close()
@@ -333,6 +331,7 @@ class Worker:
                 self.on_drain(self.config.drain_timeout)
                 self._ask_tasks_to_yield()
                 self._log.info("worker_draining", "Worker %s drains", self.config.worker_id)
+                self.lifecycle.announce("stopping")
             if self._wait_until_drained(_DRAIN_STEP_SECONDS) and not self._databases.has_failed:
                 break
             self._supervise()

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cache, wraps
 from typing import Any, Final, NoReturn
 
-from celery import Celery, Task, states
+from celery import Celery, Task, signals, states
 from celery.exceptions import (
     NotRegistered,
     Retry,
@@ -85,9 +85,9 @@ def execute(context: RunContext, first: Any) -> Any:
         if replacing.give_up_if_broken(task, attempt, steps):
             raise AttemptEnded(runs.Released(lease, started=True))
         _await_last_step(attempt, runs.UNSET)
-    is_redelivered = lease.attempt > 1 or bool((context.state or {}).get("is_requeued"))
-    request = tracer.request_of(task, message, is_redelivered=is_redelivered)
-    tracer.receive(task, request)
+    request = tracer.request_of(task, message, is_redelivered=_is_redelivered(context.state, lease.attempt))
+    if not lifecycle.is_task_process():
+        tracer.receive(task, request)
     canvas.name_steps(request.get("callbacks"), attempt.sender)
     following = (*(request.get("callbacks") or ()), *(request.get("chain") or ()), request.get("chord"))
     attempt.following = frozenset(canvas.step_ids(filter(None, following), members=True))
@@ -110,6 +110,19 @@ def execute(context: RunContext, first: Any) -> Any:
         logger.info("Task %s[%s] raised expected: %r", task.name, message.task_id, traced.error)
         return attempt.result or {"status": states.FAILURE}
     return _conclude(attempt, traced)
+
+
+def receive_in_worker(args: Any, state: Any, attempt: int) -> None:
+    """Send `task_received` for a run that goes to a task process. Without receivers, decode nothing."""
+    with suppress(Exception):  # the attempt will report an unknown task or a bad message
+        if signals.task_received.receivers and (state or {}).get("steps") is None:
+            message = latest_message(args[0], state)
+            task, is_redelivered = celery_task(message.name), _is_redelivered(state, attempt)
+            tracer.receive(task, tracer.request_of(task, message, is_redelivered=is_redelivered))
+
+
+def _is_redelivered(state: Any, attempt: int) -> bool:
+    return attempt > 1 or bool((state or {}).get("is_requeued"))
 
 
 def _starts_in_time(attempt: current.Attempt) -> bool:

@@ -24,8 +24,6 @@ _SETTINGS: Final = {
     "task_default_rate_limit": "Give tenants a rate with TENANTFAIR['DEFAULT_RATE'].",
     "task_send_sent_event": "Events are dropped. The admin and the metrics show what they would.",
     "worker_concurrency": "Start the worker with --concurrency.",
-    "worker_max_memory_per_child": "Start the worker with --max-rss.",
-    "worker_max_tasks_per_child": "Start the worker with --max-tasks.",
     "worker_send_task_events": "The admin and the metrics show what events would.",
 }
 _UNSENT_SIGNALS: Final = (
@@ -91,6 +89,15 @@ def _unused_settings(app: Celery) -> Iterator[CheckMessage]:
     for queue in queues.values() if isinstance(queues, dict) else queues:
         if isinstance(queue, Broadcast):
             yield _no_effect(f"The Broadcast queue {queue.alias!r}", "Sending a task there raises an error.")
+    if get_settings().pool == "threads":
+        yield from _needing_processes(app)
+
+
+def _needing_processes(app: Celery) -> Iterator[CheckMessage]:
+    for name in ("worker_max_memory_per_child", "worker_max_tasks_per_child"):
+        if app.conf.get(name):
+            hint = "Set TENANTFAIR['POOL'] to 'processes', or start the worker with --max-rss or --max-tasks."
+            yield _no_effect(f"With threads, Celery's {name}", hint)
     if app.conf.task_soft_time_limit and not (app.conf.task_time_limit or get_settings().default_timeout):
         detail = (
             "task_soft_time_limit reaches a task only when it runs Python code, and no hard limit ends it"

@@ -21,7 +21,7 @@ from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import RunContext
-from tenantfair.frameworks import Framework
+from tenantfair.frameworks import Framework, Phase
 
 
 class CeleryFramework(Framework):
@@ -51,8 +51,26 @@ class CeleryFramework(Framework):
         lifecycle.import_project()
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
-        """Send Celery's worker signals."""
+        """Set a worker with threads up."""
         return lifecycle.serving(loaded_app(), concurrency, queues)
+
+    def delegating(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+        """Set a worker up as Celery's prefork worker is."""
+        return lifecycle.delegating(loaded_app(), concurrency, queues)
+
+    def on_phase(self, phase: Phase) -> None:
+        """Send `worker_ready`, `worker_shutting_down` or `worker_shutdown`."""
+        lifecycle.announce(loaded_app(), phase)
+
+    def on_delegated(self, args: Any, state: Any, attempt: int) -> None:
+        """Send `task_received`, which belongs to the worker's process."""
+        attempts.receive_in_worker(args, state, attempt)
+
+    def process_limits(self) -> tuple[int | None, int | None]:
+        """Return the app's limits for a child. It gives the memory in KiB."""
+        conf = loaded_app().conf
+        tasks, size = int(conf.worker_max_tasks_per_child or 0), int(conf.worker_max_memory_per_child or 0)
+        return tasks or None, size * 1024 or None
 
     def hosting(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Set a task process up as a child of Celery's worker is."""

@@ -6,7 +6,7 @@ import logging
 import os
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from functools import cache
 from types import SimpleNamespace
@@ -14,17 +14,21 @@ from typing import Any, Final
 
 from celery import Celery, signals
 from celery.bootsteps import Step
+from celery.concurrency import get_implementation
 from django.core.checks import run_checks
 from kombu import Queue
 
 from tenantfair.contrib.celery import logs
 from tenantfair.contrib.celery.internals import without_django_fixup
 from tenantfair.contrib.celery.tracer import hostname
+from tenantfair.frameworks import Phase
 
 _logger: Final = logging.getLogger(__name__)
 _entering: Final = threading.RLock()
 # The apps that have been set up, each with the id of that process: a fork has to do it again.
 _entered: Final[dict[Celery, int]] = {}
+_workers: Final[dict[Celery, Worker]] = {}
+_hosted: Final[set[Celery]] = set()
 
 
 @dataclass(eq=False)
@@ -34,8 +38,8 @@ class Worker:
     app: Celery
     hostname: str
     concurrency: int
-    pool_cls: str = "threads"
-    queues: Sequence[str] | None = None
+    pool_cls: str | type
+    queues: Sequence[str] | None
     # Held because signals refer to their receivers weakly, and a step's method may be one.
     steps: list[Any] = field(default_factory=list)
 
@@ -63,15 +67,14 @@ def import_project() -> None:
 
 @contextmanager
 def serving(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iterator[None]:
-    """Send the signals of a worker's start, and after the block those of its end, in Celery's order."""
-    with _set_up(app, concurrency, queues) as worker:
-        signals.worker_ready.send(sender=worker)
-        try:
-            yield
-        finally:
-            signals.worker_shutting_down.send(sender=worker.hostname, sig="SIGTERM", how="Warm", exitcode=0)
-            signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
-            signals.worker_shutdown.send(sender=worker)
+    """Set up a worker that runs tasks in its threads, and so is both Celery's worker and its child."""
+    with _set_up(Worker(app, hostname(), concurrency, "threads", queues)), _running_tasks(app):
+        yield
+
+
+def delegating(app: Celery, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
+    """Set up a worker that runs no task itself."""
+    return _set_up(Worker(app, hostname(), concurrency, get_implementation("prefork"), queues))
 
 
 @contextmanager
@@ -80,17 +83,53 @@ def hosting(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iter
 
     A receiver that works only once, as by binding a port, fails here. Celery logs that and calls the others.
     """
-    with _set_up(app, concurrency, queues):
+    with delegating(app, concurrency, queues), _running_tasks(app):
+        _hosted.add(app)
         try:
             yield
         finally:
-            signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
+            _hosted.discard(app)
+
+
+def is_task_process() -> bool:
+    """Return whether this process gets its tasks from a worker."""
+    return bool(_hosted)
+
+
+def announce(app: Celery, phase: Phase) -> None:
+    """Send the signal for a phase of the worker's command."""
+    worker = _workers[app]
+    if phase == "started":
+        signals.worker_ready.send(sender=worker)
+    elif phase == "stopping":
+        signals.worker_shutting_down.send(sender=worker.hostname, sig="SIGTERM", how="Warm", exitcode=0)
+    else:
+        _leave_process(app)  # Celery's children end before their worker
+        signals.worker_shutdown.send(sender=worker)
 
 
 @contextmanager
-def _set_up(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iterator[Worker]:
-    worker = Worker(app, hostname(), concurrency, queues=queues)
-    given = {"concurrency": concurrency, "queues": list(queues or ())}
+def _running_tasks(app: Celery) -> Iterator[None]:
+    _entered.pop(app, None)
+    enter_process(app)
+    try:
+        yield
+    finally:
+        _leave_process(app)
+
+
+def _leave_process(app: Celery) -> None:
+    if _entered.pop(app, None):
+        signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
+
+
+@contextmanager
+def _set_up(worker: Worker) -> Iterator[None]:
+    app = worker.app
+    _workers[app] = worker
+    app.set_current()
+    app.set_default()
+    given = {"concurrency": worker.concurrency, "queues": list(worker.queues or ())}
     signals.celeryd_init.send(sender=worker.hostname, instance=worker, conf=app.conf, options=given)
     with without_django_fixup(app):
         signals.worker_init.send(sender=worker)
@@ -101,9 +140,7 @@ def _set_up(app: Celery, concurrency: int, queues: Sequence[str] | None) -> Iter
             except Exception:
                 _logger.exception("The bootstep %s cannot be constructed", step.name)
         signals.celeryd_after_setup.send(sender=worker.hostname, instance=worker, conf=app.conf)
-        _entered.pop(app, None)
-        enter_process(app)
-        yield worker
+        yield
 
 
 def only_needs_constructing(step: Any) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from datetime import UTC, datetime
 from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final, Literal, NamedTuple
@@ -116,7 +117,8 @@ def receive(task: Task, request: dict[str, Any]) -> None:
             body=(request["args"], request["kwargs"], canvas),
             decoded=True,
         )
-        signals.task_received.send(sender=None, request=received)
+        if not received.expires or datetime.now(UTC) <= received.expires:
+            signals.task_received.send(sender=None, request=received)
 
 
 def call(task: Task, request: dict[str, Any]) -> Traced:

@@ -55,6 +55,8 @@ class Report:
     # It has ended for lack of work, but could not serve one of its databases.
     is_incomplete: bool = False
     is_finished: bool = False
+    # The last phase of the command that the task frameworks were told.
+    phase: str | None = None
 
     def tables(self, descriptor: int) -> dict[str, LeaseTable]:
         """Return the worker's lease tables in this file, by alias."""

@@ -18,6 +18,7 @@ from functools import partial
 from multiprocessing.connection import Connection
 from typing import Any, Final
 
+from tenantfair.frameworks import Lifecycle
 from tenantfair.metrics.store import export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.config import logger
@@ -62,9 +63,10 @@ class WorkerProcess:
 
     @property
     def is_to_be_replaced(self) -> bool:
-        """Whether the supervisor waits for this process to end, because it is damaged or too large."""
-        worker = self._worker
-        return self.is_supervised and worker is not None and worker.wants_successor and worker.tasks_left != 0
+        """Whether the supervisor will start a successor, because this process is damaged or used up."""
+        if not self.is_supervised or (worker := self._worker) is None:
+            return False
+        return worker.wants_successor and bool(self.options["processes"] or worker.tasks_left != 0)
 
     @property
     def exit_deadline(self) -> float:
@@ -78,6 +80,8 @@ class WorkerProcess:
         # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         if self.is_supervised:
+            is_first, phase = self.options["number"] == 1, self.options["phase"]
+            worker.lifecycle = Lifecycle(is_first, phase, lambda: self.is_to_be_replaced)
             worker.tables = _report_of(worker).tables(self.file)
             worker.isolate_with(Launcher(command_line(), self._environment, preload=self.options["preload"]))
             project_metrics.offer(socket.socket(fileno=self._metrics), worker.config.aliases)
@@ -135,6 +139,8 @@ class WorkerProcess:
                             self._worker.pass_on_signals(count)
                     case "retire" if self._worker:
                         self._worker.retire()
+                    case "replaced" if self._worker:
+                        self._worker.lifecycle.is_announcer = False
                     case logging.LogRecord() as record if logger.isEnabledFor(record.levelno):
                         # In another thread, because the project's handlers may block or raise.
                         call_later(0.0, partial(logger.handle, record))
@@ -163,4 +169,5 @@ def _report_of(worker: Worker) -> Report:
         wants_successor=worker.wants_successor,
         is_incomplete=worker.is_incomplete,
         is_finished=worker.finished.is_set(),
+        phase=worker.lifecycle.phase,
     )

@@ -62,6 +62,7 @@ class _Slot:
     start_at: float = 0.0
     healthy_at: float = -math.inf
     is_done: bool = False
+    phase: str = "stopped"
 
     def workers(self) -> list[Child]:
         return [*self.predecessors, *filter(None, [self.child])]
@@ -84,7 +85,6 @@ class Supervisor:
         self._is_single = options["processes"] is None
         self._slots = [_Slot(number + 1) for number in range(options["processes"] or 1)]
         self._tasks_left: int | None = options["max_tasks"]
-        self._is_first = True
         # When the first and the second request to stop were passed on.
         self._stops: list[float] = []
         self._touch_at = 0.0
@@ -287,10 +287,11 @@ class Supervisor:
             self._is_single and child.report.tasks_left == 0
         ):
             slot.predecessors.append(child)
+            child.send("replaced")
             self._vacate(slot, child)
 
     def _vacate(self, slot: _Slot, child: Child) -> None:
-        slot.child = None
+        slot.child, slot.phase = None, child.report.phase or slot.phase
         if self._is_single and self._tasks_left is not None:
             # The last report of a worker that has crashed is out of date.
             left = max(self._tasks_left - int(sum(table[STARTS] for table in child.tables)), 0)
@@ -309,7 +310,6 @@ class Supervisor:
                 self._stop_with(EXIT_FORCED)
         else:
             slot.child.send(self._options_of(slot))
-            self._is_first = False
 
     def _options_of(self, slot: _Slot) -> dict[str, Any]:
         worker_id, suffix = self._options["worker_id"], "" if self._is_single else f"-{slot.number}"
@@ -319,7 +319,7 @@ class Supervisor:
             "health_file": None,
             "metrics_port": None,
             "number": slot.number,
-            "is_first": self._is_first,
+            "phase": slot.phase,
             "supervisor_pid": os.getpid(),
         }
 

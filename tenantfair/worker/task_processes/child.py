@@ -71,6 +71,9 @@ class Child:
         with ExitStack() as stack:
             for framework in frameworks.enabled().values():
                 stack.enter_context(framework.hosting(setup.concurrency, setup.queues))
+                tasks, size = framework.process_limits()
+                setup = setup._replace(max_tasks=setup.max_tasks or tasks, max_rss=setup.max_rss or size)
+            self._setup = setup
             stack.enter_context(leftovers.watching())
             stack.callback(self._sessions.close)
             stops.install()

@@ -83,6 +83,8 @@ class Isolator:
             metrics.increment("tenantfair_worker_events_total", event="isolated")
         held.kill_child = lambda: None
         context.leases.note_absent(held)
+        if (framework := frameworks.owner(lease.task_path)) is not None:
+            framework.on_delegated(lease.args, lease.state, lease.attempt)
 
         def gives_up() -> bool:
             return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_abandoned

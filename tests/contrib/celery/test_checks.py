@@ -115,3 +115,9 @@ def test_a_second_app_does_not_start_the_checks_again(monkeypatch):
     nested = []
     monkeypatch.setattr("celery.fixups.django.DjangoWorkerFixup.validate_models", lambda _: nested.append(1))
     assert (ids(), nested) == ([], [])
+
+
+def test_what_task_processes_honour_is_not_reported(conf, settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "POOL": "processes"}
+    conf["worker_max_tasks_per_child"] = conf["task_soft_time_limit"] = 10
+    assert ids() == []

@@ -1,6 +1,7 @@
 """A Celery app whose tasks exceed their limits or crash. Each hang ends by itself."""
 
 import ctypes
+import json
 import os
 import resource
 import signal
@@ -14,12 +15,13 @@ from tests.long.processes import ledger
 
 app = Celery("limits", broker="tenantfair://", backend="tenantfair://", set_as_current=False)
 app.conf.task_soft_time_limit = float(os.environ.get("PROCESS_SOFT_LIMIT", "0")) or None
+app.conf.update(json.loads(os.environ.get("PROCESS_CELERY", "{}")))
 
 _HANG_SECONDS = 90
 
 
 def note(event, **facts):
-    ledger.append({"event": event, "is_child": ledger.is_isolated(), **facts})
+    ledger.append({"event": event, "is_child": ledger.is_isolated(), "pid": os.getpid(), **facts})
 
 
 for name in (
@@ -90,3 +92,10 @@ def errback(request, error, traceback):
 def slow_query():
     note("start")
     connection.cursor().execute("SELECT pg_sleep(%s)", [_HANG_SECONDS])
+
+
+@app.task(name="wait")
+def wait(gate):
+    note("start")
+    with open(gate, "rb", buffering=0) as fifo:
+        fifo.read(1)

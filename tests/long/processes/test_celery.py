@@ -35,7 +35,6 @@ def test_a_soft_limit_of_the_call_reaches_a_sleeping_task_which_may_return(stage
     worker.signal(signal.SIGTERM)
     assert worker.exit_code() == 0
     sent = noted(stage, "signal", "name", "is_child")
-    assert [name for name, is_child in sent if is_child] == ["worker_process_init"] * 2
     assert [name for name, is_child in sent if not is_child] == [
         "celeryd_init",
         "worker_init",
@@ -55,6 +54,17 @@ def test_the_apps_soft_limit_reaches_a_task_in_its_thread(stage, monkeypatch):
     stage.until_all("completed")
 
     assert sorted(noted(stage, "soft", "how", "is_child")) == [("loop", False), ("query", False)]
+
+
+def test_the_apps_soft_limit_reaches_a_sleeping_task_in_the_pool(stage, monkeypatch):
+    monkeypatch.setenv("PROCESS_SOFT_LIMIT", "1")
+    send(stage, "hang.delay('sleep')", "hang.delay('sleep')")
+    stage.start_worker("--pool=processes", "--concurrency=1")
+
+    stage.until_all("completed")
+
+    first, second = noted(stage, "soft", "pid")
+    assert first == second
 
 
 def test_a_hard_limit_fails_a_blocked_task_once_and_celery_hears_of_it(stage):
@@ -90,22 +100,23 @@ def test_a_chord_behind_a_chain_goes_on_at_a_cap_of_one_after_a_kill(make_stage)
     assert noted(stage, "body", "total") == [(190,)]
 
 
-def test_a_member_that_is_killed_at_its_hard_limit_fails_its_chord(stage):
+@pytest.mark.parametrize("pool", ["threads", "processes"])
+def test_a_member_that_is_killed_at_its_hard_limit_fails_its_chord(stage, pool):
     members = "[member.si(1), hang.si('sleep').set(time_limit=1)]"
     send(stage, "import celery", f"celery.chord({members}, body.s().on_error(errback.s()))()")
-    stage.start_worker()
+    stage.start_worker(f"--pool={pool}", "--concurrency=2")
 
     ((error,),) = until(lambda: noted(stage, "errback", "error"), "the chord fails")
 
     assert "TimeLimitExceeded(1" in error
 
 
-@pytest.mark.parametrize("is_child", [True, False])
-def test_a_soft_limit_in_a_query_reaches_the_callbacks_after_one_start(stage, monkeypatch, is_child):
+@pytest.mark.parametrize(("pool", "is_child"), [("processes", True), ("threads", True), ("threads", False)])
+def test_a_soft_limit_in_a_query_reaches_the_callbacks_after_one_start(stage, monkeypatch, pool, is_child):
     monkeypatch.setenv("PROCESS_SOFT_LIMIT", "0" if is_child else "2")
     options = "soft_time_limit=2, link=body.si([1]), link_error=body.si([2])"
     send(stage, f"hang.apply_async(['query'], {options})", f"slow_query.apply_async({options})")
-    stage.start_worker()
+    stage.start_worker(f"--pool={pool}", "--concurrency=2")
 
     until(
         lambda: not stage.query("SELECT id FROM tenantfair_run WHERE finished_at IS NULL"), "all have ended"

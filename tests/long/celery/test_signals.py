@@ -1,0 +1,87 @@
+"""Celery's worker signals, in a command whose processes come and go."""
+
+import json
+import os
+import signal
+
+import pytest
+
+from tests.long.processes.stage import until
+from tests.long.processes.test_celery import APP, noted, send
+
+ONCE = ["worker_ready", "worker_shutting_down", "worker_shutdown"]
+SET_UP = ["celeryd_init", "worker_init"]
+
+
+@pytest.fixture
+def stage(make_stage):
+    return make_stage(CELERY={"APP": APP})
+
+
+def announced(stage):
+    return [name for (name,) in noted(stage, "signal", "name") if name in ONCE]
+
+
+def until_started(worker, times):
+    until(lambda: worker.said().count(" started on ") == times, f"{times} workers have started")
+
+
+@pytest.mark.parametrize(
+    ("options", "workers"),
+    [
+        (["--pool=processes"], 1),
+        (["--processes=2"], 2),
+        # The first worker is replaced, and the second still has its task beside the third.
+        (["--processes=1", "--max-tasks=1"], 3),
+    ],
+)
+def test_a_command_announces_its_start_its_drain_and_its_end_once(stage, options, workers):
+    gate = stage.gate()
+    send(stage, "quiet.delay()", f"wait.delay({str(gate)!r})")
+    worker = stage.start_worker("--concurrency=1", *options)
+    until(lambda: noted(stage, "start"), "the task starts")
+    until_started(worker, workers)
+    assert announced(stage) == ONCE[:1]
+
+    worker.signal(signal.SIGTERM)
+    until(lambda: "worker_shutting_down" in announced(stage), "the drain is announced while the task runs")
+    gate.open()
+
+    assert (worker.exit_code(), announced(stage)) == (0, ONCE)
+
+
+def test_the_successor_of_a_killed_worker_announces_only_the_end(stage):
+    worker = stage.start_worker(f"--health-file={stage.folder / 'health'}")
+    until((stage.folder / "health").exists, "the supervisor has the worker's report")
+    os.kill(worker.worker_pid, signal.SIGKILL)
+    until_started(worker, 2)
+
+    worker.signal(signal.SIGTERM)
+
+    assert (worker.exit_code(), announced(stage)) == (0, ONCE)
+
+
+@pytest.mark.parametrize(
+    ("conf", "options", "processes"),
+    [
+        ({"worker_max_tasks_per_child": 2}, [], 2),
+        ({"worker_max_tasks_per_child": 2}, ["--preload"], 2),
+        ({"worker_max_tasks_per_child": 2}, ["--max-tasks=4"], 1),
+        ({"worker_max_memory_per_child": 1000}, [], 3),
+        ({"worker_max_memory_per_child": 1_000_000}, [], 1),
+    ],
+)
+def test_a_task_process_keeps_the_apps_limits_and_sends_a_childs_signals(
+    stage, monkeypatch, conf, options, processes
+):
+    monkeypatch.setenv("PROCESS_CELERY", json.dumps(conf))
+    send(stage, *["quiet.delay()"] * 3)
+
+    assert stage.start_worker("--pool=processes", "--concurrency=1", "--batch", *options).exit_code() == 0
+
+    sent = noted(stage, "signal", "name", "pid", "is_child")
+    of_children = [
+        [name for name, pid, _ in sent if (pid,) == each] for each in set(noted(stage, "quiet", "pid"))
+    ]
+    assert of_children == [[*SET_UP, "worker_process_init", "worker_process_shutdown"]] * processes
+    assert [name for name, _, is_child in sent if not is_child] == [*SET_UP, *ONCE]

@@ -1,8 +1,11 @@
 """Tasks, hooks and receivers that write down what they see."""
 
+import asyncio
 import json
 import logging
 import os
+import signal as os_signal
+import sqlite3
 import threading
 from pathlib import Path
 
@@ -14,12 +17,17 @@ from celery.utils.log import get_task_logger
 app = Celery("differential", task_cls=f"{__name__}:Noting")
 app.config_from_object("django.conf:settings", namespace="CELERY")
 set_up = []
+clients = {}
 
 
 def note(*facts):
     """Append an event under the id of the current task."""
+    write(current_task.request.id, *facts)
+
+
+def write(name, *facts):
     with Path(os.environ["EVENTS"]).open("a") as file:
-        file.write(json.dumps([current_task.request.id, *facts], default=repr) + "\n")
+        file.write(json.dumps([name, *facts], default=repr) + "\n")
 
 
 class Noting(Task):
@@ -76,6 +84,39 @@ def note_set_up(signal, **_):
 def record_logs(**_):
     for name in ("celery.task", "celery.redirected"):
         logging.getLogger(name).addHandler(Records())
+
+
+@signals.worker_process_init.connect
+def open_client(**_):
+    clients["of one thread"] = sqlite3.connect(":memory:")
+    asyncio.set_event_loop(asyncio.new_event_loop())
+
+
+@signals.worker_init.connect
+def note_pool(sender, **_):
+    clients["pool"] = str(sender.pool_cls)
+    write("worker_init", os.getpid())
+
+
+@signals.worker_process_init.connect
+@signals.worker_ready.connect
+@signals.task_received.connect
+@signals.task_prerun.connect
+@signals.task_success.connect
+@signals.task_failure.connect
+@signals.task_retry.connect
+@signals.task_postrun.connect
+@signals.task_revoked.connect
+@signals.worker_shutting_down.connect
+@signals.worker_process_shutdown.connect
+@signals.worker_shutdown.connect
+def note_process(signal, **_):
+    write(signal.name, os.getpid())
+
+
+@signals.task_received.connect
+def note_received(request, **_):
+    write(request.id, "task_received", request.name)
 
 
 @signals.worker_ready.connect
@@ -181,3 +222,23 @@ def seen_set_up():
 @app.task
 def is_main_thread():
     return threading.current_thread() is threading.main_thread()
+
+
+@app.task
+def handle_signal():
+    os_signal.signal(os_signal.SIGALRM, os_signal.getsignal(os_signal.SIGALRM))
+
+
+@app.task
+def use_loop():
+    return asyncio.get_event_loop().run_until_complete(asyncio.to_thread(int))
+
+
+@app.task
+def use_client():
+    return clients["of one thread"].execute("SELECT 1").fetchone()
+
+
+@app.task
+def pool():
+    return clients["pool"]

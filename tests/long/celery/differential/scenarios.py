@@ -55,6 +55,12 @@ SCENARIOS = {
     "set-up": p.seen_set_up.s(),
     "task in the URLs": p.app.signature("in_urls"),
     "main thread": p.is_main_thread.s(),
+    "signal handler": p.handle_signal.s(),
+    "event loop": p.use_loop.s(),
+    "event loop again": p.use_loop.s() | p.use_loop.si() | p.use_loop.si(),
+    "client of one thread": p.use_client.s(),
+    "pool": p.pool.s(),
+    "set-up with a soft limit": p.seen_set_up.s().set(soft_time_limit=60),
 }
 
 

@@ -13,8 +13,18 @@ from tests.support.redis_server import private_redis
 DELIBERATE = {
     "rollback": "`.delay()` is part of your transaction.",
     "get in a task": "A task may call `get()`.",
-    "main thread": "Tasks run in threads",
+    "worker_init": "Task processes are new interpreters",
+    "task_revoked": "`task_revoked` is sent where the task ends",
 }
+# The signals whose processes are compared, and those of them that the command sends once.
+ONCE = ["worker_ready", "worker_shutting_down", "worker_shutdown"]
+OF_CHILDREN = [
+    *(f"worker_process_{name}" for name in ("init", "shutdown")),
+    *(f"task_{name}" for name in ("prerun", "success", "failure", "retry", "postrun")),
+]
+SIGNALS = [*ONCE, *OF_CHILDREN, "worker_init", "task_received", "task_revoked"]
+OF_MAIN_THREAD = ["main thread", "signal handler", "event loop", "event loop again", "client of one thread"]
+WITH_THREADS = dict.fromkeys([*OF_MAIN_THREAD, *OF_CHILDREN, "pool"], "With `--pool threads`")
 
 
 class Side(Stage):
@@ -46,25 +56,32 @@ class Side(Stage):
             code = worker.exit_code()
         assert (done.returncode, code) == (0, 0), done.stderr + worker.said()
         assert worker.said().count("talk[log and print]: logged") == 1
-        seen = json.loads(done.stdout.splitlines()[-1]) | {"rollback": []}
+        seen = json.loads(done.stdout.splitlines()[-1]) | {name: [] for name in ("rollback", *SIGNALS)}
         for name, *event in map(json.loads, self.events.read_text().splitlines()):
             if name in seen:
                 seen[name].append(event)
+        main = seen["worker_ready"][0]
+        for name in SIGNALS:
+            places = ["worker" if pid == main else "child" for pid in seen[name]]
+            seen[name] = places if name in ONCE else set(places)
         return seen
 
 
 def test_only_the_deliberate_differences_remain(make_stage):
-    stage = make_stage()
-    with private_redis() as port, closing(Side(stage, "redis", f"redis://127.0.0.1:{port}")) as side:
+    with private_redis() as port, closing(Side(make_stage(), "redis", f"redis://127.0.0.1:{port}")) as side:
         expected = side.observe(side.start_celery())
-    with closing(Side(stage, "threads", "tenantfair://")) as side:
-        seen = side.observe(side.start_worker())
+    for pool, deliberate in (
+        ("processes", DELIBERATE.keys()),
+        ("threads", (DELIBERATE | WITH_THREADS).keys() - {"task_revoked"}),
+    ):
+        with closing(Side(make_stage(), pool, "tenantfair://")) as side:
+            seen = side.observe(side.start_worker(f"--pool={pool}", "--concurrency=2"))
 
-    different = {name: (expected[name], seen[name]) for name in expected if expected[name] != seen[name]}
-    assert different.keys() == DELIBERATE.keys(), "\n".join(map(str, different.items()))
+        different = {name: (expected[name], seen[name]) for name in expected if expected[name] != seen[name]}
+        assert different.keys() == deliberate, "\n".join(map(str, [pool, *different.items()]))
 
 
 def test_the_guide_lists_the_deliberate_differences():
     guide = (ROOT / "docs/celery.md").read_text()
 
-    assert [words for words in DELIBERATE.values() if f"- **{words}" not in guide] == []
+    assert [words for words in (DELIBERATE | WITH_THREADS).values() if f"- **{words}" not in guide] == []

@@ -1,9 +1,10 @@
 """A pytest plugin that gives Celery's integration tests tenantfair as broker, worker and result backend.
 
 As with Celery's own fixture, the worker is a thread of the test process, because some tests receive its
-signals. No test is repeated, although Celery marks most as flaky.
+signals, and the tasks run in other processes. No test is repeated, although Celery marks most as flaky.
 """
 
+import json
 import os
 import sys
 import threading
@@ -20,7 +21,7 @@ from tests.support.redis_server import private_redis
 
 URL = "tenantfair://"
 # Some tests fill a worker with four sleeping tasks.
-THREADS = 4
+CONCURRENCY = 4
 SECONDS_PER_TEST = 300
 
 _cleanup = ExitStack()
@@ -64,8 +65,9 @@ def pytest_load_initial_conftests(early_config):
     # Celery would prefer these to the tests' settings.
     for name in [name for name in os.environ if name.startswith("CELERY_")]:
         del os.environ[name]
-    _refuse_other_addresses(("127.0.0.1", port))
-    _set_up_django(server)
+    os.environ["TEST_DATABASE"] = server.url()
+    _set_up_process()
+    call_command("migrate", verbosity=0, skip_checks=True)
 
 
 def _refuse_other_addresses(allowed):
@@ -78,17 +80,18 @@ def _refuse_other_addresses(allowed):
     sys.addaudithook(audit)
 
 
-def _set_up_django(server):
+def _set_up_process():
     import environ
 
+    _refuse_other_addresses(("127.0.0.1", int(os.environ["REDIS_PORT"])))
     settings.configure(
         USE_TZ=True,
         TIME_ZONE="UTC",
-        DATABASES={"default": environ.Env.db_url_config(server.url())},
+        DATABASES={"default": environ.Env.db_url_config(os.environ["TEST_DATABASE"])},
         INSTALLED_APPS=[*(["django_tasks"] if django.VERSION < (6,) else []), "tenantfair"],
         TASKS={"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}},
         TENANTFAIR={
-            "DEFAULT_MAX_ACTIVE_RUNS": THREADS,
+            "DEFAULT_MAX_ACTIVE_RUNS": CONCURRENCY,
             "CELERY": {
                 "APP": f"{__name__}.app",
                 "TENANT": f"{__name__}.tenant_of",
@@ -97,7 +100,10 @@ def _set_up_django(server):
         },
     )
     django.setup()
-    call_command("migrate", verbosity=0, skip_checks=True)
+
+
+def pytest_addoption(parser):
+    parser.addoption("--pool", choices=["processes", "threads"], default="processes")
 
 
 def pytest_configure(config):
@@ -120,10 +126,11 @@ def pytest_fixture_setup(fixturedef):
     return value
 
 
-def _worker(celery_session_app, celery_includes, celery_class_tasks, **_):
+def _worker(request, celery_session_app, celery_includes, celery_class_tasks, **_):
     from celery.worker import state
 
     from tenantfair.worker import Worker
+    from tenantfair.worker.task_processes.launcher import Launcher
 
     global session_app  # noqa: PLW0603
     session_app = celery_session_app
@@ -132,9 +139,28 @@ def _worker(celery_session_app, celery_includes, celery_class_tasks, **_):
     for task in celery_class_tasks:
         session_app.register_task(task)
     state.successful_requests = CompletedRuns()
-    worker = Worker(concurrency=THREADS, drain_timeout=5)
+    worker = Worker(concurrency=CONCURRENCY, drain_timeout=5, pool=request.config.getoption("pool"))
+    if worker.config.pool == "processes":
+        code = f"from {__name__} import serve_tasks; serve_tasks()"
+        command = [sys.executable, "-c", code, json.dumps(request.getfixturevalue("celery_config"))]
+        worker.isolate_with(Launcher(command, os.environ, preload=False))
     thread = threading.Thread(target=worker.run, daemon=True)
     thread.start()
     yield worker
     worker.stop()
     thread.join()
+
+
+def serve_tasks():
+    """Be a task process, with an app like that of Celery's fixtures."""
+    from celery.contrib.testing.app import TestApp
+
+    global session_app  # noqa: PLW0603
+    session_app = TestApp(config=json.loads(sys.argv[1]), set_as_current=True)
+    _set_up_process()
+    tasks = session_app.loader.import_task_module("t.integration.tasks")
+    session_app.register_task(tasks.ClassBasedAutoRetryTask)
+
+    from tenantfair.worker.task_processes.launcher import serve_if_asked
+
+    serve_if_asked()

@@ -30,6 +30,7 @@ from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message
 from tenantfair.contrib.celery.transport import with_database
 from tenantfair.core import payloads
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
+from tenantfair.runs.manage import run_now
 from tenantfair.runs.new import Preparation
 
 _FIRST_PAUSE: Final = 0.05
@@ -171,7 +172,7 @@ def wake_join(join_id: str, *, has_succeeded: bool = False) -> results.Row | Non
             runs.retry(run.run_id, using=run.alias)
     if run is not None and run.state == "scheduled":
         with suppress(RunBusy, RunNotActive, RunNotFound):  # it looks by itself later
-            runs.interrupt(run.run_id, using=run.alias)
+            run_now(run.run_id, using=run.alias)
     return run
 
 

@@ -11,6 +11,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import policy, runs
+from tenantfair.contrib.celery import canvas, chords, results
 from tenantfair.exceptions import BacklogFull, InvalidPayload
 from tenantfair.models import Batch, Run
 from tenantfair.moving import move_tenant
@@ -228,3 +229,21 @@ def test_a_retry_of_only_the_failed_task_mends_a_chord_whose_batch_does_not_coun
     runs.retry(Run.objects.get(task_path="celery:fragile", status="failed").run_id)
     drain(now=LATER)
     assert result.get(timeout=1) == ["a", 2]
+
+
+def test_a_join_that_is_claimed_while_it_is_woken_calls_the_error_callback_once(monkeypatch):
+    broken.add("a")
+    result = chord([fragile.s("a")], echo.s().on_error(errback.s()))()
+    join_id = canvas.join_id(result.parent.id)
+    while_scheduled = results.read([join_id])
+    for _ in ("the member", "the batch's end"):
+        runs.finish([stored.attempt()])
+    joined = stored.attempt()
+    assert calls == ["errback ChordError"]
+    with monkeypatch.context() as patch:
+        patch.setattr(results, "read", lambda _: while_scheduled)
+        chords.wake_join(join_id)
+    assert runs.get(join_id).state == "claimed"
+    runs.finish([joined])
+    drain()
+    assert calls == ["errback ChordError"]

@@ -99,3 +99,8 @@ def wait(gate):
     note("start")
     with open(gate, "rb", buffering=0) as fifo:
         fifo.read(1)
+
+
+@app.task(name="await_subtask", base=Noting)
+def await_subtask():
+    quiet.delay().get(disable_sync_subtasks=False)

@@ -125,3 +125,12 @@ def test_a_soft_limit_in_a_query_reaches_the_callbacks_after_one_start(stage, mo
     assert sorted(noted(stage, "body", "total")) == [(1,), (2,)]
     assert noted(stage, "start", "is_child") == noted(stage, "soft", "is_child") == [(is_child,)]
     assert noted(stage, "failure", "error") == [("SoftTimeLimitExceeded",)]
+
+
+def test_tasks_that_wait_in_all_task_processes_do_not_wait_for_ever(stage):
+    send(stage, "await_subtask.delay()", "await_subtask.delay()")
+
+    assert stage.start_worker("--pool=processes", "--concurrency=2", "--batch").exit_code() == 0
+
+    assert set(noted(stage, "failure", "error")) == {("WaitRefused",)}
+    assert len(noted(stage, "quiet")) == 2

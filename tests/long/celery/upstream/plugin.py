@@ -146,6 +146,8 @@ def _worker(request, celery_session_app, celery_includes, celery_class_tasks, **
         worker.isolate_with(Launcher(command, os.environ, preload=False))
     thread = threading.Thread(target=worker.run, daemon=True)
     thread.start()
+    # The first test's timeout is too short for the start of a task process on a busy machine.
+    session_app.send_task("celery.ping").get(timeout=SECONDS_PER_TEST)
     yield worker
     worker.stop()
     thread.join()

@@ -7,6 +7,7 @@ import os
 import sys
 from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn, get_args
 
@@ -14,7 +15,7 @@ from django.conf import settings as django_settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser, DjangoHelpFormatter
 
 from tenantfair.conf import Pool, get_settings, require_default_cap
-from tenantfair.exceptions import InactiveEngine
+from tenantfair.exceptions import ConfigurationError, InactiveEngine
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
 from tenantfair.quantities import DAY, HOUR
@@ -168,8 +169,10 @@ def _pool_options(options: dict[str, Any]) -> dict[str, Any]:
         raise CommandError("--pool must be threads or processes", returncode=EXIT_USAGE)
     if options["pool"] == "processes" and options["event_loop"]:
         raise CommandError("--event-loop cannot be combined with --pool processes", returncode=EXIT_USAGE)
-    with exit_codes():
-        pool = options["pool"] or ("threads" if options["event_loop"] else get_settings().pool)
+    pool = options["pool"] or "threads"
+    if not (options["pool"] or options["event_loop"]):
+        with suppress(ConfigurationError):  # it is reported later, when --reload can wait for a correction
+            pool = get_settings().pool
     if pool == "threads":
         return {"pool": pool, "process_max_tasks": None}
     return {"pool": pool, "process_max_tasks": options["max_tasks"], "max_tasks": None, "event_loop": False}

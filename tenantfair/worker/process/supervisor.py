@@ -182,9 +182,9 @@ class Supervisor:
 
     def _check_worker(self, slot: _Slot, child: Child) -> None:
         # In this order, so that the last report of a worker that has ended is read.
-        code, now = child.process.poll(), time.monotonic()
+        code, now, was_healthy = child.process.poll(), time.monotonic(), child.report.is_healthy
         if child.receive() and child is slot.child:
-            if child.report.is_healthy or now - child.started_at > _VALID_SECONDS:
+            if child.report.is_healthy or was_healthy or now - child.started_at > _VALID_SECONDS:
                 slot.healthy_at = now if child.report.is_healthy else -math.inf
             while self._records and code is None and not child.report.is_finished:
                 child.send(self._records.popleft())

@@ -22,9 +22,10 @@ def test_a_locked_table_is_logged_and_stops_the_health_file(stage, tmp_path):
     with stage.connect() as holder, holder.transaction():
         # An idle claim reads no run.
         holder.execute("LOCK TABLE tenantfair_nudge, tenantfair_run")
-        until(lambda: worker.said().count("lock timeout") >= 2, "the worker says why it waits")
+        # The third comes after the worker's next report to its supervisor.
+        until(lambda: worker.said().count("lock timeout") >= 3, "the worker says why it waits")
         health.unlink()
-        until(lambda: worker.said().count("lock timeout") >= 4, "the worker goes on trying")
+        until(lambda: worker.said().count("lock timeout") >= 5, "the worker goes on trying")
         assert not health.exists()
     stage.enqueue("quick")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import math
 import subprocess
 
@@ -38,12 +37,16 @@ def sleep_in_a_process():
         process.wait()
 
 
+AWAITED = []
+
+
 @task_options(retry_backoff=0)
 @task
 async def await_a_process():
     process = await asyncio.create_subprocess_exec("sleep", "90")
     COPIES.append(sum(map(exists, PIDS)) + 1)
     PIDS.append(process.pid)
+    AWAITED.append(process)
     await process.wait()
 
 
@@ -58,9 +61,10 @@ def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settin
     with running(Worker(listen=False, interval=0.05)):
         until(lambda: runs.get(run_id).state == "failed", "the run fails")
 
-    gc.collect()  # asyncio warns of the killed process here, and not in a later test
     assert COPIES == [1, 1]
     assert not any(map(exists, PIDS))
+    while AWAITED:
+        AWAITED.pop()._transport.close()  # or asyncio warns of the killed process in a later test
 
 
 @pytest.mark.slow

@@ -59,7 +59,10 @@ class Isolator:
             if self._config.reloads:
                 self.is_requested(lease)  # Django watches only the modules that this process has imported
             return not lease.is_late
-        return not lease.is_late and (self.distrusts(lease) or self.is_requested(lease))
+        # Asked again after the import, during which a shielded run may have arrived.
+        return not lease.is_late and (
+            self.distrusts(lease) or self.is_requested(lease) or self.distrusts(lease)
+        )
 
     def is_requested(self, lease: Lease) -> bool:
         """Return whether the task asks for a task process and can have one. It imports the task."""

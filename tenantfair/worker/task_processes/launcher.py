@@ -164,7 +164,7 @@ def _fork_and_wait(worker: Connection[Any, Any], status: Connection[Any, Any], l
             logging.shutdown()
     except (EOFError, ConnectionError):
         pass  # the worker has ended
-    except BaseException:
+    except BaseException:  # `os._exit()` would hide it
         traceback.print_exc()
     finally:
         os._exit(0)

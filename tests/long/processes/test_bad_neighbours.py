@@ -43,8 +43,7 @@ def test_quiet_tenants_lose_nothing(make_stage, how, worker):
         LEASE_SECONDS=4,
         STOP_GRACE=1,
         FREEZE_TIMEOUT=4,
-        # A claim that commits while the container dies counts a start, and no process is left to undo that.
-        MAX_ATTEMPTS=5 if how == "container" else 3,
+        MAX_ATTEMPTS=3,
         PERIODIC={"tick": schedule},
     )
     if "PID 1" in worker:

@@ -20,7 +20,16 @@ from django.conf import settings as django_settings
 from django.db import DEFAULT_DB_ALIAS
 
 from tenantfair.exceptions import ConfigurationError, InvalidOption
-from tenantfair.quantities import HOUR, MAX_BURST, is_integer, parse_rate, read_seconds, shown, spell_duration
+from tenantfair.quantities import (
+    HOUR,
+    MAX_BURST,
+    is_integer,
+    parse_rate,
+    rate_columns,
+    read_seconds,
+    shown,
+    spell_duration,
+)
 from tenantfair.spelling import unknown_keys
 
 MAX_CAP = 2_147_483_647
@@ -79,6 +88,7 @@ class Settings:
     default_burst: int | None = None
     default_max_backlog: int | None = None
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    queue_limits: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
     # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
     periodic: dict[str, Any] = field(default_factory=dict, hash=False)
     retention: dict[str, float] = field(default_factory=dict, hash=False)
@@ -175,6 +185,17 @@ def is_queue_name(value: object) -> bool:
     return not any(char == "\0" or "\ud800" <= char <= "\udfff" for char in value)
 
 
+def stored_queue_limit(cap: object = None, rate: object = None, burst: object = None) -> dict[str, Any]:
+    """Return a queue's limit as the policy stores it; empty if it has none. Raises `InvalidOption`."""
+    for name, value, most in (("cap", cap, MAX_CAP), ("burst", burst, MAX_BURST)):
+        if value is not None and not is_integer(value, 1, most):
+            raise InvalidOption(name, f"a {name} is an integer in 1..{most}, not {shown(value)}")
+    if burst is not None and rate is None:
+        raise InvalidOption("burst", "a burst needs a rate")
+    limit = {"cap": cap, "burst": burst, **rate_columns(rate)}
+    return {name: value for name, value in limit.items() if value is not None}
+
+
 @cache
 def installed_frameworks() -> dict[str, EntryPoint]:
     """Return the entry points of other task frameworks, by name."""
@@ -224,7 +245,7 @@ def _check_combination(settings: Settings) -> None:
             raise ConfigurationError(
                 f"{SETTING}['ENGINE']: FIFO knows no tenants, so TENANT_MODE 'required' needs 'tenant_fair'"
             )
-        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS"):
+        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS", "QUEUE_LIMITS"):
             if getattr(settings, key.lower()) != getattr(Settings(), key.lower()):
                 raise ConfigurationError(
                     f"{SETTING}[{key!r}] has no effect with the FIFO engine. Remove it, or {LEAVE_FIFO}"
@@ -343,6 +364,23 @@ def _queue_caps(key: str, value: object) -> dict[str, int]:
     return dict(value)
 
 
+def _queue_limits(key: str, value: object) -> dict[str, dict[str, Any]]:
+    if not isinstance(value, Mapping) or not all(
+        is_queue_name(queue) and isinstance(limit, Mapping) for queue, limit in value.items()
+    ):
+        wanted = 'a dictionary of queue names and limits, such as {"llm": {"cap": 20, "rate": "500/m"}}'
+        raise _refused(key, wanted, value, "convert it with json.loads()")
+    limits = {}
+    for queue, limit in value.items():
+        if unknown := unknown_keys(limit, ("cap", "rate", "burst")):
+            raise ConfigurationError(f"{SETTING}[{key!r}][{queue!r}]: {unknown}")
+        try:
+            limits[queue] = stored_queue_limit(**limit)
+        except InvalidOption as error:
+            raise ConfigurationError(f"{SETTING}[{key!r}][{queue!r}]: {error}") from None
+    return {queue: limit for queue, limit in limits.items() if limit}
+
+
 def _periodic(key: str, value: object) -> dict[str, Any]:
     if not isinstance(value, Mapping):
         # The message leaves the value out, because it holds the arguments of tasks.
@@ -387,6 +425,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DEFAULT_BURST": partial(_integer, 1, MAX_BURST),
     "DEFAULT_MAX_BACKLOG": partial(_integer, 1, MAX_CAP),
     "QUEUE_CAPS": _queue_caps,
+    "QUEUE_LIMITS": _queue_limits,
     "CONCURRENCY": partial(_integer, 1, 1000),
     "RESERVE": partial(_integer, 0, 999),
     "LEASE_SECONDS": _lease,

@@ -57,6 +57,8 @@ TRIGGERS: Final = {
     "tenantfair_pending.tenantfair_pending_fold": "deferred",
     "tenantfair_policy.tenantfair_policy_audit": "",
     "tenantfair_policy.tenantfair_policy_changed": "",
+    "tenantfair_policy.tenantfair_queues_audit": "",
+    "tenantfair_policy.tenantfair_queues_changed": "",
     "tenantfair_run.tenantfair_keyed_run_changed": "",
     "tenantfair_run.tenantfair_run_changed": "",
     "tenantfair_run.tenantfair_run_deleted": "",

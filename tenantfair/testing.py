@@ -67,8 +67,8 @@ def drain(
 
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
     many starts as it would until `now`. Runs of a tenant that has moved are forwarded, as by a worker.
-    Runs that have not started before their expiry are cancelled, and have no outcome. A tenant whose pause
-    has reached its end is resumed.
+    Runs that have not started before their expiry are cancelled, and have no outcome. A tenant or a queue
+    whose pause has reached its end is resumed.
 
     Tasks share the test's thread, database sessions and cache backends; unlike a worker, it does not reset
     them between tasks. Under django-tenants the test's schema is restored after each task.

@@ -96,6 +96,9 @@ class Domain:
         self.highest_position = 0
         # A logical clock that orders the events of the replay.
         self.tick = count(1).__next__
+        # By queue: the claims of all tenants, and when the bucket was empty, going by the recorded starts.
+        self.claimed: defaultdict[str, Times] = defaultdict(Times)
+        self.buckets: dict[str, int] = {}
         self._tenants: dict[str, Tenant] = {}
         self._groups: defaultdict[str, set[str]] = defaultdict(set)
         self._walk: dict[int, Counter[str]] = {}
@@ -110,6 +113,8 @@ class Domain:
         """Apply a change and return the roots that it affects."""
         match change:
             case Runs(scope, state, queue, at, n):
+                if state == "claimed":
+                    self.claimed[queue].add(at, n)
                 runs = self[scope].runs
                 runs.setdefault((state, queue), Times()).add(at, n)
                 if not runs[state, queue].total:
@@ -137,9 +142,20 @@ class Domain:
             return [self[root]]
         return [self[scope] for scope in self._groups[root]]
 
+    def serves(self, claim: Claim, queue: str) -> bool:
+        """Return whether a call may start runs of a queue. The walk of all queues leaves limited ones out."""
+        return queue not in self.policy.queue_limits if claim.queues is None else queue in claim.queues
+
+    def share(self, claim: Claim) -> str:
+        """Return what a call shares. A limited queue shares starts, except in its walk on the reserve."""
+        is_limited = claim.queues is not None and claim.queues.issubset(self.policy.queue_limits)
+        return "starts" if is_limited else self.policy.share
+
     def is_awake(self, root: str, claim: Claim) -> bool:
         """Return whether a root has a nudge for one of the call's queues, which puts it on the walk."""
-        return any(not queue or claim.serves(queue) for queue in self._walk.get(self[root].position, ()))
+        return any(
+            not queue or self.serves(claim, queue) for queue in self._walk.get(self[root].position, ())
+        )
 
     def awake_since(self, tick: int) -> int:
         """Return how many positions were on the walk at any time after a tick."""
@@ -166,14 +182,14 @@ class Domain:
             live
             for member in self.members(root)
             for (state, queue), times in member.runs.items()
-            if state == "claimed" and claim.serves(queue)
+            if state == "claimed" and claim.counts(queue)
             for live in times.since(claim.cutoff)
         ]
 
     def waiting(self, root: str, claim: Claim) -> tuple[set[str], int]:
         """Return a root's tenants that the call could serve, and the next time that another becomes ready."""
         lease = claim.lease + 1
-        if self.policy.share == "slots":
+        if self.share(claim) == "slots":
             live = self.live_claims(root, claim)
             if sum(n for _, n in live) >= self[root].options.weight:
                 return set(), min(live)[0] + lease
@@ -194,7 +210,7 @@ class Domain:
     def _ready_at(self, tenant: Tenant, claim: Claim, group_admits_at: int, lease: int) -> Iterator[int]:
         """Yield, for each state and queue of the tenant, when the call could first start a run of it."""
         for (state, queue), times in tenant.runs.items():
-            if not claim.serves(queue) or self.is_paused(tenant, queue):
+            if not self.serves(claim, queue) or self.is_paused(tenant, queue):
                 continue
             if state != "queued":
                 yield times.first + (lease if state == "claimed" else 0)
@@ -246,7 +262,7 @@ def check_limits(
     own: Counter[str] = Counter()
     shared: Counter[str] = Counter()
     spent: Counter[str] = Counter()
-    for scope, queue, runs, admitted, late in grants:
+    for scope, queue, runs, admitted, late, _ in grants:
         tenant = domain[scope]
         own[scope] += admitted
         if tenant.options.group is not None:
@@ -255,7 +271,7 @@ def check_limits(
         # A parent's own rate applies to its whole group, and the default rate only to its own runs.
         if tenant.root != scope and domain[tenant.root].options.micros:
             spent[tenant.root] += admitted - late
-        if not claim.serves(queue):
+        if not domain.serves(claim, queue):
             verdict.broken(Rule.WALK, f"{runs} runs of a queue that was not asked for", scope)
         if domain.is_paused(tenant, queue):
             verdict.broken(Rule.PAUSE, f"{runs} runs", scope)
@@ -286,6 +302,20 @@ def check_limits(
                 verdict.broken(Rule.RATE, f"{admitted} admitted with {max(tokens, 0)} tokens", scope)
             elif tenant.options.bucket != empty_at + admitted * micros:
                 verdict.broken(Rule.RATE, f"the bucket was not charged for {admitted} admitted", scope)
+
+
+def check_queue_limits(grants: Sequence[Grant], claim: Claim, domain: Domain, verdict: Verdict) -> None:
+    """Record every limit of a whole queue that the grants of one statement broke."""
+    for scope, queue, *_, started in grants:
+        limit = domain.policy.queue_limits.get(queue, {}) if started else {}
+        if cap := limit.get("cap"):
+            live = sum(n for _, n in domain.claimed[queue].since(claim.cutoff))
+            _check_cap(live, cap, " in a limited queue", scope, verdict)
+        if micros := limit.get("rate_micros"):
+            empty_at = max(domain.buckets.get(queue, -NEVER), claim.now - limit.get("burst", 1) * micros)
+            domain.buckets[queue] = empty_at + started * micros
+            if domain.buckets[queue] > claim.now:
+                verdict.broken(Rule.RATE, f"{started} started beyond the rate of their queue", scope)
 
 
 def _check_cap(admitted: int, cap: int, where: str, scope: str, verdict: Verdict) -> None:

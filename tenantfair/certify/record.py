@@ -42,7 +42,7 @@ class Runs(NamedTuple):
 class Grant(NamedTuple):
     """Runs of one tenant and queue that were leased or poisoned; `admitted` of them took a free slot.
 
-    `late` of those were past their expiry, and cost no token.
+    `late` of those were past their expiry, and cost no token. `started` are the leases whose task is called.
     """
 
     scope: str
@@ -50,6 +50,7 @@ class Grant(NamedTuple):
     runs: int
     admitted: int
     late: int = 0
+    started: int = 0
 
 
 class Grants(NamedTuple):
@@ -115,6 +116,7 @@ class Policy(NamedTuple):
     queue_caps: Mapping[str, int] = {}
     paused: bool = False
     paused_queues: Sequence[str] = ()
+    queue_limits: Mapping[str, Mapping[str, Any]] = {}
 
 
 class Cursor(NamedTuple):
@@ -144,8 +146,9 @@ class Claim(NamedTuple):
         """How long a claim counts as live. With manual recovery there is no cutoff, and it is `NEVER`."""
         return min(self.now - self.cutoff, NEVER)
 
-    def serves(self, queue: str) -> bool:
-        return self.queues is None or queue in self.queues
+    def counts(self, queue: str) -> bool:
+        """Return whether live claims in this queue count against a tenant's share."""
+        return self.queues is None or queue in self.queues or "" in self.queues
 
 
 Change = Runs | Grants | Loan | Options | Position | Nudges | Alarm | Policy | Claim

@@ -10,7 +10,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence, Set
 from typing import NamedTuple
 
-from tenantfair.certify.domain import Domain, check_limits
+from tenantfair.certify.domain import Domain, check_limits, check_queue_limits
 from tenantfair.certify.record import (
     NEVER,
     Batch,
@@ -92,6 +92,7 @@ class _Judge:
         before = {scope: domain[scope].options for scope in scopes}
         roots = self.apply(batch.changes)
         check_limits(batch.grants, claim, before, edited, domain, self.verdict)
+        check_queue_limits(batch.grants, claim, domain, self.verdict)
         return roots
 
     def _contested(self, changes: Iterable[Change], claim: Claim) -> set[str]:
@@ -236,7 +237,7 @@ class Walk:
         return passes > sum(any(domain[each.scope].root == root for each in grants) for grants in turns)
 
     def _check_size(self, root: str, runs: int, in_turn: int, weight: int) -> None:
-        if self._domain.policy.share == "slots":
+        if self._domain.share(self._claim) == "slots":
             running = sum(n for _, n in self._domain.live_claims(root, self._claim))
             is_too_large = max(in_turn, runs + (0 if root in self._others.changed else running)) > weight
         else:
@@ -256,7 +257,7 @@ class Walk:
             unvisited = next(
                 (root for root in sorted(certain) if self._domain.waiting(root, self._claim)[0]), None
             )
-        if unvisited is not None or self._domain.policy.share != "slots":
+        if unvisited is not None or self._domain.share(self._claim) != "slots":
             self._verdict.broken(
                 Rule.LOAN, f"{sum(grant.runs for grant in batch.grants)} runs lent", unvisited
             )

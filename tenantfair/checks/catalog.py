@@ -103,7 +103,7 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.W006",
-            "QUEUE_CAPS names a queue that no backend accepts runs for, so that cap limits nothing.",
+            "QUEUE_CAPS or QUEUE_LIMITS names a queue that no backend accepts, so it limits nothing.",
             "Correct the name, or add it to QUEUES of the entry of TASKS.",
         ),
         Check(

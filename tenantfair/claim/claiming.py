@@ -40,13 +40,15 @@ def claim_due(
     allow_in_transaction: bool = False,
     queues: Iterable[str] | None = None,
     reserve: int = 0,
+    ahead: bool = False,
 ) -> ClaimBatch:
     """Claim up to `demand` runs in a transaction of its own, and return what was granted.
 
     `preference` matters at demand one: it picks between ready and expired work of one admission tier.
     The database's clock decides what is due or expired; `now` replaces it in tests. `queues` limits the claim
     to those queues, and each set of queues has its own cursor. If slots are shared, `reserve` is the part of
-    the demand that is not lent to tenants above their share.
+    the demand that is not lent to tenants above their share. `ahead` says that the leases may have to wait
+    for threads; such a claim gets no run of a limited queue.
 
     `until` is a cursor position, as (laps, ring position). With it, the claim is repeated until a call grants
     something, no work is left, the cursor reaches `until`, 32 calls are made or 100 ms have passed. A given
@@ -64,6 +66,8 @@ def claim_due(
         if not isinstance(chosen, TenantFair):
             raise ConfigurationError('queues and a reserve need TENANTFAIR["ENGINE"] = "tenant_fair"')
         options |= {"queues": validate_queues(queues), "reserve": reserve}
+    if ahead and isinstance(chosen, TenantFair):
+        options["ahead"] = True
 
     earlier: list[Call] = []
     give_up_at = time.monotonic() + _LONGEST_WALK

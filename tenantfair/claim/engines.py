@@ -34,11 +34,12 @@ class TenantFair:
         until: tuple[int, int] | None = None,
         queues: Sequence[str] | None = None,
         reserve: int = 0,
+        ahead: bool = False,
     ) -> Plan:
         """Return the claim statement. `now` is for tests; None is the database's clock."""
         names = None if queues is None else text_array(queues)
         params = {"now": now, "demand": demand, "preference": preference, "queues": names, "reserve": reserve}
-        return Plan(load("claim"), params)
+        return Plan(load("claim"), params | {"ahead": ahead})
 
     @known_shape
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
@@ -60,6 +61,7 @@ class TenantFair:
                 after=(call["laps_after"], call["cursor_after"]),
                 exhausted=call["disposition"] == "exhausted",
                 next_in=call["next_in"],
+                needs_threads=call["disposition"] == "needs_threads",
             ),
         )
 

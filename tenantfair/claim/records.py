@@ -90,7 +90,8 @@ class Call:
     disposition. The legacy engine walks no ring and reports zeros.
 
     `exhausted` says that another call would be granted nothing now. `next_in` is then the seconds until a
-    scheduled run is due or a token arrives, if one will.
+    scheduled run is due or a token arrives, if one will. `needs_threads` says that a claim with `ahead`
+    has stopped at a limited queue. With such queues, `before` and `after` are sums of several cursors.
     """
 
     demand: int
@@ -101,6 +102,7 @@ class Call:
     after: tuple[int, int] = (0, 0)
     exhausted: bool = False
     next_in: float | None = None
+    needs_threads: bool = False
 
     @property
     def was_blocked(self) -> bool:

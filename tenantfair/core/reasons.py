@@ -106,11 +106,13 @@ WORDING: Final[Mapping[Reason, Wording]] = {
             "tenant": _("The tenant is at its cap: %(running)s of %(cap)s running."),
             "parent": _("The tenant's group is at its cap: %(running)s of %(cap)s running."),
             "queue": _("The tenant is at the cap of the queue %(queue)s: %(running)s of %(cap)s running."),
+            "queue_limit": _("The queue %(queue)s is at its shared cap: %(running)s of %(cap)s running."),
         },
         advice={
             "tenant": _("Raise the tenant's cap, or wait for its runs to end."),
             "parent": _("Raise the cap of the group's parent, or wait for the group's runs to end."),
             "queue": _("Raise the queue's cap, or wait for the tenant's runs in it to end."),
+            "queue_limit": _("Raise the queue's limit, or wait."),
         },
     ),
     "rate_limited": Wording(
@@ -119,10 +121,12 @@ WORDING: Final[Mapping[Reason, Wording]] = {
         sentences={
             "tenant": _("The tenant has reached its rate limit."),
             "parent": _("The tenant's group has reached its rate limit."),
+            "queue_limit": _("The queue %s has reached its shared rate limit."),
         },
         advice={
             "tenant": _("Raise the tenant's rate, or wait."),
             "parent": _("Raise the rate of the group's parent, or wait."),
+            "queue_limit": _("Raise the queue's limit, or wait."),
         },
     ),
     "behind_own_runs": Wording(

@@ -110,4 +110,9 @@ def domain_lines(default: DefaultPolicy) -> list[str]:
         (default.lease_recovery == "manual", "lease recovery: manual"),
         (caps, f"queue caps: {caps}"),
     ]
+    for queue, limit in default.queue_limits.items():
+        parts = ", ".join(f"{name} {value}" for name, value in asdict(limit).items() if value)
+        lines.append((True, f"limit of the queue {quoted(queue)}: {parts}"))
+    for queue, end in default.queue_pause_ends.items():
+        lines.append((True, f"the queue {quoted(queue)} resumes at {end.isoformat(timespec='seconds')}"))
     return [line for is_used, line in lines if is_used]

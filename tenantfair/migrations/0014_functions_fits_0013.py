@@ -1,4 +1,6 @@
-"""Installs new and changed functions, and a column for a worker's reserve. 0.3.0 works with both."""
+"""Installs new and changed functions, and columns for reserves and queue limits. 0.3.0 works with them."""
+
+from typing import Any
 
 from django.db import migrations, models
 
@@ -7,14 +9,25 @@ from tenantfair.sql import install, load, manifest, pinned
 NAME = "0014_functions_fits_0013"
 
 
+def _add_to_policy(name: str, default: type, **options: Any) -> migrations.AddField:
+    empty = models.Value(default(), models.JSONField())
+    return migrations.AddField("policy", name, models.JSONField(default=default, db_default=empty, **options))
+
+
 class Migration(migrations.Migration):
     dependencies = [("tenantfair", "0013_functions")]
 
     operations = [
+        # With the locks, no claim or commit calls functions of both versions.
+        migrations.RunSQL(load("lock_beside_workers"), migrations.RunSQL.noop),
+        _add_to_policy("queue_pause_ends", dict, verbose_name="queues paused until"),
+        _add_to_policy("queue_limits", dict, verbose_name="queue limits"),
+        _add_to_policy("configured_queue_limits", dict, editable=False),
+        _add_to_policy("queue_buckets", dict, editable=False),
+        _add_to_policy("queue_order", list, editable=False),
         migrations.RunSQL(
-            # With the locks, no claim or commit calls functions of both versions.
-            load("lock_beside_workers") + "".join(map(install, manifest.INSTALLED_BY[NAME])),
-            load("lock_beside_workers") + pinned(manifest.reverse_of(NAME)),
+            "".join(map(install, manifest.INSTALLED_BY[NAME])),
+            pinned(load("drop_queue_triggers") + manifest.reverse_of(NAME)),
         ),
         migrations.AddField(
             "workerstatus", "reserve", models.IntegerField(db_default=0, verbose_name="reserved threads")

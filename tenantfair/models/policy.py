@@ -56,6 +56,17 @@ class Policy(models.Model):
         _("paused queues"), default=list, db_default=Value([], models.JSONField())
     )
     paused_tasks = models.JSONField(_("paused tasks"), default=list, db_default=Value([], models.JSONField()))
+    queue_pause_ends = models.JSONField(
+        _("queues paused until"), default=dict, db_default=Value({}, models.JSONField())
+    )
+    # The limits that all tenants share, by queue: those in force, and those that the settings last asked for.
+    queue_limits = models.JSONField(_("queue limits"), default=dict, db_default=Value({}, models.JSONField()))
+    configured_queue_limits = models.JSONField(
+        editable=False, default=dict, db_default=Value({}, models.JSONField())
+    )
+    # Written by claims: when each limited queue's bucket was empty, and which set of queues is served next.
+    queue_buckets = models.JSONField(editable=False, default=dict, db_default=Value({}, models.JSONField()))
+    queue_order = models.JSONField(editable=False, default=list, db_default=Value([], models.JSONField()))
     lease_recovery = models.TextField(
         _("recovery of expired leases"), choices=LeaseRecovery, db_default=LeaseRecovery.AUTOMATIC
     )

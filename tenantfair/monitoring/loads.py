@@ -171,7 +171,7 @@ def _limit_that_let_go(
     # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.
     patience = _BETWEEN_RUNS if workers == "awaiting_turn" else min(_BETWEEN_RUNS, row["token"] or _NO_TIME)
     if since < ready_since and row["now"] - ready_since < patience:
-        return "rate_limited"
+        return "at_cap" if queue in row["capped_queues"] and not row["token"] else "rate_limited"
     freed = sum(since < finished_at for finished_at in row["just_finished"] or ())
     threads = sum(worker.threads for worker in capacity.serving(queue))
     was_full = row["cap"] is not None and row["cap"] <= min(row["running"] + freed, threads)

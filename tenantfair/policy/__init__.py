@@ -9,19 +9,19 @@ transaction locks its row until that transaction ends.
 from tenantfair.policy.boot import SyncResult, restore_policy_row, synchronize
 from tenantfair.policy.domain import (
     DefaultPolicy,
+    QueueLimit,
     get_default,
     pause_domain,
-    pause_queue,
     pause_task,
     put_default,
     put_reaper,
     put_scan_budget,
     resume_domain,
-    resume_queue,
     resume_task,
 )
 from tenantfair.policy.inspection import Inspection, inspect, inspect_many, list_scopes
 from tenantfair.policy.options import UNLIMITED, TenantOptions
+from tenantfair.policy.queues import limit_queue, pause_queue, resume_queue
 from tenantfair.policy.tenants import Override, configure, pause, put_override, reset_override, resume
 
 __all__ = [
@@ -29,12 +29,14 @@ __all__ = [
     "DefaultPolicy",
     "Inspection",
     "Override",
+    "QueueLimit",
     "SyncResult",
     "TenantOptions",
     "configure",
     "get_default",
     "inspect",
     "inspect_many",
+    "limit_queue",
     "list_scopes",
     "pause",
     "pause_domain",

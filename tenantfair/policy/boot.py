@@ -16,6 +16,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
+from tenantfair.policy.queues import limits_drift, warn_of_old_workers
 from tenantfair.quantities import rate_columns
 
 _DIGESTS_KEPT: Final = 20
@@ -37,8 +38,10 @@ class SyncResult:
 def synchronize(using: str | None = None) -> SyncResult:
     """Write the settings to the policy, as a starting worker does, but whatever settings other workers have.
 
-    The configured cap replaces the default cap only if the setting has changed since it was last written. The
-    lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
+    The configured cap replaces the default cap only if the setting has changed since it was last written, and
+    so does each queue's limit.
+
+    The lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
     settings. If nothing differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a
     legacy domain is switched permanently and its healthy claims are adopted in the same transaction. Pauses,
     the reaper's gates, the tenants' options, epochs and the cursor are never touched. Without `using` it
@@ -60,6 +63,8 @@ def adopt_settings(alias: str, settings: Settings) -> None:
 def settings_digest(settings: Settings) -> str:
     """Return a short name for the values that the settings give to the policy."""
     values = [settings.engine, settings.default_max_active_runs, _columns(settings)]
+    if settings.queue_limits:  # without any, the digest is the one that 0.3.0 computes
+        values.append(settings.queue_limits)
     return sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:8]
 
 
@@ -111,6 +116,8 @@ def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> S
         policy = get_default(using=alias)
         if policy.cap != locked.max_active:
             announce(Policy, using=alias, scope_key=None, cap=policy.cap, version=policy.version)
+    if drift.get("queue_limits"):
+        warn_of_old_workers(alias)
     return SyncResult(changed=True, switched=switched, adopted=adopted, policy=policy)
 
 
@@ -144,6 +151,7 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
     _require_engine(row, settings)
     drift = {column: value for column, value in _columns(settings).items() if getattr(row, column) != value}
     if cap is not None:
+        drift |= limits_drift(row, settings.queue_limits)
         if row.admission_mode != Policy.Mode.TENANT_FAIR:
             drift["admission_mode"] = Policy.Mode.TENANT_FAIR
         if row.configured_max_active != cap:

@@ -16,7 +16,7 @@ from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
-from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings, is_queue_name
+from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings
 from tenantfair.core.task_paths import stored_paths, task_paths
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import (
@@ -38,6 +38,15 @@ MAX_VERSION: Final = 2**63 - 1
 _BATCHES_AT_ONCE: Final = 120
 
 Mode = Literal["legacy", "tenant_fair"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class QueueLimit:
+    """The cap and the rate that all tenants share in one queue."""
+
+    cap: int | None = None
+    rate: str | None = None
+    burst: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -66,6 +75,8 @@ class DefaultPolicy:
     reaper_enabled: bool = False
     reaper_dry_run_only: bool = True
     paused_tasks: tuple[str, ...] = ()
+    queue_limits: dict[str, QueueLimit] = field(default_factory=dict, hash=False)
+    queue_pause_ends: dict[str, datetime] = field(default_factory=dict, hash=False)
 
 
 # The values of a new policy row, also used while the row is missing.
@@ -102,6 +113,11 @@ def describe(row: Policy) -> DefaultPolicy:
         lease_recovery=cast(LeaseRecovery, row.lease_recovery),
         reaper_enabled=row.reaper_enabled,
         reaper_dry_run_only=row.reaper_dry_run_only,
+        queue_limits={
+            name: QueueLimit(cap=limit.get("cap"), rate=limit.get("rate"), burst=limit.get("burst"))
+            for name, limit in sorted(row.queue_limits.items())
+        },
+        queue_pause_ends={name: datetime.fromisoformat(end) for name, end in row.queue_pause_ends.items()},
     )
 
 
@@ -185,33 +201,12 @@ def pause_domain(*, expected_version: int | None = None, using: str | None = Non
 
     Raises `InvalidVersion`, `NotInitialized`, `StaleVersion`, and `InactiveEngine` with the legacy engine.
     """
-    return _write_pause(lambda row: {"paused": True}, expected_version, using)
+    return edit_policy(lambda row: {"paused": True}, expected_version, using)
 
 
 def resume_domain(*, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
     """End the pause of the domain. Paused tenants, queues and tasks stay paused."""
-    return _write_pause(lambda row: {"paused": False}, expected_version, using)
-
-
-def pause_queue(name: str, *, expected_version: int | None = None, using: str | None = None) -> DefaultPolicy:
-    """Start no more runs of this queue for any tenant, and return the policy.
-
-    Raises `InvalidOption` for an invalid name, and the errors of `pause_domain()`.
-    """
-    _validate_queue(name)
-    return _write_pause(
-        lambda row: {"paused_queues": sorted({*row.paused_queues, name})}, expected_version, using
-    )
-
-
-def resume_queue(
-    name: str, *, expected_version: int | None = None, using: str | None = None
-) -> DefaultPolicy:
-    """End the pause of this queue, and return the policy."""
-    _validate_queue(name)
-    return _write_pause(
-        lambda row: {"paused_queues": sorted(set(row.paused_queues) - {name})}, expected_version, using
-    )
+    return edit_policy(lambda row: {"paused": False}, expected_version, using)
 
 
 def pause_task(
@@ -224,7 +219,7 @@ def pause_task(
     path = _task_path(task)
     # An unknown path is paused as it is, because workers may have other code.
     paths = stored_paths(path) or {path}
-    written = _write_pause(
+    written = edit_policy(
         lambda row: {"paused_tasks": sorted({*row.paused_tasks, *paths})}, expected_version, using
     )
     _begin_after_commit(aside.set_aside, using)
@@ -239,7 +234,7 @@ def resume_task(
     own = {*task_paths(path), *stored_paths(path)}
     # Before the policy is locked, because this imports modules.
     paths = own | {each for each in get_default(using=using).paused_tasks if own & stored_paths(each)}
-    written = _write_pause(
+    written = edit_policy(
         lambda row: {"paused_tasks": sorted(set(row.paused_tasks) - paths)}, expected_version, using
     )
     _begin_after_commit(aside.put_back, using)
@@ -264,7 +259,7 @@ def _task_path(task: object) -> str:
     return path
 
 
-def _write_pause(
+def edit_policy(
     columns: Callable[[Policy], dict[str, Any]], expected_version: int | None, using: str | None
 ) -> DefaultPolicy:
     """Write the values that `columns` computes from the locked policy row, and wake the workers."""
@@ -337,9 +332,3 @@ def validate_version(version: int | None) -> None:
     """Raise `InvalidVersion` unless `version` is None or an integer in 0..2**63-1."""
     if version is not None and not is_integer(version, 0, MAX_VERSION):
         raise InvalidVersion(f"an expected version is an integer in 0..2**63-1, not {shown(version)}")
-
-
-def _validate_queue(name: str) -> None:
-    """Raise `InvalidOption` unless `name` can name a queue."""
-    if not is_queue_name(name):
-        raise InvalidOption("queue", f"a queue's name is text that is not empty, not {shown(name)}")

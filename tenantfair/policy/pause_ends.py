@@ -15,7 +15,7 @@ from tenantfair.db import Database, wakeups
 from tenantfair.models import Partition
 from tenantfair.policy.tenants import write_columns
 
-_ACTOR: Final = "timer"
+ACTOR: Final = "timer"
 _BATCH_TENANTS: Final = 200
 
 
@@ -38,7 +38,7 @@ def resume_in_batches(database: Database, now: datetime | None = None) -> Iterat
     while True:
         keys: list[str] = []
         try:
-            with audit.acting_as(_ACTOR), database.short_transaction(), audit.attributed(database.alias):
+            with audit.acting_as(ACTOR), database.short_transaction(), audit.attributed(database.alias):
                 keys += due.select_for_update(no_key=True, skip_locked=True).values_list("pk", flat=True)[
                     :size
                 ]

@@ -147,11 +147,11 @@ def pause(
     scope_key = validate_scope(tenant_id)
     columns: dict[str, Any] = {"paused": True}
     if until is not None:
-        columns["paused_until"] = _pause_end(until, Database(placement.locate(scope_key, using)).now())
+        columns["paused_until"] = pause_end(until, Database(placement.locate(scope_key, using)).now())
     return _write_options(scope_key, columns, UNCHANGED, expected_version, using)
 
 
-def _pause_end(until: object, now: datetime) -> str:
+def pause_end(until: object, now: datetime) -> str:
     """Return the end of a pause as `end_text()` does. Raises `InvalidOption` unless it is after `now`."""
     try:
         moment, delay = values.due(until, what="until")

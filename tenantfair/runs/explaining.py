@@ -57,8 +57,8 @@ class Explanation:
     lease_expired: bool = False
     will_be_poisoned: bool = False
     is_legacy: bool = False
-    # Whose pause, cap or rate holds the run back.
-    limited_by: Literal["tenant", "parent", "queue", "domain", "move", "task"] | None = None
+    # Whose pause, cap or rate holds the run back. "queue_limit" is the one that all tenants share.
+    limited_by: Literal["tenant", "parent", "queue", "domain", "move", "task", "queue_limit"] | None = None
     parent: str | None = None
     # The database that the tenant has left this one for, or that it is arriving from.
     moved_to: str | None = None
@@ -183,7 +183,7 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     capacity = read_capacity(database.alias)
     queues = _competing_queues(capacity, queue)
     params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT, "not_due": list(NOT_DUE)}
-    if not (rows := database.dicts("explain_run", params)):
+    if not (rows := database.dicts("explain_run", params | {"queue": queue})):
         raise RunNotFound(run_id)
     capacity = capacity.for_tenants([rows[0]["tenant_id"] or TENANTLESS_SCOPE], database)
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
@@ -309,6 +309,12 @@ def _competing_queues(capacity: Capacity, queue: str) -> list[str] | None:
 
 
 def _explanation(facts: dict[str, Any], subject: Literal["run", "tenant"], capacity: Capacity) -> Explanation:
+    held, opens_at, cap, running = (
+        facts.pop(f"queue_{key}") for key in ("reason", "opens_at", "cap", "running")
+    )
+    if held and facts["reason"] in {None, "behind_own_runs"}:
+        facts |= {"reason": held, "limited_by": "queue_limit"}
+        facts |= {"cap": cap, "running": running} if held == "at_cap" else {"next_token_at": opens_at}
     if (since := facts.pop("paused_since")) is not None:
         # The claim knows no such pause, so its numbers are about other limits.
         facts |= dict.fromkeys(("parent", "running", "idle_slots", "cap", "next_token_at", "ahead"))
@@ -341,6 +347,7 @@ def _with_bound(
         "scope_key": explanation.tenant_id or TENANTLESS_SCOPE,
         "now": now,
         "queues": None if queues is None else sorted(queues),
+        "queue": explanation.queue,
         "limit": TENANT_LIMIT,
     }
     return replace(explanation, max_other_starts=database.value("explain_starts_before", params))
@@ -438,12 +445,15 @@ def _reason(why: Explanation) -> Iterator[str]:
             yield _("All runs are paused.")
         case _ if sentences:
             text = str(sentences[why.limited_by or why.subject])
-            yield text % _queue(why) if why.limited_by == "queue" else text
+            yield text % _queue(why) if why.limited_by in {"queue", "queue_limit"} else text
             if why.next_token_at is not None:
                 yield _("The next start is allowed at %s.") % _time(why.next_token_at)
 
 
 def _cap(why: Explanation) -> Iterator[str]:
+    if why.running is None and why.limited_by == "queue_limit":
+        yield _("The queue %s is at its shared cap.") % _queue(why)
+        return
     if why.running is None or why.cap is None:
         yield _("The tenant's group is at its cap.")
         return

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from tenantfair.db import Database
-from tenantfair.policy import aside, pause_ends
+from tenantfair.policy import aside, pause_ends, queues
 from tenantfair.runs import expiring, follow_ups
 
 
@@ -34,4 +34,5 @@ PASSES: Final = (
     Pass("Creating follow-ups", "has_absorbed", lambda database, _: follow_ups.create_in_batches(database)),
     Pass("Resuming tasks", "has_aside", lambda database, _: aside.put_back(database)),
     Pass("Resuming tenants", "has_due_pause", pause_ends.resume_in_batches),
+    Pass("Resuming queues", "has_due_queue", queues.resume_due),
 )

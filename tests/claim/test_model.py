@@ -31,3 +31,8 @@ def test_claims_on_random_states_are_those_of_the_model(model_domain: ClaimDomai
 def test_every_step_of_random_histories_is_that_of_the_model(model_domain: ClaimDomain) -> None:
     met = sum((check_history(model_domain, seed, steps=40) for seed in range(SEED, SEED + 7)), Counter())
     assert met.keys() >= {"filled", "exhausted", "grant", "queued_ready", "expired"}
+
+
+def test_histories_with_limited_queues_are_those_of_the_model(model_domain: ClaimDomain) -> None:
+    met = [check_history(model_domain, seed, steps=30, limits=True) for seed in range(SEED, SEED + 7)]
+    assert sum(met, Counter()).keys() >= {"filled", "exhausted", "limited"}

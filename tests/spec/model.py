@@ -119,6 +119,14 @@ class Inspection(NamedTuple):
     outcome_count: int
 
 
+class QueueLimit(NamedTuple):
+    """What all tenants share in one queue."""
+
+    cap: int | None = None
+    interval: Any = None
+    burst: int = 1
+
+
 @dataclass
 class Domain:
     """`cursors` has one cursor for each set of queues; the key None stands for all queues."""
@@ -136,6 +144,10 @@ class Domain:
     max_attempts: int = 5
     lease_recovery: str = "automatic"
     cursors: dict[frozenset[str] | None, Cursor] = field(default_factory=dict)
+    queue_limits: Mapping[str, QueueLimit] = field(default_factory=dict)
+    queue_buckets: dict[str, Any] = field(default_factory=dict)
+    # Sets of queues, each with whether the call was on the reserve. The one served longest ago is first.
+    queue_order: list[tuple[bool, frozenset[str] | None]] = field(default_factory=list)
 
     def turn_of(self, scope: str) -> str:
         """Return the tenant whose position takes the turns for `scope`: its parent, or itself."""
@@ -222,6 +234,19 @@ class Moment:
     def queue_slots(self, scope: str, queue: str) -> int:
         return self.domain.queue_caps.get(queue, UNLIMITED) - self.domain.admitted(scope, queue=queue)
 
+    def shared_room(self, queue: str) -> int:
+        """Return how many runs of a queue may start, for all tenants together."""
+        limit = self.domain.queue_limits.get(queue, QueueLimit())
+        claimed = (row for row in self.domain.rows if row.queue == queue and row.claimed_at is not None)
+        slots = limit.cap - sum(map(self.is_live, claimed)) if limit.cap else UNLIMITED
+        tokens = (self.now - self.shared_empty_at(queue)) // limit.interval if limit.interval else UNLIMITED
+        return max(0, min(slots, tokens))
+
+    def shared_empty_at(self, queue: str) -> Any:
+        limit = self.domain.queue_limits[queue]
+        full = self.now - limit.burst * limit.interval
+        return max(self.domain.queue_buckets.get(queue, full), full)
+
     def tokens(self, tenant: Tenant, interval: Any) -> int:
         return UNLIMITED if interval is None else (self.now - self.empty_at(tenant, interval)) // interval
 
@@ -281,7 +306,11 @@ class Call(Moment):
             self.domain.cursors[self.queues] = self.cursor
 
     def serves(self, queue: str) -> bool:
-        return self.queues is None or queue in self.queues
+        return queue not in self.domain.queue_limits if self.queues is None else queue in self.queues
+
+    def counts(self, queue: str) -> bool:
+        """Return whether live claims in this queue count against a weight."""
+        return self.queues is None or queue in self.queues or "" in self.queues
 
     def walk(self, *, borrowers: bool = False) -> list[int]:
         """Return the positions with a nudge for the call's queues: those of borrowers, or all the others."""
@@ -299,7 +328,7 @@ class Call(Moment):
             return 0
         members = self.domain.members(scope)
         claimed = (row for row in self.domain.rows if row.scope in members and row.claimed_at is not None)
-        return sum(self.is_live(row) and self.serves(row.queue) for row in claimed)
+        return sum(self.is_live(row) and self.counts(row.queue) for row in claimed)
 
     # Turns
 

@@ -273,11 +273,18 @@ CREATE TABLE tenantfair_policy (
     settings_digest text,
     settings_history jsonb,
     leases_spared_up_to timestamp with time zone,
+    queue_pause_ends jsonb DEFAULT '{}'::jsonb NOT NULL,
+    queue_limits jsonb DEFAULT '{}'::jsonb NOT NULL,
+    configured_queue_limits jsonb DEFAULT '{}'::jsonb NOT NULL,
+    queue_buckets jsonb DEFAULT '{}'::jsonb NOT NULL,
+    queue_order jsonb DEFAULT '[]'::jsonb NOT NULL,
     CONSTRAINT tenantfair_policy_shape CHECK (tenantfair_policy_shape(id, (admission_mode)::text, max_active, configured_max_active, lease_seconds, max_attempts, scan_budget, policy_version, scan_ring_position, scan_laps, scan_fruitless, initialized_at)),
     CONSTRAINT tenantfair_policy_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
 CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused, paused_queues, paused_tasks, lease_recovery, reaper_enabled, reaper_dry_run_only ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only');
 CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
+CREATE TRIGGER tenantfair_queues_audit AFTER UPDATE OF queue_limits, queue_pause_ends ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'queue_limits', 'queue_pause_ends');
+CREATE TRIGGER tenantfair_queues_changed BEFORE INSERT OR UPDATE OF queue_limits, paused_queues, queue_pause_ends ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_queues_changed();
 
 
 CREATE TABLE tenantfair_progress (
@@ -912,7 +919,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_claim.v2.sql
+-- From tenantfair/sql/claim/tenantfair_claim_queues.v2.sql
 CREATE FUNCTION tenantfair_claim_queues(p_now timestamp with time zone,
         p_expired_before timestamp with time zone,
         p_demand integer,
@@ -936,6 +943,7 @@ DECLARE
     c_timeout CONSTANT text := current_setting('lock_timeout');
     v_call    tenantfair_claim_row;
     v_locked  record;
+    v_request tenantfair_request;
     v_setting text;
 BEGIN
     IF (
@@ -968,13 +976,16 @@ BEGIN
         v_call.inspections := 0;
         v_call.denials :=
             '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}';
-        RETURN QUERY SELECT * FROM tenantfair_walk(
-            ROW(
-                p_now, tenantfair_cutoff((v_locked.policy).lease_recovery, p_expired_before), p_demand, p_max_attempts,
-                p_preference, p_queues
-            ),
-            p_reserve, p_trace, v_locked.policy, v_locked.version, v_call
+        v_request := ROW(
+            p_now, tenantfair_cutoff((v_locked.policy).lease_recovery, p_expired_before), p_demand, p_max_attempts,
+            p_preference, p_queues
         );
+        IF (v_locked.policy).queue_limits = '{}' OR NOT (v_locked.policy).queue_limits ?| p_queues THEN
+            RETURN QUERY
+            SELECT * FROM tenantfair_walk(v_request, p_reserve, p_trace, v_locked.policy, v_locked.version, v_call);
+        ELSE
+            RETURN QUERY SELECT * FROM tenantfair_walk_sets(v_request, p_reserve, p_trace, v_locked.policy, v_call);
+        END IF;
     ELSE
         v_call.row_kind := 'error';
         v_call.error_reason := v_locked.refusal;
@@ -2368,14 +2379,14 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_plan_turns.v2.sql
+-- From tenantfair/sql/claim/tenantfair_live_claims.v2.sql
 CREATE FUNCTION tenantfair_live_claims(p_scope text, p_request tenantfair_request)
     RETURNS TABLE(queue_name text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
-        AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
+        AND (run.queue_name = ANY (p_request.queues) OR p_request.queues[1] = '') IS NOT FALSE
 $$;
 
 
@@ -2608,7 +2619,7 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_idle.v2.sql
+-- From tenantfair/sql/parking/tenantfair_next_claim_at.v3.sql
 CREATE FUNCTION tenantfair_next_claim_at(p_now timestamp with time zone, p_queues text[])
     RETURNS timestamp with time zone
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
@@ -2630,6 +2641,9 @@ DECLARE
     v_named text[];
     v_scope text;
     v_next  timestamptz;
+    -- The queues that are at their limits, and those whose nudges count (null: all).
+    v_full  jsonb := '[]';
+    v_open  text[] := p_queues;
 BEGIN
     IF c_policy.id IS NULL THEN
         -- The claim reports what is wrong.
@@ -2646,10 +2660,21 @@ BEGIN
         );
     END IF;
 
+    IF c_policy.queue_limits <> '{}' THEN
+        SELECT coalesce(jsonb_agg(name), '[]'), min(own.opens_at) INTO v_full, v_next
+        FROM jsonb_object_keys(c_policy.queue_limits) AS name
+        CROSS JOIN tenantfair_queue_allowance(name, c_policy, p_now, c_cutoff) AS own
+        WHERE (name = ANY (p_queues)) IS NOT FALSE AND own.room = 0;
+        v_open := coalesce(tenantfair_queue_set(NULL, p_queues, v_full), tenantfair_nudged_queues(v_full));
+        IF v_open = '{}' AND p_queues IS NOT NULL THEN
+            RETURN nullif(v_next, 'infinity');
+        END IF;
+    END IF;
+
     v_named := ARRAY (
-        (SELECT scope_key FROM tenantfair_nudge WHERE p_queues IS NULL AND ring_position > 0 ORDER BY ring_position LIMIT c_most)
+        (SELECT scope_key FROM tenantfair_nudge WHERE v_open IS NULL AND ring_position > 0 ORDER BY ring_position LIMIT c_most)
         UNION ALL
-        (SELECT scope_key FROM tenantfair_nudge WHERE p_queues IS NOT NULL AND queue_name = ANY (p_queues || ''::text) LIMIT c_most)
+        (SELECT scope_key FROM tenantfair_nudge WHERE v_open IS NOT NULL AND queue_name = ANY (v_open || ''::text) LIMIT c_most)
         UNION ALL
         SELECT scope_key FROM tenantfair_due_alarms(p_now, c_cutoff, c_most)
     );
@@ -2660,7 +2685,7 @@ BEGIN
         SELECT least(v_next, min(work.ready_at)) INTO v_next
         FROM tenantfair_partition AS part
         CROSS JOIN tenantfair_work(coalesce(part.group_key, part.scope_key), c_policy, p_now, c_cutoff) AS work
-        WHERE part.scope_key = v_scope AND (work.queue_name = ANY (p_queues)) IS NOT FALSE;
+        WHERE part.scope_key = v_scope AND (work.queue_name = ANY (p_queues) AND NOT v_full ? work.queue_name) IS NOT FALSE;
         IF v_next <= p_now THEN
             RETURN v_next;
         END IF;
@@ -2711,7 +2736,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_rotation.v2.sql
+-- From tenantfair/sql/claim/tenantfair_next_place.v2.sql
 CREATE FUNCTION tenantfair_next_place(p_parent text, p_queues text[], p_has_room boolean, p_turn bigint, p_scope text)
     RETURNS TABLE(turn bigint, scope_key text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
@@ -2725,9 +2750,18 @@ AS $$
         ORDER BY place.turn, place.scope_key LIMIT 1
     ) AS place
     WHERE tenantfair_line_serves(head, p_queues) AND (p_has_room OR NOT head.is_queued)
-        AND (head.queue_name = '' OR head.queue_name = ANY (p_queues)) IS NOT FALSE
+        AND coalesce(head.queue_name = '' OR head.queue_name = ANY (p_queues), NOT tenantfair_queue_limits() ? head.queue_name)
     ORDER BY place.turn, place.scope_key
     LIMIT 1
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_next_queue_resume.v1.sql
+CREATE FUNCTION tenantfair_next_queue_resume()
+    RETURNS timestamp with time zone
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+    SELECT min(pause.value::timestamptz) FROM tenantfair_policy, jsonb_each_text(queue_pause_ends) AS pause WHERE id = 1
 $$;
 
 
@@ -2753,7 +2787,27 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_work.v2.sql
+-- From tenantfair/sql/queues/tenantfair_nudged_queues.v1.sql
+CREATE FUNCTION tenantfair_nudged_queues(p_except jsonb)
+    RETURNS text[]
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    v_queue  text := '';
+    v_queues text[] := '{}';
+BEGIN
+    LOOP
+        v_queue := (SELECT queue_name FROM tenantfair_nudge WHERE queue_name > v_queue ORDER BY queue_name LIMIT 1);
+        EXIT WHEN v_queue IS NULL;
+        CONTINUE WHEN p_except ? v_queue;
+        v_queues := v_queues || v_queue;
+    END LOOP;
+    RETURN v_queues;
+END
+$$;
+
+
+-- From tenantfair/sql/parking/tenantfair_outlook.v3.sql
 CREATE FUNCTION tenantfair_outlook(p_scope text, p_now timestamp with time zone, p_own_work boolean DEFAULT false)
     RETURNS TABLE(is_queued boolean,
         queue_name text,
@@ -2784,14 +2838,17 @@ BEGIN
     RETURN QUERY
     SELECT
         work.is_queued, work.queue_name, work.due_at,
-        CASE WHEN c_policy.paused THEN 'infinity' ELSE work.ready_at END,
-        CASE WHEN c_policy.paused THEN 'paused' ELSE work.reason END
+        CASE WHEN c_policy.paused THEN 'infinity' ELSE greatest(work.ready_at, shared.opens_at) END,
+        CASE WHEN c_policy.paused THEN 'paused' ELSE coalesce(work.reason, shared.reason) END
     FROM (
         SELECT * FROM tenantfair_work(p_scope, c_policy, p_now, c_cutoff) WHERE c_parent.scope_key IS NULL
         UNION ALL
         SELECT * FROM tenantfair_work_in_group(c_parent, ARRAY[p_scope], c_policy, p_now, c_cutoff)
         WHERE c_parent.scope_key IS NOT NULL
     ) AS work
+    LEFT JOIN LATERAL (
+        SELECT * FROM tenantfair_queue_outlook(work.queue_name, p_now) WHERE c_policy.queue_limits ? work.queue_name OFFSET 0
+    ) AS shared ON true
     WHERE work.claimed_at IS NULL;
 END
 $$;
@@ -3435,7 +3492,66 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_queue_head.v1.sql
+-- From tenantfair/sql/queues/tenantfair_queue_allowance.v1.sql
+CREATE FUNCTION tenantfair_queue_allowance(p_queue text,
+        p_policy tenantfair_policy,
+        p_now timestamp with time zone,
+        p_expired_before timestamp with time zone,
+        OUT room integer,
+        OUT opens_at timestamp with time zone,
+        OUT reason text,
+        OUT cap integer,
+        OUT running integer)
+    RETURNS record
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_limit CONSTANT jsonb := p_policy.queue_limits -> p_queue;
+BEGIN
+    cap := (c_limit -> 'cap')::integer;
+    IF cap IS NOT NULL THEN
+        -- The order is that of the index of claimed runs, which has about one entry for each busy thread.
+        running := cardinality(ARRAY (
+            SELECT true FROM tenantfair_run AS run
+            WHERE run.claim_token IS NOT NULL AND run.claimed_at >= p_expired_before AND run.queue_name = p_queue
+            ORDER BY run.scope_key, run.claimed_at
+        ));
+    END IF;
+    SELECT * INTO room, opens_at, reason
+    FROM tenantfair_allowance(
+        false, cap - least(running, cap), (c_limit -> 'rate_micros')::bigint, coalesce((c_limit -> 'burst')::integer, 1),
+        (p_policy.queue_buckets ->> p_queue)::timestamptz, p_now
+    );
+END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_queue_has_work.v1.sql
+CREATE FUNCTION tenantfair_queue_has_work(p_queue text, p_policy tenantfair_policy, p_request tenantfair_request)
+    RETURNS boolean
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_most      CONSTANT integer := 256;
+    c_positions CONSTANT bigint[] := ARRAY (
+        SELECT ring_position FROM tenantfair_ring(0, tenantfair_lap_end(), '{}')
+        UNION ALL
+        SELECT ring_position FROM tenantfair_due_alarms(p_request.now, p_request.expired_before, c_most)
+        LIMIT c_most
+    );
+BEGIN
+    IF cardinality(c_positions) = c_most THEN
+        RETURN true;
+    END IF;
+    PERFORM tenantfair_park(ARRAY (SELECT DISTINCT unnest(c_positions)), p_policy, p_request.now, p_request.expired_before);
+    -- Parking itself names no queue for work that it has not read, as in a large group.
+    RETURN EXISTS (SELECT FROM tenantfair_nudge WHERE queue_name = p_queue)
+        OR EXISTS (SELECT FROM tenantfair_nudge WHERE queue_name = '' AND xmin = pg_current_xact_id()::xid);
+END
+$$;
+
+
+-- From tenantfair/sql/claim/tenantfair_queue_head.v2.sql
 CREATE FUNCTION tenantfair_queue_head(p_scope text,
         p_policy tenantfair_policy,
         p_request tenantfair_request,
@@ -3458,7 +3574,8 @@ AS $$
         FROM (
             SELECT lane.*, tenantfair_queue_room(p_scope, lane.queue_name, p_policy) AS room
             FROM tenantfair_lanes(p_scope) AS lane
-            WHERE lane.wake_at <= p_request.now AND (lane.queue_name = ANY (p_request.queues)) IS NOT FALSE
+            WHERE lane.wake_at <= p_request.now
+                AND coalesce(lane.queue_name = ANY (p_request.queues), NOT p_policy.queue_limits ? lane.queue_name)
             OFFSET 0
         ) AS lane
         CROSS JOIN LATERAL (
@@ -3475,6 +3592,51 @@ AS $$
 $$;
 
 
+-- From tenantfair/sql/queues/tenantfair_queue_limits.v1.sql
+CREATE FUNCTION tenantfair_queue_limits()
+    RETURNS jsonb
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+BEGIN
+    RETURN coalesce((SELECT queue_limits FROM tenantfair_policy WHERE id >= 1 ORDER BY id DESC LIMIT 1), '{}');
+END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_queue_outlook.v1.sql
+CREATE FUNCTION tenantfair_queue_outlook(p_queue text, p_now timestamp with time zone)
+    RETURNS TABLE(opens_at timestamp with time zone,
+        reason text,
+        cap integer,
+        running integer)
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET jit=off
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    RETURN QUERY
+    SELECT
+        greatest(own.opens_at, CASE WHEN own.running < own.cap THEN (
+            SELECT latest.finished_at
+            FROM (
+                SELECT finished_at, queue_name FROM tenantfair_run WHERE finished_at <= p_now
+                ORDER BY finished_at DESC LIMIT 256
+            ) AS latest
+            WHERE latest.queue_name = p_queue
+            LIMIT 1
+        ) END),
+        own.reason, own.cap, own.running
+    FROM tenantfair_policy AS policy
+    CROSS JOIN tenantfair_queue_allowance(
+        p_queue, policy, p_now, tenantfair_cutoff(policy.lease_recovery, p_now - make_interval(secs => policy.lease_seconds))
+    ) AS own
+    WHERE policy.id = 1 AND policy.admission_mode = 'tenant_fair' AND policy.queue_limits ? p_queue;
+END
+$$;
+
+
 -- From tenantfair/sql/claim/tenantfair_admission.v2.sql
 CREATE FUNCTION tenantfair_queue_room(p_scope text, p_queue text, p_policy tenantfair_policy)
     RETURNS integer
@@ -3486,6 +3648,20 @@ AS $$
             THEN tenantfair_queue_slots(p_scope, p_queue, (p_policy.queue_caps -> p_queue)::integer)
         ELSE 2147483647
     END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_queue_set.v1.sql
+CREATE FUNCTION tenantfair_queue_set(p_queue text, p_queues text[], p_limits jsonb)
+    RETURNS text[]
+    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+BEGIN
+    RETURN CASE
+        WHEN p_limits ? p_queue THEN ARRAY[p_queue]
+        WHEN p_queues IS NOT NULL THEN ARRAY (SELECT name FROM unnest(p_queues) AS name WHERE NOT p_limits ? name)
+    END;
+END
 $$;
 
 
@@ -3521,6 +3697,31 @@ AS $$
         OFFSET 0
     ) AS queue (heads)
     CROSS JOIN unnest(queue.heads[:p_share]) AS head
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_queues_changed.v1.sql
+CREATE FUNCTION tenantfair_queues_changed()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    -- A value of the wrong type fails its cast.
+    IF EXISTS (
+        SELECT FROM jsonb_each(NEW.queue_limits)
+        WHERE key = '' OR jsonb_typeof(value) <> 'object' OR (value -> 'cap')::integer < 1
+            OR NOT tenantfair_rate_is_well_formed(value ->> 'rate', (value -> 'rate_micros')::bigint, (value -> 'burst')::integer)
+    ) THEN
+        RAISE EXCEPTION 'the queue limits are not valid'
+            USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_policy_options', TABLE = 'tenantfair_policy';
+    END IF;
+    NEW.queue_pause_ends := NEW.queue_pause_ends - ARRAY (
+        SELECT key FROM jsonb_each_text(NEW.queue_pause_ends)
+        WHERE (NEW.paused_queues ? key AND isfinite(value::timestamptz)) IS NOT TRUE
+    );
+    RETURN NEW;
+END
 $$;
 
 
@@ -4078,7 +4279,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_plan_turns.v2.sql
+-- From tenantfair/sql/claim/tenantfair_scan.v3.sql
 CREATE FUNCTION tenantfair_scan(p_after bigint,
         p_until bigint,
         p_limit integer,
@@ -4088,14 +4289,20 @@ CREATE FUNCTION tenantfair_scan(p_after bigint,
     RETURNS tenantfair_visit[]
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
+DECLARE
+    v_queues text[] := p_request.queues;
 BEGIN
+    IF v_queues IS NULL AND tenantfair_queue_limits() <> '{}' THEN
+        -- Tenants that wait only in limited queues are not on this walk.
+        v_queues := tenantfair_nudged_queues(tenantfair_queue_limits());
+    END IF;
     RETURN ARRAY (
         SELECT ROW(
             ring.ring_position, place.scope_key, part.partition,
             part.scope_key IS NULL AND place.scope_key IS NOT NULL,
             coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at, part.is_untidy
         )::tenantfair_visit
-        FROM tenantfair_ring(p_after, p_until, p_request.queues) AS ring
+        FROM tenantfair_ring(p_after, p_until, v_queues) AS ring
         LEFT JOIN LATERAL (
             SELECT scope_key FROM tenantfair_schedule WHERE ring_position = ring.ring_position LIMIT 1
         ) AS place ON true
@@ -4272,6 +4479,33 @@ END
 $$;
 
 
+-- From tenantfair/sql/queues/tenantfair_spend_queue.v1.sql
+CREATE FUNCTION tenantfair_spend_queue(p_queue text,
+        p_runs uuid[],
+        p_policy tenantfair_policy,
+        p_now timestamp with time zone)
+    RETURNS jsonb
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    v_bucket tenantfair_partition;
+BEGIN
+    v_bucket.rate_micros := (p_policy.queue_limits -> p_queue -> 'rate_micros')::bigint;
+    IF v_bucket.rate_micros IS NULL THEN
+        RETURN p_policy.queue_buckets;
+    END IF;
+    v_bucket.burst := (p_policy.queue_limits -> p_queue -> 'burst')::integer;
+    v_bucket.bucket_empty_at := (p_policy.queue_buckets ->> p_queue)::timestamptz;
+    RETURN p_policy.queue_buckets || jsonb_build_object(p_queue, tenantfair_spend(v_bucket, NULL, p_now, (
+        SELECT count(*) FILTER (
+            WHERE claim_token IS NOT NULL AND (started_at >= expires_at) IS NOT TRUE AND NOT p_policy.paused_tasks ? task_path
+        )
+        FROM tenantfair_run WHERE run_id = ANY (p_runs)
+    )));
+END
+$$;
+
+
 -- From tenantfair/sql/batches/tenantfair_stage_due_at.v1.sql
 CREATE FUNCTION tenantfair_stage_due_at(p_batch tenantfair_batch, p_runs jsonb, p_now timestamp with time zone)
     RETURNS timestamp with time zone
@@ -4297,8 +4531,11 @@ BEGIN
             ORDER BY wake_at, id
             LIMIT 100
         ) AS run
-        -- Another queue's pause or cap leaves room for the stage, and would not explain a wait in the stage's queue.
-        WHERE (c_policy.paused_queues ? lane.queue_name OR c_policy.queue_caps ? lane.queue_name) IS NOT TRUE
+        -- Another queue's pause or limit leaves room for the stage, and would not explain a wait in the stage's queue.
+        WHERE (
+            c_policy.paused_queues ? lane.queue_name OR c_policy.queue_caps ? lane.queue_name
+            OR c_policy.queue_limits ? lane.queue_name
+        ) IS NOT TRUE
             OR lane.queue_name IN (SELECT given ->> 'queue_name'::text FROM jsonb_array_elements(p_runs) AS given)
         ORDER BY run.wake_at, run.id
         -- The runs of a stage share their due time, so the last one read stands for the rest of its stage.
@@ -4417,7 +4654,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_candidates.v2.sql
+-- From tenantfair/sql/claim/tenantfair_tenant_candidates.v3.sql
 CREATE FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
         p_partition tid,
         p_policy tenantfair_policy,
@@ -4435,7 +4672,7 @@ BEGIN
     admitted AS NOT MATERIALIZED (
         SELECT * FROM tenantfair_restartable(p_tenant.scope_key, p_request.now, p_request.expired_before) AS run
         WHERE NOT p_tenant.paused AND NOT p_policy.paused_queues ? run.queue_name
-            AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
+            AND coalesce(run.queue_name = ANY (p_request.queues), NOT p_policy.queue_limits ? run.queue_name)
     ),
     candidate AS (
         SELECT
@@ -4863,6 +5100,133 @@ END
 $$;
 
 
+-- From tenantfair/sql/queues/tenantfair_walk_sets.v1.sql
+CREATE FUNCTION tenantfair_walk_sets(p_request tenantfair_request,
+        p_reserve integer,
+        p_trace boolean,
+        p_policy tenantfair_policy,
+        p_call tenantfair_claim_row)
+    RETURNS SETOF tenantfair_claim_row
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_reserve    CONSTANT integer := CASE p_policy.share WHEN 'slots' THEN p_reserve ELSE 0 END;
+    v_left       integer := least(p_request.demand, 256);
+    c_on_reserve CONSTANT boolean := v_left <= c_reserve;
+    v_policy     tenantfair_policy := p_policy;
+    v_request    tenantfair_request := p_request;
+    v_call       tenantfair_claim_row := p_call;
+    v_row        tenantfair_claim_row;
+    v_set        record;
+    v_limit      record;
+    v_runs       uuid[];
+    v_has_more   boolean := false;
+    v_has_parked boolean := false;
+BEGIN
+    SELECT 0, 0, 0, 0 INTO v_call.laps_before, v_call.cursor_before, v_call.laps_after, v_call.cursor_after;
+    FOR v_set IN
+        SELECT own.limited, named.key, stored.*
+        FROM (
+            -- The reserve's walk passes borrowers. It has a cursor of its own, or they would lose their turns.
+            SELECT name, CASE WHEN c_on_reserve THEN ARRAY['', name] ELSE ARRAY[name] END
+            FROM jsonb_object_keys(p_policy.queue_limits) AS name
+            WHERE (name = ANY (p_request.queues)) IS NOT FALSE
+            UNION ALL
+            SELECT NULL, tenantfair_queue_set(NULL, p_request.queues, p_policy.queue_limits)
+        ) AS own (limited, queues)
+        CROSS JOIN LATERAL (SELECT jsonb_build_array(c_on_reserve, own.queues)::text) AS named (key)
+        CROSS JOIN tenantfair_load_cursor(p_policy, own.queues) AS stored
+        WHERE own.queues IS DISTINCT FROM '{}'
+        ORDER BY
+            array_position(ARRAY (SELECT jsonb_array_elements_text(p_policy.queue_order)), named.key) NULLS FIRST,
+            own.limited COLLATE "C"
+    LOOP
+        v_call.laps_before := v_call.laps_before + v_set.laps;
+        v_call.cursor_before := v_call.cursor_before + v_set.ring_position;
+        CONTINUE WHEN v_left = 0 OR v_call.disposition IS NOT NULL OR p_policy.paused;
+        v_request.queues := v_set.queues;
+        v_request.demand := v_left;
+        v_policy.share := p_policy.share;
+
+        IF v_set.limited IS NOT NULL THEN
+            v_limit := tenantfair_queue_allowance(v_set.limited, v_policy, p_request.now, p_request.expired_before);
+            IF v_limit.room = 0 THEN
+                v_call.eligible_at := least(v_call.eligible_at, v_limit.opens_at);
+                CONTINUE;
+            ELSIF current_setting('tenantfair.ahead', true) = 'true' THEN
+                -- Leases that wait for threads could start all at once, and so exceed the rate.
+                v_has_parked := true;
+                IF tenantfair_queue_has_work(v_set.limited, v_policy, p_request) THEN
+                    v_call.disposition := 'needs_threads';
+                END IF;
+                CONTINUE;
+            ELSIF NOT c_on_reserve THEN
+                -- Shared by slots, nearly all tokens would go to the tenant with the shortest runs.
+                v_policy.share := 'starts';
+                v_request.demand := v_left - c_reserve;
+            END IF;
+            v_request.demand := least(v_request.demand, v_limit.room);
+            v_has_more := v_has_more OR v_request.demand <= 0;
+            CONTINUE WHEN v_request.demand <= 0;
+        END IF;
+
+        v_runs := '{}';
+        -- The tokens of a walk's leases are made from this one.
+        p_call.call_token := gen_random_uuid();
+        FOR v_row IN
+            SELECT * FROM tenantfair_walk(
+                v_request, p_reserve, p_trace, v_policy,
+                (SELECT ctid FROM tenantfair_policy WHERE id >= 1 ORDER BY id DESC LIMIT 1), p_call
+            )
+        LOOP
+            EXIT WHEN v_row.row_kind = 'call';
+            v_row.call_token := v_call.call_token;
+            v_row.visit_ordinal := v_row.visit_ordinal + v_call.inspections;
+            v_runs := v_runs || v_row.run_id;
+            -- Poison frees a slot, which the tenant may want in a set that has had its walk.
+            v_has_more := v_has_more OR v_row.poisoned_at IS NOT NULL;
+            RETURN NEXT v_row;
+        END LOOP;
+
+        v_has_more := v_has_more OR v_row.disposition = 'budget';
+        IF v_row.outcome_count > 0 AND v_call.outcome_count = 0 THEN
+            v_policy.queue_order := (v_policy.queue_order - v_set.key) || to_jsonb(v_set.key);
+        END IF;
+        IF v_row.outcome_count > 0 AND v_set.limited IS NOT NULL THEN
+            v_policy.queue_buckets := tenantfair_spend_queue(v_set.limited, v_runs, v_policy, p_request.now);
+            v_limit := tenantfair_queue_allowance(v_set.limited, v_policy, p_request.now, p_request.expired_before);
+            v_has_more := v_has_more OR v_row.disposition = 'filled' AND v_limit.room > 0;
+            v_call.eligible_at := least(v_call.eligible_at, CASE v_limit.room WHEN 0 THEN v_limit.opens_at END);
+        END IF;
+        v_left := v_left - v_row.outcome_count;
+        v_call.outcome_count := v_call.outcome_count + v_row.outcome_count;
+        v_call.inspections := v_call.inspections + v_row.inspections;
+        v_call.laps_after := v_call.laps_after + v_row.laps_after - v_row.laps_before;
+        v_call.cursor_after := v_call.cursor_after + v_row.cursor_after - v_row.cursor_before;
+        v_call.denials := v_call.denials || (
+            SELECT jsonb_object_agg(key, value::integer + coalesce(v_call.denials[key]::integer, 0))
+            FROM jsonb_each(v_row.denials)
+        );
+    END LOOP;
+
+    IF v_has_parked OR (v_policy.queue_order, v_policy.queue_buckets) <> (p_policy.queue_order, p_policy.queue_buckets) THEN
+        UPDATE tenantfair_policy SET queue_order = v_policy.queue_order, queue_buckets = v_policy.queue_buckets
+        WHERE ctid = (SELECT ctid FROM tenantfair_policy WHERE id >= 1 ORDER BY id DESC LIMIT 1);
+    END IF;
+    v_call.laps_after := v_call.laps_before + v_call.laps_after;
+    v_call.cursor_after := v_call.cursor_before + v_call.cursor_after;
+    v_call.disposition := coalesce(
+        v_call.disposition, CASE WHEN v_left = 0 THEN 'filled' WHEN v_has_more THEN 'budget' ELSE 'exhausted' END
+    );
+    v_call.eligible_at := CASE v_call.disposition WHEN 'exhausted' THEN least(
+        nullif(v_call.eligible_at, 'infinity'),
+        (SELECT due_at FROM tenantfair_alarm WHERE due_at > p_request.now ORDER BY due_at LIMIT 1)
+    ) END;
+    RETURN NEXT v_call;
+END
+$$;
+
+
 -- From tenantfair/sql/parking/tenantfair_work.v2.sql
 CREATE FUNCTION tenantfair_work(p_scope text,
         p_policy tenantfair_policy,
@@ -4944,4 +5308,4 @@ END
 $$;
 
 
--- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "paused_tasks": [], "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null}
+-- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "queue_order": [], "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "paused_tasks": [], "queue_limits": {}, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "queue_buckets": {}, "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "queue_pause_ends": {}, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null, "configured_queue_limits": {}}

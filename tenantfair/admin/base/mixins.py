@@ -293,8 +293,8 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
     member = explanation.run_id if explanation.subject == "batch" else None
     if member and not access.unhidden_runs.filter(run_id=member).exists():
         explanation = replace(explanation, run_id=None)
-    if explanation.limited_by == "parent":
-        # A group's slots and tokens are used by all its members, of which some may be hidden.
+    if explanation.limited_by in {"parent", "queue_limit"}:
+        # These slots and tokens are used by several tenants, of which some may be hidden.
         explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)
     return replace(
         explanation, max_other_starts=None, threads=None, workers=0 if explanation.workers == 0 else None

@@ -19,9 +19,10 @@ from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 
+_USE_QUEUE_LIMITS: Final = "Route the task to a queue, and give that a rate in TENANTFAIR['QUEUE_LIMITS']."
 # Celery's settings that have no effect, with what to use instead.
 _SETTINGS: Final = {
-    "task_default_rate_limit": "Give tenants a rate with TENANTFAIR['DEFAULT_RATE'].",
+    "task_default_rate_limit": "Use TENANTFAIR['QUEUE_LIMITS'], or ['DEFAULT_RATE'] for each tenant.",
     "task_send_sent_event": "Events are dropped. The admin and the metrics show what they would.",
     "worker_concurrency": "Start the worker with --concurrency.",
     "worker_send_task_events": "The admin and the metrics show what events would.",
@@ -108,7 +109,7 @@ def _needing_processes(app: Celery) -> Iterator[CheckMessage]:
 def _unused_code(app: Celery) -> Iterator[CheckMessage]:
     for name, task in sorted(app.tasks.items()):
         if task.rate_limit and task.rate_limit != app.conf.task_default_rate_limit:
-            yield _no_effect(f"The rate_limit of {name}", "A rate is set for a tenant or a group of tenants.")
+            yield _no_effect(f"The rate_limit of {name}", _USE_QUEUE_LIMITS)
         if (task.Request, task.Strategy) != (Task.Request, Task.Strategy):
             yield _no_effect(
                 f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."

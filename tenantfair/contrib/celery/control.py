@@ -20,7 +20,7 @@ _INSTEAD: Final = {
     ("autoscale", "pool_grow", "pool_shrink"): "Start workers with --concurrency and --processes",
     ("disable_events", "enable_events", "election", "heartbeat", "hello"): USE_OUR_WORKER,
     ("pool_restart", "shutdown"): "Send the worker SIGTERM, or drain it on the admin's page of workers",
-    ("rate_limit",): "Give the tenant a rate with `manage.py tenantfair_caps`",
+    ("rate_limit",): "Give the task's queue or the tenant a rate with `manage.py tenantfair_caps`",
     ("revoke_by_stamped_headers",): "Revoke tasks by id, or use `manage.py tenantfair_cancel`",
     ("revoked",): "Look for cancelled runs in the admin",
     ("time_limit",): "Set time_limit on the task or on the call",

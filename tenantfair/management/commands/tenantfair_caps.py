@@ -46,9 +46,11 @@ from tenantfair.management.values import age, integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override, TenantOptions
 from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, UNLIMITED, UNLIMITED_TEXT, options_of
+from tenantfair.policy.queues import OLD_WORKERS, count_old_workers
 from tenantfair.policy.similar import is_known
 
 _FLAGS: Final = {option.name: option.flag for option in CONFIGURABLE}
+_QUEUE_FLAGS: Final = {name: name for name in ("cap", "rate", "burst")}
 # By the kind of an option.
 _METAVARS: Final = {"integer": "N", "quota": "N", "rate": "RATE", "tenant": "TENANT"}
 OVERRIDE_HEADER: Final = ("TENANT", "CAP", "VERSION")
@@ -140,7 +142,7 @@ class Command(DomainCommand):
             )
 
     def _configure(self, alias: str, options: dict[str, Any]) -> Answer:
-        tenant_id, changes = _tenant(options["values"], options), _changes(options)
+        tenant_id, changes = _tenant(options["values"], options), _changes(options, _FLAGS)
         with _initialized(alias):
             warnings = [
                 unknown_tenant_warning(tenant_id, alias),
@@ -153,6 +155,18 @@ class Command(DomainCommand):
         for warning in warnings:
             self.warn(warning)
         return _options_answer(entry)
+
+    def _limit(self, alias: str, options: dict[str, Any]) -> Answer:
+        queue, expected = options["queue"], options["expected_version"]
+        changes = _changes(options, _QUEUE_FLAGS)
+        with _initialized(alias, policy_version=expected):
+            default = policy.limit_queue(queue, expected_version=expected, using=alias, **changes)
+        if problem := queue_problem(queue):
+            self.warn(f"Warning: {problem}")
+        if queue in default.queue_limits and (count := count_old_workers(alias)):
+            self.warn(f"Warning: {OLD_WORKERS % count}")
+        lines = [f"version {default.version}", *domain_lines(default)]
+        return Answer("\n".join(lines), _domain_document(default))
 
     def _pause(self, alias: str, options: dict[str, Any]) -> Answer:
         if _names_no_scope(options):
@@ -189,8 +203,10 @@ class Command(DomainCommand):
                 write: Any = partial(policy.pause_task if paused else policy.resume_task, *options["tasks"])
             elif queue is None:
                 write = policy.pause_domain if paused else policy.resume_domain
+            elif paused:
+                write = partial(policy.pause_queue, queue, until=options["duration"])
             else:
-                write = partial(policy.pause_queue if paused else policy.resume_queue, queue)
+                write = partial(policy.resume_queue, queue)
             default = write(expected_version=expected, using=alias)
         if queue is not None and (problem := queue_problem(queue)):
             self.warn(f"Warning: {problem}")
@@ -241,14 +257,14 @@ def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
     return _tenant(values[:-1], options), parse_option(values[-1], integer(), "the cap ")
 
 
-def _changes(options: dict[str, Any]) -> dict[str, Any]:
-    """Return the arguments for `policy.configure` that the command line gives."""
-    given = {name: options[name] for name in _FLAGS if options[name] is not None}
-    resets = {name: None for name, flag in _FLAGS.items() if flag in (options["reset"] or ())}
-    if both := sorted(_FLAGS[name] for name in given.keys() & resets):
+def _changes(options: dict[str, Any], known: dict[str, str]) -> dict[str, Any]:
+    """Return the arguments for `policy.configure` or `policy.limit_queue` that the command line gives."""
+    given = {name: options[name] for name in known if options[name] is not None}
+    resets = {name: None for name, flag in known.items() if flag in (options["reset"] or ())}
+    if both := sorted(known[name] for name in given.keys() & resets):
         raise CommandError(f"--{both[0]} and --reset {both[0]} contradict each other", returncode=EXIT_USAGE)
     if not given and not resets:
-        flags = ", ".join(f"--{flag}" for flag in _FLAGS.values())
+        flags = ", ".join(f"--{flag}" for flag in known.values())
         raise CommandError(f"give {flags} or --reset", returncode=EXIT_USAGE)
     for option in CONFIGURABLE:
         if option.kind == "tenant" and option.name in given:
@@ -259,7 +275,7 @@ def _changes(options: dict[str, Any]) -> dict[str, Any]:
 def _is_about_domain(options: dict[str, Any]) -> bool:
     if options["action"] in {"pause", "resume"}:
         return _names_no_scope(options)
-    return options["action"] in {"list", "default", "budget"}
+    return options["action"] in {"list", "default", "budget", "limit"}
 
 
 def _names_no_scope(options: dict[str, Any]) -> bool:
@@ -270,9 +286,10 @@ def _names_no_scope(options: dict[str, Any]) -> bool:
             "name one TENANT, --tenantless, one --queue NAME, one --task PATH, or --domain",
             returncode=EXIT_USAGE,
         )
-    if not scopes and options.get("duration") is not None:
+    if not (scopes or options["queues"]) and options.get("duration") is not None:
         raise CommandError(
-            "--for works only for a tenant; other pauses last until `resume`", returncode=EXIT_USAGE
+            "--for works only for a tenant or a queue; other pauses last until `resume`",
+            returncode=EXIT_USAGE,
         )
     return not scopes
 
@@ -316,7 +333,10 @@ def _options_answer(entry: TenantOptions) -> Answer:
 
 def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
     names = ("share", "rate", "burst", "queue_caps", "paused", "paused_queues", "paused_tasks", "version")
-    return {name: getattr(default, name) for name in names}
+    return {name: getattr(default, name) for name in names} | {
+        "queue_limits": {name: asdict(limit) for name, limit in default.queue_limits.items()},
+        "queue_pause_ends": {name: end.isoformat() for name, end in default.queue_pause_ends.items()},
+    }
 
 
 def _default_document(default: DefaultPolicy) -> dict[str, Any]:
@@ -381,6 +401,16 @@ def _add_actions(parser: CommandParser) -> None:
             usage="%(prog)s (TENANT | --tenantless) [options]",
         )
     )
+    limit = actions.add_parser("limit", help="set the cap or the rate that all tenants share in one queue")
+    limit.add_argument("queue", metavar="QUEUE", help="the queue")
+    limit.add_argument("--cap", type=integer(), metavar="N", help="runs in progress at a time")
+    limit.add_argument("--rate", metavar="RATE", help="such as 500/m; also /s, /h and /d")
+    limit.add_argument("--burst", type=integer(), metavar="N", help="starts at once under the rate")
+    limit.add_argument(
+        "--reset", action="append", choices=list(_QUEUE_FLAGS), help="remove it; may be given more than once"
+    )
+    _add_write_arguments(limit)
+
     for name, purpose in (("pause", "start no more runs of"), ("resume", "end the pause of")):
         _add_pause_arguments(
             actions.add_parser(
@@ -394,7 +424,7 @@ def _add_actions(parser: CommandParser) -> None:
         dest="duration",
         type=age,
         metavar="DURATION",
-        help="resume the tenant after this time, such as 2h",
+        help="resume the tenant or the queue after this time, such as 2h",
     )
 
     for action in actions.choices.values():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 from typing import Final
 
@@ -31,7 +32,9 @@ def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     for kind, what, names in lists:
         if names:
             listed, find = ", ".join(map(quoted, names)), partial(origins.of_names, f"paused_{what}", names)
-            yield replace(_paused(kind, f"Paused {what}: {listed}", len(names), find, figures), name=listed)
+            found = replace(_paused(kind, f"Paused {what}: {listed}", len(names), find, figures), name=listed)
+            ends = default.queue_pause_ends if kind == "queues_paused" else {}
+            yield _ending(found, max(ends.values())) if len(ends) == len(names) else found
 
 
 def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -46,10 +49,13 @@ def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         found = _paused("tenants_paused", text, len(keys), partial(origins.of_tenants, keys), figures)
         ends = [end for _, moved_to, end in paused if moved_to is None and end is not None]
         if len(ends) == len(keys) and not is_cut:
-            until = max(ends)
-            message = f"{found.message} Ends by {until.isoformat(timespec='seconds')}."
-            found = replace(found, until=until, message=message)
+            found = _ending(found, max(ends))
         yield replace(found, is_lower_bound=is_cut, scope_key=keys[0] if len(keys) == 1 else None)
+
+
+def _ending(found: Problem, until: datetime) -> Problem:
+    message = f"{found.message} Ends by {until.isoformat(timespec='seconds')}."
+    return replace(found, until=until, message=message)
 
 
 def _paused(

@@ -28,8 +28,11 @@ BEGIN
             ORDER BY wake_at, id
             LIMIT 100
         ) AS run
-        -- Another queue's pause or cap leaves room for the stage, and would not explain a wait in the stage's queue.
-        WHERE (c_policy.paused_queues ? lane.queue_name OR c_policy.queue_caps ? lane.queue_name) IS NOT TRUE
+        -- Another queue's pause or limit leaves room for the stage, and would not explain a wait in the stage's queue.
+        WHERE (
+            c_policy.paused_queues ? lane.queue_name OR c_policy.queue_caps ? lane.queue_name
+            OR c_policy.queue_limits ? lane.queue_name
+        ) IS NOT TRUE
             OR lane.queue_name IN (SELECT given ->> 'queue_name'::text FROM jsonb_array_elements(p_runs) AS given)
         ORDER BY run.wake_at, run.id
         -- The runs of a stage share their due time, so the last one read stands for the rest of its stage.

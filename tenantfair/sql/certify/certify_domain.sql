@@ -1,6 +1,6 @@
 -- The policy, the tenants and the walk, as rows of the journal.
 SELECT 'policy', json_build_array(
-    max_active, scan_budget, share, rate_micros, burst, queue_caps, paused, paused_queues
+    max_active, scan_budget, share, rate_micros, burst, queue_caps, paused, paused_queues, queue_limits
 )::text
 FROM tenantfair_policy
 UNION ALL

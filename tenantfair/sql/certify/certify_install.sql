@@ -64,7 +64,10 @@ BEGIN
                     pg_catalog.json_build_array(
                         run.scope_key, run.queue_name, count(*),
                         count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL),
-                        count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL AND run.is_late)
+                        count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL AND run.is_late),
+                        count(run.claim_token) FILTER (
+                            WHERE run.is_late IS NOT TRUE AND NOT (SELECT tenantfair_paused_tasks()) ? was.task_path
+                        )
                     ) AS data,
                     min(run.ordinal) AS first
                 FROM (
@@ -132,7 +135,7 @@ BEGIN
             INSERT INTO tenantfair_certify_journal (kind, data)
             VALUES ('policy', pg_catalog.json_build_array(
                 NEW.max_active, NEW.scan_budget, NEW.share, NEW.rate_micros, NEW.burst, NEW.queue_caps, NEW.paused,
-                NEW.paused_queues
+                NEW.paused_queues, NEW.queue_limits
             ));
         WHEN 'claim' THEN
             IF c_claim IS NULL THEN

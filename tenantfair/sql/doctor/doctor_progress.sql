@@ -70,7 +70,7 @@ broken (kind, rank, example) AS (
     WHERE NOT EXISTS (
         SELECT FROM tenantfair_outlook(expired.scope_key, statement_timestamp(), p_own_work => true) AS work
         WHERE work.queue_name = expired.queue_name AND NOT work.is_queued
-        HAVING bool_and(work.reason IS NOT DISTINCT FROM 'paused')
+        HAVING bool_and(work.reason IS NOT NULL)
     )
     GROUP BY scope_key
     UNION ALL

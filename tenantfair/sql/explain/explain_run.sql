@@ -1,9 +1,17 @@
 -- The facts about one run, by the database's clock unless a test gives the time.
+WITH clock AS MATERIALIZED (SELECT coalesce(%(now)s::timestamptz, clock_timestamp()) AS now)
 SELECT
     facts.*,
     tenantfair_paused_since(
         facts.run_id, CASE WHEN facts.reason IS NULL OR facts.reason <> ALL (%(not_due)s::text[]) THEN facts.due_at END
-    ) AS paused_since
-FROM tenantfair_explain(
-    %(run_id)s::uuid, coalesce(%(now)s::timestamptz, clock_timestamp()), %(queues)s::text[], %(limit)s::integer
+    ) AS paused_since,
+    shared.reason AS queue_reason,
+    CASE WHEN isfinite(shared.opens_at) THEN shared.opens_at END AS queue_opens_at,
+    shared.cap AS queue_cap,
+    shared.running AS queue_running
+FROM clock
+CROSS JOIN tenantfair_explain(
+    %(run_id)s::uuid, clock.now, tenantfair_queue_set(%(queue)s::text, %(queues)s::text[], tenantfair_queue_limits()),
+    %(limit)s::integer
 ) AS facts
+LEFT JOIN tenantfair_queue_outlook(facts.queue, clock.now) AS shared ON true

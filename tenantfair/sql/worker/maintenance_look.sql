@@ -8,6 +8,7 @@ SELECT
         WHERE status = 'running' AND wake_at > '9000-01-01 00:00+00'
     ) IS TRUE AS has_aside,
     (tenantfair_next_pause_end() <= clock_timestamp()) IS TRUE AS has_due_pause,
+    (tenantfair_next_queue_resume() <= clock_timestamp()) IS TRUE AS has_due_queue,
     next_row.clock,
     next_row.check_at
 FROM ({next_row}) AS next_row

@@ -99,6 +99,8 @@ class Dispatcher(Service):
         # Whether the demand is that of `ClaimAhead`, and how much of it may go to tenants above their share.
         self._is_ahead = False
         self._lendable = 0
+        # Whether a limited queue waits for a claim whose runs all start at once.
+        self._needs_threads = False
         self._swept_at = -math.inf
         self._sweep_after = 0
         self._refused_since: float | None = None
@@ -199,7 +201,7 @@ class Dispatcher(Service):
         threads = self._threads
         if self._is_spreading():
             most = min(most, 1 + threads.running // 2)
-        free, ahead = threads.reserve(most), min(self._ahead.demand, most)
+        free, ahead = threads.reserve(most), 0 if self._needs_threads else min(self._ahead.demand, most)
         self._is_ahead = bool(ahead or self._ahead)
         demand = ahead if self._is_ahead else free
         self._lendable = min(threads.lendable, free) if threads.kept and not self._is_ahead else demand
@@ -272,7 +274,9 @@ class Dispatcher(Service):
                 using=config.using,
                 queues=config.queues,
                 reserve=demand - self._lendable,
+                ahead=self._is_ahead,
             )
+        self._needs_threads = batch.call.needs_threads
         if demand == 1:
             self._preference = "expired" if self._preference == "ready" else "ready"
         self._expect_work_in(batch.call.next_in)

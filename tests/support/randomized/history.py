@@ -27,6 +27,13 @@ MIXES = (
     (1, 0, 3, 0, 8, 4, 3, 2),
     (5, 4, 3, 4, 2, 1, 1, 1),
 )
+QUEUE_LIMITS = (
+    {},
+    {"mail": {"cap": 3}},
+    {"mail": {"rate": "1/s", "rate_micros": 10**6}},
+    {"default": {"cap": 8, "rate": "3/s", "rate_micros": 333_334, "burst": 5}},
+    {"mail": {"rate": "6/m", "rate_micros": 10**7, "burst": 2}, "video": {"cap": 40}},
+)
 
 _INSERT = """
     INSERT INTO tenantfair_run (
@@ -63,12 +70,14 @@ _UNADMITTED = _UNCLAIMED | {"tenant_admitted_at": None, "poisoned_at": None, "po
 class History:
     """`options` are those that this history uses. `log` describes the writes so far."""
 
-    def __init__(self, claim_domain: ClaimDomain, seed: int) -> None:
+    def __init__(self, claim_domain: ClaimDomain, seed: int, *, limits: bool = False) -> None:
         self.claim_domain = claim_domain
         self.chance = chance = random.Random(seed)
         self.now = chance.choice(STARTS)
         often = chance.choice((0, 0.3, 0.6, 0.6, 0.8, 1))
         self.options = {name for name in OPTIONS if chance.random() < often}
+        if limits:
+            self.options |= {"queues", "queue limits"}
         # One history in four switches between automatic and manual recovery at its writes.
         self.recoveries = cycle(("manual", "manual", "automatic")) if seed % 4 == 3 else None
         self.mix = chance.choice(MIXES)
@@ -220,6 +229,7 @@ class History:
         return {"rate": rate, "rate_micros": micros, "burst": self.pick("rates", None, 2, 5)}
 
     def policy_edits(self) -> list[dict[str, Any]]:
+        limits = 2 if "queue limits" in self.options else 0
         return [
             {"max_active": self.chance.choice((1, 2, 3, 5, 10, 2**31 - 1, 2**31 - 1))},
             {"share": self.pick("slots", "starts", "slots", "slots", "slots")},
@@ -227,6 +237,7 @@ class History:
             {"paused": self.pick("pauses", *[False] * 9, True)},
             {"paused_queues": Jsonb(self.pick("pauses", [], [], [], ["mail"], ["default", "video"]))},
             {"queue_caps": Jsonb(self.pick("queues", {}, {"mail": 1}, {"default": 2, "video": 3}))},
+            *({"queue_limits": Jsonb(self.chance.choice(QUEUE_LIMITS))} for _ in range(limits)),
         ]
 
     def switch_recovery(self) -> None:

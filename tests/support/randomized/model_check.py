@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from tests.spec import model
+from tests.spec.limited import LimitedCall
 from tests.support.claims import LEASE, ClaimDomain, Claimed, connect, open_claim_domain
 from tests.support.db.rows import without_autovacuum
 from tests.support.randomized.history import MAX_ATTEMPTS, QUEUES, History
@@ -29,9 +30,9 @@ def open_model_domain() -> Iterator[ClaimDomain]:
         yield found
 
 
-def check_history(claim_domain: ClaimDomain, seed: int, steps: int) -> Counter[str]:
+def check_history(claim_domain: ClaimDomain, seed: int, steps: int, *, limits: bool = False) -> Counter[str]:
     """Check a claim on the seed's random state and `steps` more steps. Return what the claims met."""
-    history = History(claim_domain, seed)
+    history = History(claim_domain, seed, limits=limits)
     checker = Checker(history)
     try:
         history.begin()
@@ -84,8 +85,16 @@ class Checker:
         expected = deepcopy(before)
         set_locks(expected, runs, scopes)
         alarms = read_due_alarms(self.db, history.now, history.cutoff, before.budget)
-        call = expected.claim(
-            now=history.now, expired_before=history.cutoff, nudges=self.nudges, alarms=alarms, **request
+        is_limited = bool(before.queue_limits.keys() & set(request["queues"] or QUEUES))
+        # The model has no alarms of its own, so it cannot say which ones the first walk leaves to the next.
+        is_modelled = not is_limited or len(alarms) < before.budget
+        call = (LimitedCall if is_limited else model.Domain.claim)(
+            expected,
+            now=history.now,
+            expired_before=history.cutoff,
+            nudges=self.nudges,
+            alarms=alarms,
+            **request,
         )
         set_locks(expected, [], [])
 
@@ -97,11 +106,15 @@ class Checker:
         self.look()
         self.check_limits(before, found)
         if not runs and not scopes:
-            self.check_who_waits(before, call, found)
+            (self.check_nothing_is_left if is_limited else self.check_who_waits)(before, call, found)
+        if not is_modelled:
+            return
         self.check_rows(found, call, trace)
         assert self.domain.rows == expected.rows
         assert self.domain.tenants == expected.tenants
         assert self.domain.cursors == expected.cursors
+        assert self.domain.queue_buckets == expected.queue_buckets
+        assert self.domain.queue_order == expected.queue_order
         assert sorted(self.nudges) == sorted(call.nudges)
         self.met.update(["claims", call.disposition, *(each.disposition for each in call.inspections)])
         self.met.update("poison" if each.poison else each.work_class for each in call.outcomes)
@@ -166,6 +179,12 @@ class Checker:
             assert row.queue_name not in before.paused_queues
             if row.work_class == "queued_ready" and row.claim_token is not None and run not in late:
                 spent.update([("tenant", row.scope_key), ("group", parent)])
+            if row.queue_name in before.queue_limits and row.claim_token is not None:
+                self.met["limited"] += 1
+                spent["queue", row.queue_name] += run not in late
+                claims = [each.claimed_at for each in self.domain.rows if each.queue == row.queue_name]
+                live = sum(at >= self.history.cutoff for at in claims if at)
+                assert live <= (before.queue_limits[row.queue_name].cap or live)
         for bucket in spent.keys() & self.rates.keys():
             interval, burst = self.rates[bucket]
             self.admissions[bucket].append((self.history.now, spent[bucket]))
@@ -181,7 +200,7 @@ class Checker:
         running = Counter(
             before.turn_of(row.scope)
             for row in self.domain.rows
-            if row.claimed_at and moment.is_live(row) and call.serves(row.queue)
+            if row.claimed_at and moment.is_live(row) and call.counts(row.queue)
         )
         spare = {scope: tenant.weight - running[scope] for scope, tenant in before.tenants.items()}
         has_lent = before.share == "slots" and any(
@@ -193,6 +212,11 @@ class Checker:
         if waiting and is_exhausted:
             assert before.share == "slots"
             assert min(call.demand, model.OUTCOMES) - len(found.outcomes) <= call.reserve
+
+    def check_nothing_is_left(self, before: model.Domain, call: LimitedCall, found: Claimed) -> None:
+        """After an exhausted call, only a limit or the reserve holds a run back."""
+        if found.call.disposition == "exhausted" and not call.reserve:
+            assert self.startable(self.history.now, call.queues) == []
 
     def check_parking(self) -> None:
         """Work that can start has a nudge for its queue or an alarm that is due."""
@@ -227,7 +251,9 @@ class Checker:
 
     def startable(self, now: datetime, queues: Any) -> list[model.Row]:
         """Return what can start at `now`, if no further lease has expired by then."""
-        rows = model.Moment(self.domain, now, self.history.cutoff).startable()
+        moment = model.Moment(self.domain, now, self.history.cutoff)
+        full = {queue for queue in self.domain.queue_limits if not moment.shared_room(queue)}
+        rows = [row for row in moment.startable() if row.queue not in full]
         return [row for row in rows if not self.domain.paused and (queues is None or row.queue in queues)]
 
 
@@ -253,7 +279,10 @@ def admitted_by_limit(domain: model.Domain) -> Counter[tuple[str, int]]:
 
 
 def rates_of(domain: model.Domain) -> Iterator[tuple[tuple[str, str], tuple[timedelta, int]]]:
-    """Yield the time per token and the burst of each tenant and each group that has a rate."""
+    """Yield the time per token and the burst of each queue, tenant and group that has a rate."""
+    for queue, limit in domain.queue_limits.items():
+        if limit.interval:
+            yield ("queue", queue), (limit.interval, limit.burst)
     for scope, tenant in domain.tenants.items():
         burst = tenant.burst or domain.burst or 1
         if interval := tenant.interval or domain.interval:

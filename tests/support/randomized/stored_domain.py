@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from psycopg.rows import tuple_row
@@ -67,6 +67,9 @@ def read_domain(
         max_attempts=policy.max_attempts,
         lease_recovery=policy.lease_recovery,
         cursors=cursors,
+        queue_limits={name: _queue_limit(**limit) for name, limit in policy.queue_limits.items()},
+        queue_buckets={name: datetime.fromisoformat(at) for name, at in policy.queue_buckets.items()},
+        queue_order=[(kind, own and frozenset(own)) for kind, own in map(json.loads, policy.queue_order)],
     )
 
 
@@ -82,6 +85,10 @@ def read_due_alarms(
         *(model.Nudge(*row) for row in _tuples(session, _DUE_ALARMS, now, limit, expired_before, limit)),
         *(model.Recheck(*row) for row in _tuples(session, _RECHECKS, limit)),
     ]
+
+
+def _queue_limit(cap: int | None = None, rate_micros: int = 0, burst: int = 1, **_: Any) -> model.QueueLimit:
+    return model.QueueLimit(cap, timedelta(microseconds=rate_micros) or None, burst)
 
 
 def _by_set(turns: dict[str, int]) -> dict[frozenset[str], int]:

@@ -1,0 +1,149 @@
+"""Limits and pauses a queue for all tenants together."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from dataclasses import asdict
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from django.db import OperationalError
+
+from tenantfair import audit, databases
+from tenantfair.conf import is_queue_name, stored_queue_limit
+from tenantfair.db import Database
+from tenantfair.exceptions import InvalidOption
+from tenantfair.models import Policy, WorkerStatus
+from tenantfair.policy.domain import DefaultPolicy, QueueLimit, describe, edit_policy, get_default
+from tenantfair.policy.pause_ends import ACTOR
+from tenantfair.policy.tenants import UNCHANGED, _Unchanged, pause_end
+from tenantfair.quantities import shown
+from tenantfair.telemetry.logs import EventLog
+
+log = EventLog(logging.getLogger("tenantfair.policy"))
+
+OLD_WORKERS: Final = (
+    "Workers older than 0.4.0 are running: %d. They can start runs of a limited queue closer together than"
+    " its rate allows, and do not end a queue's pause. Upgrade them."
+)
+
+
+def limit_queue(
+    name: str,
+    *,
+    cap: int | _Unchanged | None = UNCHANGED,
+    rate: str | _Unchanged | None = UNCHANGED,
+    burst: int | _Unchanged | None = UNCHANGED,
+    expected_version: int | None = None,
+    using: str | None = None,
+) -> DefaultPolicy:
+    """Set the given limits of a queue for all tenants, remove those given as None, and return the policy.
+
+    The burst goes with the rate. The change survives restarts until the queue's entry in `QUEUE_LIMITS`
+    changes. Each database counts by itself. Raises `InvalidOption`, and the errors of `pause_domain()`.
+    """
+    _validate_queue(name)
+    given = {"cap": cap, "rate": rate, "burst": None if rate is None and burst is UNCHANGED else burst}
+    changes = {key: value for key, value in given.items() if value is not UNCHANGED}
+    if not changes:
+        raise InvalidOption("cap", "give a cap, a rate or a burst; None removes one")
+    # Before any database is written. A burst alone can be judged only by the stored rate.
+    stored_queue_limit(**{"rate": "1/s", **changes})
+
+    def columns(row: Policy) -> dict[str, Any]:
+        limit = stored_queue_limit(**asdict(describe(row).queue_limits.get(name, QueueLimit())) | changes)
+        return {"queue_limits": _without_empty(row.queue_limits | {name: limit})}
+
+    written = edit_policy(columns, expected_version, using)
+    if name in written.queue_limits:
+        warn_of_old_workers(using)
+    return written
+
+
+def pause_queue(
+    name: str,
+    *,
+    until: datetime | timedelta | str | None = None,
+    expected_version: int | None = None,
+    using: str | None = None,
+) -> DefaultPolicy:
+    """Start no more runs of this queue for any tenant, and return the policy.
+
+    A worker resumes the queue at `until`, a future time or a duration such as "30s". That never shortens a
+    pause in force, so a task cannot end an operator's. Raises `InvalidOption`, and the errors of
+    `pause_domain()`.
+    """
+    _validate_queue(name)
+    end = None if until is None else pause_end(until, Database(databases.aliases(using)[0]).now())
+
+    def columns(row: Policy) -> dict[str, Any]:
+        earlier = row.queue_pause_ends.get(name) if name in row.paused_queues else end
+        later = end and earlier and max(end, earlier, key=datetime.fromisoformat)
+        return {
+            "paused_queues": sorted({*row.paused_queues, name}),
+            "queue_pause_ends": _without_empty(row.queue_pause_ends | {name: later}),
+        }
+
+    return edit_policy(columns, expected_version, using)
+
+
+def resume_queue(
+    name: str, *, expected_version: int | None = None, using: str | None = None
+) -> DefaultPolicy:
+    """End the pause of this queue, and return the policy."""
+    _validate_queue(name)
+    return edit_policy(
+        lambda row: {"paused_queues": sorted(set(row.paused_queues) - {name})}, expected_version, using
+    )
+
+
+def resume_due(database: Database, now: datetime | None = None) -> Iterator[None]:
+    """End the pauses of queues that are over at `now`, or else by the database's clock."""
+
+    def due(policy: DefaultPolicy) -> set[str]:
+        return {name for name, end in policy.queue_pause_ends.items() if end <= (now or database.now())}
+
+    def columns(row: Policy) -> dict[str, Any]:
+        # Asked again under the lock, because a task may have prolonged the pause.
+        return {"paused_queues": sorted(set(row.paused_queues) - due(describe(row)))}
+
+    if due(get_default(using=database.alias)):
+        try:
+            with audit.acting_as(ACTOR), database.short_transaction():
+                edit_policy(columns, None, database.alias)
+        except OperationalError as error:
+            if not database.is_contention(error):
+                raise
+        yield
+
+
+def limits_drift(row: Policy, configured: dict[str, dict[str, Any]]) -> dict[str, Any]:
+    """Return the columns that apply those entries of `QUEUE_LIMITS` that have changed or gone."""
+    last = row.configured_queue_limits
+    names = [name for name in last | configured if last.get(name) != configured.get(name)]
+    limits = _without_empty(row.queue_limits | {name: configured.get(name) for name in names})
+    return {"queue_limits": limits, "configured_queue_limits": configured} if names else {}
+
+
+def count_old_workers(alias: str) -> int:
+    """Return how many live workers are older than queue limits; 0 if the role may not see the workers."""
+    if not Database(alias).value("may_read_workers"):
+        return 0
+    return WorkerStatus.objects.using(alias).live().filter(version__regex=r"^0\.[0-3]\.").count()
+
+
+def warn_of_old_workers(using: str | None) -> None:
+    """Log a warning if there are such workers."""
+    if count := max(map(count_old_workers, databases.aliases(using))):
+        log.warning("workers_too_old", OLD_WORKERS, count)
+
+
+def _without_empty(by_queue: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in by_queue.items() if value}
+
+
+def _validate_queue(name: str) -> None:
+    """Raise `InvalidOption` unless `name` can name a queue."""
+    if not is_queue_name(name):
+        raise InvalidOption("queue", f"a queue's name is text that is not empty, not {shown(name)}")

@@ -1,11 +1,18 @@
-"""The page of queues: the depth, the oldest wait and the workers of each, and its pause."""
+"""The page of queues: the depth, the oldest wait and the workers of each, its limit and its pause."""
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import Any, ClassVar, Final
+from urllib.parse import urlencode
 
+from django import forms
+from django.contrib import messages
+from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
+from django.http import HttpResponse, HttpResponseRedirect
 from django.utils.html import format_html
 from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
 from tenantfair.admin.base.access import Access, unless_denied
@@ -19,30 +26,93 @@ from tenantfair.admin.base.breakdown import (
     table,
 )
 from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.forms import RateField, WholeNumberField, cap_field, require_option_support
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import STATE_LABELS, cause_badge, code, duration, highlight, link
 from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.conf import is_queue_name
+from tenantfair.core.display import quoted
+from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Queue, WorkerStatus
 from tenantfair.monitoring import Wait, breakdown
 from tenantfair.monitoring.breakdown import Breakdown
+from tenantfair.policy import QueueLimit
+from tenantfair.policy.queues import count_old_workers
+from tenantfair.quantities import MAX_BURST
 from tenantfair.runs.capacity import Capacity, read_capacity
 
 _COUNTED: Final = ("due", "running", "scheduled", "retrying")
 
 
+class LimitForm(forms.Form):
+    """The cap and the rate that all tenants share in one queue."""
+
+    cap = cap_field(gettext_lazy("Cap"), gettext_lazy("The most runs in progress at a time."), required=False)
+    rate = RateField(
+        label=gettext_lazy("Rate"),
+        help_text=gettext_lazy("Such as 500/m; also /s, /h and /d."),
+        required=False,
+    )
+    burst = WholeNumberField(
+        label=gettext_lazy("Burst"),
+        help_text=gettext_lazy("How many runs the rate lets start at once after a quiet time."),
+        required=False,
+        min_value=1,
+        max_value=MAX_BURST,
+    )
+
+    def save(self, queue: str, using: str) -> bool:
+        """Write the limit and return True, or add an error to the form."""
+        try:
+            require_option_support(using)
+            policy.limit_queue(queue, using=using, **self.cleaned_data)
+        except ValidationError as error:
+            self.add_error("cap", error)
+        except InvalidOption:  # the fields have checked all else
+            self.add_error("burst", _("A burst needs a rate."))
+        return not self.errors
+
+
 class QueueAdminMixin(BreakdownAdminMixin[Queue]):
-    """The queues that have runs, workers or a pause. Limited staff see those of their runs."""
+    """The queues that have runs, workers, a limit or a pause. Limited staff see those of their runs."""
 
     column = "queue_name"
     switches: ClassVar = {"pause": policy.pause_queue, "resume": policy.resume_queue}
 
+    def respond(self, access: Access, extra_context: dict[str, Any]) -> HttpResponse:
+        request = access.request
+        if (name := request.GET.get("limit")) is None:
+            return super().respond(access, extra_context)
+        if not self.has_pause_permission(request):
+            raise PermissionDenied
+        if not is_queue_name(name):
+            raise BadRequest("not a name")
+        stored = policy.get_default(using=access.using).queue_limits.get(name, QueueLimit())
+        form = LimitForm(request.POST if request.method == "POST" else None, initial=asdict(stored))
+        if form.is_valid() and form.save(name, access.using):
+            self.message_user(request, _("The limit of %s was saved.") % quoted(name), messages.SUCCESS)
+            if any(form.cleaned_data.values()) and count_old_workers(access.using):
+                text = _("Workers older than 0.4.0 are running. Upgrade them, so that a rate holds exactly.")
+                self.message_user(request, text, messages.WARNING)
+            return HttpResponseRedirect(self.url("changelist"))
+        context = {
+            "title": _("Limit of the queue %s") % quoted(name),
+            "question": _("These limits hold for the whole queue. Leave a field empty for no limit."),
+            "form": form,
+            "button": _("Save"),
+            "back_url": self.url("changelist"),
+        }
+        return self.render_page(request, "question.html", context | extra_context)
+
     def get_page(self, access: Access, figures: Breakdown) -> tuple[str, dict[str, Any]]:
-        links, paused = Links(access), policy.get_default(using=access.using).paused_queues
+        links, default = Links(access), policy.get_default(using=access.using)
+        paused, limits = default.paused_queues, default.queue_limits
+        may_limit = self.has_pause_permission(access.request)
         waits, capacity = _waits_and_workers(access)
         oldest = {wait.queue: wait for wait in reversed(waits) if wait.queue is not None}
         names = {*figures.groups, *oldest}
         if capacity is not None:
-            names.update(paused, *(worker.queues or () for worker in capacity.workers))
+            names.update(paused, limits, *(worker.queues or () for worker in capacity.workers))
         found = matching(access.request, names)
         found.sort(
             key=lambda name: (name in paused, name in oldest, figures.groups[name].counts["due"]),
@@ -63,10 +133,12 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
             cells.append(format_html("{} {}", cause_badge(wait.cause), duration(wait.wait)) if wait else "-")
             if capacity is not None:
                 cells += _workers(capacity, name, links)
+                url = self.url("changelist", query=urlencode({"limit": name})) if may_limit else ""
+                cells.append(link(_limit_text(limits.get(name, QueueLimit())), url))
             return Row(name, link(code(name), links.runs(queue=name)), name in paused, cells)
 
         labels = [_("queue"), *(STATE_LABELS[word] for word in _COUNTED), _("oldest wait")]
-        labels += [] if capacity is None else [_("workers"), _("threads")]
+        labels += [] if capacity is None else [_("workers"), _("threads"), _("limit")]
         context = table(access.request, [(label, "") for label in labels], map(row, listed))
         return "breakdown.html", context | {"title": _("Queues"), "notes": notes(figures, len(found))}
 
@@ -83,6 +155,12 @@ def _waits_and_workers(access: Access) -> tuple[list[Wait], Capacity | None]:
         waits = sorted(monitoring.read(among=among, using=access.using).waits(), key=lambda wait: wait.since)
         capacity = None if access.is_limited else read_capacity(access.using)
     return waits, capacity
+
+
+def _limit_text(limit: QueueLimit) -> str:
+    fields = LimitForm.base_fields
+    parts = [f"{fields[name].label} {value}" for name, value in asdict(limit).items() if value]
+    return ", ".join(parts) or _("not set")
 
 
 def _workers(capacity: Capacity, queue: str, links: Links) -> list[object]:

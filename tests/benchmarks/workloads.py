@@ -251,6 +251,21 @@ def worker(bench):
     yield ratio("enqueue to start", new_waits, LAST_RELEASE, old_waits, at_most=1 + NOISE)
 
 
+def limits(bench):
+    allowed = 100
+    limited = bench.ours(QUEUE_LIMITS={"default": {"cap": 20, "rate": f"{allowed}/s", "burst": 10}})
+    used, _ = workers.measure(bench, limited, runs=3000, processes=2)
+    yield ratio("a backlog in a limited queue", [used], "its rate", [allowed], "runs/s", at_least=0.95)
+
+    sides = (*bench.both(), bench.ours(QUEUE_LIMITS={"llm": {"cap": 20, "rate": "1/d"}}))
+    sides[2].seed("t", 2000, 2, 0, 0, "llm")
+    for client in sides:
+        _with_backlog(client, 2000, bench.size(50_000, least=6000))
+    new, old, beside = bench.alternate(*map(_claims, sides), rounds=100)
+    yield ratio("a claim without limited queues", new, LAST_RELEASE, old, at_most=1.03)
+    yield ratio("a claim beside a queue at its limit", beside, "without", new)
+
+
 def memory(bench):
     sides = (partial(workers.measure_memory, bench, client) for client in bench.both())
     new, old = bench.alternate(*sides, rounds=2)
@@ -297,5 +312,5 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
-_WORKERS = (worker, memory, crash, pool, idle, isolation)
+_WORKERS = (worker, limits, memory, crash, pool, idle, isolation)
 WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, batch, *_WORKERS)}

@@ -9,6 +9,7 @@ from django.utils import timezone
 
 from tenantfair import claim, policy
 from tenantfair.models import Partition, Policy, Run
+from tests.support.factories import worker_status
 
 pytestmark = pytest.mark.django_db
 
@@ -123,3 +124,20 @@ def test_inspect_shows_what_holds_a_tenant_back():
     assert row.split()[-4:] == ["1/h", "1", "rate_limited", until.isoformat(timespec="seconds")]
     (scope,) = json.loads(run("--format json", "tenantfair_inspect")[0])["scopes"]
     assert (scope["held_until"], scope["parked"]) == (until.isoformat(), True)
+
+
+def test_a_queue_is_limited_and_paused_for_a_time():
+    worker_status(version="0.3.0")
+    out, err = run("limit default --cap 2 --rate 5/s --burst 3")
+    assert "cap 2, rate 5/s, burst 3" in out
+    assert "older than 0.4.0" in err
+    out, _ = run("limit default --reset rate --format json")
+    assert json.loads(out)["queue_limits"] == {"default": {"cap": 2, "rate": None, "burst": None}}
+    assert "resumes at" in run("pause --queue default --for 30s")[0]
+
+
+@pytest.mark.parametrize("flags", ["", "--cap 0", "--rate 5", "--burst 2", "--cap 1 --reset cap"])
+def test_a_bad_limit_is_wrong_usage(flags):
+    with pytest.raises(CommandError) as refusal:
+        run(f"limit default {flags}")
+    assert (refusal.value.returncode, policy.get_default().version) == (2, 0)

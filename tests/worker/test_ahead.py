@@ -219,6 +219,18 @@ class TestWorker:
         assert code.result() == EXIT_DRAINED
         assert sum(counted) == (1 if reason == "drain" else 6)
 
+    def test_a_run_of_a_limited_queue_is_claimed_only_for_a_free_thread(self, gate):
+        policy.limit_queue("default", cap=9)
+        self.enqueue(gate, 10)
+
+        with running(Worker(concurrency=2, listen=False, interval=NEVER)):
+            until(lambda: self.started(gate) == [0, 1], "two tasks start")
+            claimed = Run.objects.filter(claim_token__isnull=False).count()
+            self.open_all(gate)
+            until(lambda: not Run.objects.exclude(status="completed"), "all runs complete")
+
+        assert claimed == 2
+
     def test_no_waiting_lease_gets_a_thread_of_the_reserve(self, gate, clock, settings):
         settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
         self.enqueue(gate, 10)

@@ -68,12 +68,16 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
             raise PermissionDenied
         if any("\0" in value for value in request.GET.values()):
             raise BadRequest("a name has no null character")
-        access = Access(self.admin_site, request)
+        return self.respond(Access(self.admin_site, request), extra_context or {})
+
+    def respond(self, access: Access, extra_context: dict[str, Any]) -> HttpResponse:
+        """Answer the request of a user who may view the page."""
+        request = access.request
         if request.method == "POST":
             return self._switch(access)
         template, context = self.get_page(access, self._read(access))
         context["may_pause"] = self.has_pause_permission(request)
-        return self.render_page(request, template, context | (extra_context or {}))
+        return self.render_page(request, template, context | extra_context)
 
     def get_page(self, access: Access, figures: Breakdown) -> tuple[str, dict[str, Any]]:
         """Return the template and its context."""

@@ -12,6 +12,7 @@ from tenantfair.contrib.celery import inspection
 from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
+from tenantfair.testing import drain
 from tests.contrib.celery.project import app, mail, note
 from tests.support.db.many_databases import down
 from tests.support.monitoring.worker_rows import report_worker
@@ -177,3 +178,12 @@ def test_a_task_of_a_lost_transaction_is_not_sent():
         send()
 
     assert not Run.objects.exists()
+
+
+def test_the_limit_of_a_tasks_queue_takes_the_place_of_rate_limit(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_LIMITS": {"llm": {"rate": "1/h", "burst": 2}}}
+    for name in "aaab":
+        with tenant(name):
+            note.apply_async(queue="llm")
+
+    assert [outcome.lease.tenant_id for outcome in drain()] == ["a", "b"]

@@ -11,12 +11,15 @@ from tests.long.proof.spread import spread
 
 PART = "model"
 STEPS = 40
+# The seeds whose histories have limited queues.
+LIMITED = range(4000, 4160)
 # A unit is its seeds and the steps that follow each seed's first claim.
 UNITS = [
     *((range(first, first + 40), STEPS) for first in range(1000, 1400, 40)),
     *((range(first, first + 250), 0) for first in range(2000, 3500, 250)),
+    *((range(first, first + 40), STEPS) for first in LIMITED[::40]),
 ]
-QUICK_UNITS = [(range(1000, 1020), STEPS), (range(2000, 2150), 0)]
+QUICK_UNITS = [(range(1000, 1020), STEPS), (range(2000, 2150), 0), (LIMITED[:10], STEPS)]
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
@@ -39,7 +42,7 @@ def compare(unit: tuple[range, int]) -> Row:
     with open_model_domain() as claim_domain:
         for seed in seeds:
             try:
-                claims += check_history(claim_domain, seed, steps)["claims"]
+                claims += check_history(claim_domain, seed, steps, limits=seed in LIMITED)["claims"]
             except AssertionError as failure:
                 note = f"TENANTFAIR_MODEL_SEED={seed}: {traceback.extract_tb(failure.__traceback__)[-1].line}"
                 traceback.print_exception(failure)

@@ -3,4 +3,4 @@
 from tests.long.processes.three_servers import *  # noqa: F403
 from tests.settings import TASKS
 
-TASKS["default"]["QUEUES"] = ["default", "imports"]
+TASKS["default"]["QUEUES"] = ["default", "imports", "service"]

@@ -86,6 +86,7 @@ TWO_AT_ONCE = ran("a", 2, 9) + ran("b", 4, 9)
 REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
 CUT_OFF = ran("a", 1, None) + ran("a", 5, 6)
 GROUP = edit("cap", 1, 0, subject="default-group") + edit("parent", "default-group", 0)
+SHARED = ran("a", 1, 9, queue="service") + ran("b", 1, 9, queue="service", tenant="other")
 KEY = {"key": 1}
 STAGED = {"task": "staged", "facts": {"name": "b", "after": {"a": "returned"}}}
 STAGE = ran("b", 3, 4, **STAGED)
@@ -318,6 +319,13 @@ CASES = [
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but=()), fanned_out(but="east-2")),
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but="east"), fanned_out(but="east-moving")),
     ("no_schedule_stops", line("calm", 5) + ticked(SCHEDULES - {*ROW}, 6), ticked(ROW, 6), ticked(ROW, 4)),
+    (
+        "a_shared_cap_holds",
+        SHARED,
+        ran("c", 5, 6, queue="service", database="east"),
+        ran("c", 5, 6, queue="service"),
+    ),
+    ("a_shared_rate_holds", SHARED, ran("c", 1.3, 6, queue="service"), ran("c", 1.2, 6, queue="service")),
     ("old_runs_are_pruned", [], left("failed"), left("completed")),
     ("a_batch_goes_with_its_last_run", [], [], line("bare batch", batch="b", database="east")),
     ("a_removed_tenant_is_gone", line("removed", 3, tenant=TENANT), ran("a", 1, 2), ran("a", 4, 5)),

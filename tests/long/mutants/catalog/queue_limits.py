@@ -1,0 +1,96 @@
+"""Mutants of the limits that all tenants share in a queue."""
+
+from tests.long.mutants.mutant import Mutant, SqlFunction
+
+MUTANTS = (
+    Mutant(
+        "shared-demand",
+        "A limited queue's walk asks for no more than its room.",
+        SqlFunction("tenantfair_walk_sets", "least(v_request.demand, v_limit.room)", "v_request.demand"),
+        "claim/test_queue_limits.py::test_the_cap_holds_across_tenants[None]",
+    ),
+    Mutant(
+        "shared-count",
+        "A queue's cap counts that queue's runs only.",
+        SqlFunction("tenantfair_queue_allowance", "AND run.queue_name = p_queue", ""),
+        "claim/test_queue_limits.py::test_the_cap_holds_across_tenants[None]",
+    ),
+    Mutant(
+        "shared-expired",
+        "An expired lease frees its slot of the queue.",
+        SqlFunction("tenantfair_queue_allowance", "AND run.claimed_at >= p_expired_before", ""),
+        "claim/test_queue_limits.py::test_an_expired_lease_frees_its_slot_unless_it_has_to_be_reaped",
+    ),
+    Mutant(
+        "shared-bucket",
+        "A claim stores the tokens that it has spent.",
+        SqlFunction("tenantfair_walk_sets", ", queue_buckets = v_policy.queue_buckets", ""),
+        "claim/test_queue_limits.py::test_a_lone_tenant_gets_the_burst_and_then_every_token",
+    ),
+    Mutant(
+        "shared-late",
+        "A run that is past its expiry costs the queue no token.",
+        SqlFunction("tenantfair_spend_queue", "AND (started_at >= expires_at) IS NOT TRUE", ""),
+        "claim/test_queue_limits.py::test_a_run_whose_task_is_not_called_costs_no_token[columns1]",
+    ),
+    Mutant(
+        "shared-queued",
+        "The walk of all queues starts no queued run of a limited one.",
+        SqlFunction("tenantfair_queue_head", "NOT p_policy.queue_limits ? lane.queue_name", "true"),
+        "claim/test_queue_limits.py::test_every_start_needs_a_token_and_the_tenants_other_runs_pass[queued]",
+    ),
+    Mutant(
+        "shared-restart",
+        "The walk of all queues restarts no run of a limited one.",
+        SqlFunction("tenantfair_tenant_candidates", "NOT p_policy.queue_limits ? run.queue_name", "true"),
+        "claim/test_queue_limits.py::test_every_start_needs_a_token_and_the_tenants_other_runs_pass[expired]",
+    ),
+    Mutant(
+        "shared-tokens",
+        "The walks of one call give out different claim tokens.",
+        SqlFunction("tenantfair_walk_sets", "p_call.call_token := gen_random_uuid();", ""),
+        "claim/test_queue_limits.py::test_every_start_needs_a_token_and_the_tenants_other_runs_pass[queued]",
+    ),
+    Mutant(
+        "shared-starts",
+        "A limited queue shares starts, also where slots are shared.",
+        SqlFunction("tenantfair_walk_sets", "v_policy.share := 'starts';", ""),
+        "claim/test_queue_limits.py::test_tokens_go_by_weight_whatever_the_backlogs_the_durations_and_the_other_queues[slots]",
+    ),
+    Mutant(
+        "shared-walk",
+        "Tenants that wait in a full queue cost other claims no visit.",
+        SqlFunction("tenantfair_scan", "p_until, v_queues", "p_until, p_request.queues"),
+        "claim/test_queue_limits.py::test_a_full_queue_costs_no_visits_and_says_when_to_come_back[tenants]",
+    ),
+    Mutant(
+        "shared-members",
+        "Members that wait in a full queue do not cut their group's visit short.",
+        SqlFunction("tenantfair_next_place", "NOT tenantfair_queue_limits() ? head.queue_name", "true"),
+        "claim/test_queue_limits.py::test_a_full_queue_costs_no_visits_and_says_when_to_come_back[members]",
+    ),
+    Mutant(
+        "shared-idle",
+        "The idle check knows that a queue is full.",
+        SqlFunction("tenantfair_next_claim_at", "own.room = 0", "false"),
+        "claim/test_queue_limits.py::test_a_full_queue_costs_no_visits_and_says_when_to_come_back[tenants]",
+    ),
+    Mutant(
+        "shared-order",
+        "The sets of queues take turns at being first.",
+        SqlFunction("tenantfair_walk_sets", "queue_order = v_policy.queue_order,", ""),
+        "claim/test_queue_limits.py::test_limited_queues_and_the_others_take_turns_at_a_scarce_thread",
+    ),
+    Mutant(
+        "shared-reserve",
+        "A borrower does not get the reserve through a limited queue.",
+        SqlFunction("tenantfair_live_claims", "OR p_request.queues[1] = ''", ""),
+        "claim/test_queue_limits.py::test_the_reserve_goes_only_to_a_tenant_below_its_share_and_costs_nobody_a_turn",
+    ),
+    Mutant(
+        "shared-ahead",
+        "No run of a limited queue is claimed ahead.",
+        SqlFunction("tenantfair_walk_sets", "= 'true'", "= 'never'"),
+        "claim/test_queue_limits.py::test_a_claim_ahead_stops_only_for_a_limited_run_that_could_start",
+    ),
+)

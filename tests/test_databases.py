@@ -126,11 +126,13 @@ def test_a_change_of_the_domain_reaches_every_database_unless_its_version_is_sta
     assert policy.get_default(using=east).cap == 8
 
     policy.put_default(6, expected_version=policy.get_default().version)
-    policy.pause_queue("mail")
+    policy.pause_queue("mail", until="1h")
+    policy.limit_queue("llm", cap=2)
 
     for alias in ("default", east):
         found = policy.get_default(using=alias)
         assert (found.cap, found.paused_queues) == (6, ("mail",))
+        assert (list(found.queue_pause_ends), found.queue_limits["llm"].cap) == (["mail"], 2)
 
 
 def test_the_settings_are_written_to_every_database(east, settings):

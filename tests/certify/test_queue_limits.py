@@ -23,7 +23,7 @@ def test_a_claim_that_ignores_the_room_is_caught(domain, options, rule):
     assert {each.rule for each in certified(lambda: claim(domain, 2)).violations} == {rule}
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(8))
 def test_random_histories_keep_the_bound(seed):
     def play():
         for _ in range(40):

@@ -12,9 +12,11 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from copy import deepcopy
+from datetime import datetime, timedelta
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+from unittest.mock import Mock
 
 import django
 import pytest
@@ -24,13 +26,14 @@ from django.core.management import call_command, get_commands, load_command_clas
 from django.db import connection
 from django.test import Client, override_settings
 from django.urls import reverse
+from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, policy, runs
 from tenantfair.checks import check_settings
 from tenantfair.compat import task_backends
 from tenantfair.exceptions import RunNotFound
-from tenantfair.models import Batch, Partition, PeriodicTask, Run
+from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.monitoring import prometheus, read
 from tenantfair.periodic.by_hand import fire_row
 from tenantfair.testing import drain
@@ -182,6 +185,35 @@ def test_a_block_that_is_not_run_says_why(page: Path) -> None:
 
 
 @pytest.mark.django_db
+@pytest.mark.parametrize(
+    ("header", "seconds"), [("600", 600), ("0", 1), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)]
+)
+def test_the_recipe_for_a_shared_limit_obeys_retry_after(header: str, seconds: int) -> None:
+    page = DOCS / "sharing/limits.md"
+    with ExitStack() as stack:
+        running = Page(page, stack)
+        for block in blocks(page):
+            if block.file and '"llm"' in block.text:
+                running.run(block)
+        recipe = vars(sys.modules["shop.summaries"])
+        answers = [
+            Mock(status_code=429, headers={"Retry-After": header}),
+            Mock(status_code=200, text="short"),
+        ]
+        recipe["call_model"] = Mock(side_effect=answers)
+        run_id = runs.enqueue(recipe["summarize"], args=["long"], tenant_id="acme")
+
+        began = timezone.now()
+        drain()
+        end = AuditEntry.objects.filter(after__queue_pause_ends__has_key="llm").latest("pk").after
+        paused_at = datetime.fromisoformat(end["queue_pause_ends"]["llm"]) - timedelta(seconds=seconds)
+        assert began <= paused_at <= timezone.now()
+        drain(now="11m")
+
+    assert (runs.get(run_id).result, runs.get(run_id).failures) == ("short", 0)
+
+
+@pytest.mark.django_db
 def test_the_grants_are_enough_for_each_role() -> None:
     """As the roles page says: one role enqueues, one works, one prunes and sets caps."""
     policy.synchronize()
@@ -194,7 +226,9 @@ def test_the_grants_are_enough_for_each_role() -> None:
         run_id = runs.enqueue(add, args=[1], tenant_id="acme")
         list(prometheus.samples(read(), top_tenants=1))
         cursor.execute("SET ROLE shop_worker")
-        drain()
+        policy.limit_queue("default", cap=1, rate="1/s")
+        policy.pause_queue("default", until="1s")
+        assert drain(now="2s")
         cursor.execute("SET ROLE shop_admin")
         policy.put_override("acme", 2)
         policy.configure("acme", weight=2, parent="holding")

@@ -1,7 +1,9 @@
 """The last release starts and works on today's schema, so that the code alone can be rolled back."""
 
 import pytest
+from django.db.models.functions import Now
 
+from tenantfair.models import Run
 from tests.install.sites import running_site, without_additions
 from tests.support.db.domains import scratch_alias
 from tests.support.db.snapshot import dump
@@ -52,6 +54,19 @@ def test_it_reads_and_finishes_what_todays_code_has_left(old, new):
 
     for site in (old, new):
         site("succeed", "tenantfair_doctor")
+
+
+def test_its_workers_serve_a_limited_queue_and_keep_its_limit(old, new, alias):
+    new("succeed", "tenantfair_caps limit llm --rate 1/d --burst 3")
+    rows = Run.objects.using(alias).filter(queue_name="llm")
+    for tenant in "aaaab":
+        rows.create(
+            tenant_id=tenant, task_path=f"{LAST_SITE}.echo", args=[1], queue_name="llm", wake_at=Now()
+        )
+
+    old("succeed", "tenantfair_worker --batch")
+
+    assert sorted(run.tenant_id for run in rows.filter(status="completed")) == ["a", "a", "b"]
 
 
 def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, new):

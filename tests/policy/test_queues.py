@@ -21,6 +21,7 @@ FULL = [({"cap": 1}, "at_cap"), ({"rate": "1/h"}, "rate_limited")]
 
 
 def test_only_what_is_given_changes_and_the_history_has_each_change(initialised):
+    AuditEntry.objects.all().delete()
     assert policy.limit_queue("q", cap=2, rate="5 per second").queue_limits["q"] == QueueLimit(
         cap=2, rate="5/s"
     )
@@ -30,7 +31,7 @@ def test_only_what_is_given_changes_and_the_history_has_each_change(initialised)
         policy.limit_queue("q", cap=9, expected_version=1)
     assert policy.limit_queue("q", cap=None).queue_limits == {}
 
-    entries = list(AuditEntry.objects.filter(after__has_key="queue_limits").order_by("pk"))
+    entries = list(AuditEntry.objects.order_by("pk"))
     assert (len(entries), entries[-1].before) == (4, {"queue_limits": {"q": {"cap": 2}}})
 
 
@@ -126,6 +127,7 @@ def test_a_bad_end_pauses_nothing(initialised, until):
 
 
 @pytest.mark.parametrize(("options", "reason"), FULL)
+@pytest.mark.django_db(transaction=True)
 def test_a_full_queue_is_the_reason_for_a_wait_and_no_stall(initialised, options, reason):
     worker_status()
     policy.limit_queue("llm", **options)

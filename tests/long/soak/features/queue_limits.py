@@ -1,4 +1,4 @@
-"""One queue has a cap and a rate for all tenants of a database. The cap is edited, and pauses end by themselves."""
+"""One queue has a cap and a rate for all tenants of a database. It is edited, and paused for a time."""
 
 import math
 

@@ -185,11 +185,11 @@ def _batches(
         next_in = yield from _batches_at(database, queues, moment)
         if moment >= until:
             return
-        resume_in = pause_ends.seconds_to_next(database, moment)
+        queue_ends = policy.get_default(using=database.alias).queue_pause_ends.values()
+        resumes = [pause_ends.seconds_to_next(database, moment)]
+        resumes += ((end - moment).total_seconds() for end in queue_ends)
         moment = max(moment, database.now())
-        steps = [
-            step for step in (next_in, resume_in) if step and 0 < step < (until - moment).total_seconds()
-        ]
+        steps = [step for step in (next_in, *resumes) if step and 0 < step < (until - moment).total_seconds()]
         moment = moment + timedelta(seconds=min(steps)) if steps else until
 
 

@@ -17,7 +17,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.domain import DefaultPolicy, QueueLimit, describe, edit_policy, get_default
 from tenantfair.policy.pause_ends import ACTOR
-from tenantfair.policy.tenants import UNCHANGED, _Unchanged, pause_end
+from tenantfair.policy.tenants import UNCHANGED, Unchanged, pause_end
 from tenantfair.quantities import shown
 from tenantfair.telemetry.logs import EventLog
 
@@ -32,9 +32,9 @@ OLD_WORKERS: Final = (
 def limit_queue(
     name: str,
     *,
-    cap: int | _Unchanged | None = UNCHANGED,
-    rate: str | _Unchanged | None = UNCHANGED,
-    burst: int | _Unchanged | None = UNCHANGED,
+    cap: int | Unchanged | None = UNCHANGED,
+    rate: str | Unchanged | None = UNCHANGED,
+    burst: int | Unchanged | None = UNCHANGED,
     expected_version: int | None = None,
     using: str | None = None,
 ) -> DefaultPolicy:

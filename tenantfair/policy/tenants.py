@@ -31,7 +31,7 @@ class Override:
     version: int
 
 
-class _Unchanged(Enum):
+class Unchanged(Enum):
     """The default of an option that is not given; None resets an option."""
 
     UNCHANGED = "unchanged"
@@ -40,7 +40,7 @@ class _Unchanged(Enum):
         return "UNCHANGED"
 
 
-UNCHANGED: Final = _Unchanged.UNCHANGED
+UNCHANGED: Final = Unchanged.UNCHANGED
 
 
 class _Regrouped(Exception):
@@ -101,11 +101,11 @@ def _write_override(scope_key: str, cap: int | None, expected: int | None, using
 def configure(
     tenant_id: TenantKey | None,
     *,
-    weight: int | _Unchanged | None = UNCHANGED,
-    rate: str | _Unchanged | None = UNCHANGED,
-    burst: int | _Unchanged | None = UNCHANGED,
-    parent: TenantKey | _Unchanged | None = UNCHANGED,
-    max_backlog: int | _Unchanged | None = UNCHANGED,
+    weight: int | Unchanged | None = UNCHANGED,
+    rate: str | Unchanged | None = UNCHANGED,
+    burst: int | Unchanged | None = UNCHANGED,
+    parent: TenantKey | Unchanged | None = UNCHANGED,
+    max_backlog: int | Unchanged | None = UNCHANGED,
     expected_version: int | None = None,
     using: str | None = None,
 ) -> TenantOptions:
@@ -195,7 +195,7 @@ def write_columns(partitions: QuerySet[Partition], **columns: Any) -> int:
 def _write_options(
     scope_key: str,
     columns: dict[str, Any],
-    parent: str | _Unchanged | None,
+    parent: str | Unchanged | None,
     expected: int | None,
     using: str | None,
 ) -> TenantOptions:
@@ -251,7 +251,7 @@ def _lock_and_update(
     partitions: QuerySet[Partition],
     scope_key: str,
     columns: dict[str, Any],
-    parent: str | _Unchanged | None,
+    parent: str | Unchanged | None,
     expected: int | None,
 ) -> TenantOptions:
     own = partitions.filter(scope_key=scope_key)

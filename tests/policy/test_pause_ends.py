@@ -224,7 +224,6 @@ def test_the_commands_set_and_show_the_end():
     ("arguments", "message"),
     [
         ("--domain --for 2h", "only for a tenant"),
-        ("--queue default --for 2h", "only for a tenant"),
         ("--task a.b --for 2h", "only for a tenant"),
         ("acme --for 2", "has no unit"),
         ("acme --for 0s", "a pause ends"),

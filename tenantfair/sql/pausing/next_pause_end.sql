@@ -1,3 +1,2 @@
--- The seconds from `now` until the next pause of a tenant or a queue ends, or null.
-SELECT date_part('epoch', least(tenantfair_next_pause_end(), tenantfair_next_queue_resume()))
-    - date_part('epoch', %(now)s::timestamptz)
+-- The seconds from `now` until the next pause of a tenant ends, or null.
+SELECT date_part('epoch', tenantfair_next_pause_end()) - date_part('epoch', %(now)s::timestamptz)

@@ -265,7 +265,7 @@ class Dispatcher(Service):
             if check_first and asked_at >= self._more_until:
                 seconds = claim.next_claim_in(queues=config.queues, using=config.using)
                 if seconds != 0:
-                    self._expect_work_in(seconds)
+                    self._expect_work_in(seconds, time.monotonic())
                     return None, asked_at
                 asked_at = time.monotonic()
             batch = claim.claim_due(
@@ -279,7 +279,8 @@ class Dispatcher(Service):
         self._needs_threads = batch.call.needs_threads
         if demand == 1:
             self._preference = "expired" if self._preference == "ready" else "ready"
-        self._expect_work_in(batch.call.next_in)
+        # The claim reads the clock first. A rate can lose all the time by which a poll is late.
+        self._expect_work_in(batch.call.next_in, asked_at)
         self._threads.wants_loan = self._lendable <= batch.call.outcomes < demand
         is_filled = batch.call.outcomes >= (self._lendable or demand)
         self._more_until = time.monotonic() + _MORE_SECONDS if is_filled else 0.0
@@ -296,8 +297,8 @@ class Dispatcher(Service):
         with self.context.connections.deadline(DISPATCHER):
             aside.finish(islice(aside.set_aside_behind(self.context.database, state.paused_lanes), 1))
 
-    def _expect_work_in(self, seconds: float | None) -> None:
-        self._due_at = math.inf if seconds is None else time.monotonic() + seconds
+    def _expect_work_in(self, seconds: float | None, since: float) -> None:
+        self._due_at = math.inf if seconds is None else since + seconds
 
     def _sweep(self) -> int:
         """Sweep the next stretch of the ring, at most every five seconds; return how many tenants it woke."""

@@ -29,6 +29,7 @@ SERVER_OPTIONS = {
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }
+README_SETTINGS = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
 
 
 class NotRun(Exception):
@@ -143,13 +144,21 @@ class WorkloadEnvironment:
 
     def release(self, **settings):
         """Return a client that runs the last release, with that release's migrations."""
+        return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=json.dumps(settings))
+
+    def quick_start(self, *, released=False):
+        """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
+        variables = {"BENCH_SETTINGS": json.dumps(README_SETTINGS), "BENCH_DEFAULTS": "1"}
+        return self._client(sys.executable, "ours", self._released() if released else ROOT, **variables)
+
+    def _released(self):
         folder = self.folder / "release"
         if not folder.exists():
             try:
                 releases.extract(releases.LAST_RELEASE, folder)
             except releases.ReleaseMissing as reason:
                 raise NotRun(str(reason)) from reason
-        return self._client(sys.executable, "ours", folder, BENCH_SETTINGS=json.dumps(settings))
+        return folder
 
     def both(self, **settings):
         """Return a client of the working tree and one of the last release."""

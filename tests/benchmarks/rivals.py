@@ -7,7 +7,7 @@ from functools import partial
 from statistics import median
 from typing import NamedTuple
 
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf import MAX_CAP, Settings
 from tests.benchmarks import workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
@@ -54,6 +54,29 @@ def shapes(bench):
             sides = [partial(akadze.time_claims, 20, 2, granted, fair) for fair in modes]
             new, *theirs = bench.alternate(partial(ours.time_claims, 20, 3, granted), *sides, rounds=5)
             yield ratio(what, new, "akadze", min(theirs, key=median), at_most=1)
+
+
+def queries(bench):
+    rival = partial(bench.rival, BENCH_DEFAULTS="1")
+    rivals = {
+        "Celery": rival("celery_django", BENCH_BROKER=start_redis(bench)),
+        "procrastinate": rival("procrastinate_django"),
+        "django-ox": rival("django_ox"),
+        "django-tasks-db": rival("django_tasks_db"),
+    }
+    # Most of them run one task at a time by default, so each also gets as many slots as we have.
+    drain = partial(workers.measure_drain, bench)
+    sides = {
+        f"{name}, {slots or 'default'} slots": partial(drain, client, "enqueue_reads", 600, slots)
+        for name, client in rivals.items()
+        for slots in (None, Settings().concurrency)
+    }
+    our_side = partial(drain, bench.quick_start(), "enqueue_reads", 3000)
+    ours, *results = bench.alternate(our_side, *sides.values(), rounds=3, warm_up=False)
+
+    for name, theirs in zip(sides, results, strict=True):
+        target = 2 if theirs is max(results, key=median) else None
+        yield ratio("one-query tasks, default settings", ours, name, theirs, "runs/s", at_least=target)
 
 
 def throughput(bench):
@@ -139,6 +162,7 @@ def start_redis(bench):
 
 
 WORKLOADS = {
+    "queries": queries,
     "shapes": shapes,
     "throughput": throughput,
     "sharing": sharing,

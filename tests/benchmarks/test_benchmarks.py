@@ -1,5 +1,6 @@
 """The benchmark runs and judges correctly. No test depends on how long anything takes."""
 
+import json
 from pathlib import Path
 
 import pytest
@@ -60,6 +61,19 @@ def test_coroutines_are_measured_with_their_threads_and_connections():
         rate, threads, connections = workers.measure_naps(bench, bench.ours(EVENT_LOOP=True), 12_000)
 
     assert (rate > 0, 0 < threads <= 20, 0 < connections <= 10) == (True, True, True)
+
+
+def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
+    with harness.start(0.005) as bench, bench.scope():
+        chosen = bench.quick_start().chosen_settings()
+        assert f"TENANTFAIR = {json.dumps(chosen['TENANTFAIR'])}" in (harness.ROOT / "README.md").read_text()
+        assert set(chosen["DATABASES"]["default"]) == {"ENGINE", "NAME", "USER", "HOST"}
+        try:
+            rows = list(workloads.defaults(bench))
+        except harness.NotRun as reason:
+            pytest.skip(str(reason))
+
+    assert [(row.figure > 0, row.at_least) for row in rows] == [(True, 2), (True, 0.95)]
 
 
 def test_each_side_runs_its_own_code():

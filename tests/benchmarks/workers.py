@@ -39,6 +39,18 @@ def measure(bench, client, runs=5000, processes=1):
     return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
 
 
+def measure_drain(bench, client, enqueue, runs, slots=None):
+    """Return the runs a second of one worker, on a backlog from the adapter's function `enqueue`."""
+    runs = bench.size(runs, least=50)
+    getattr(client, enqueue)(runs)
+    client.vacuum()
+    with _worker(bench, client, slots) as (worker, log):
+        # The first fifth is warm-up.
+        times = sorted(moment for moment, _ in _read(log, runs, worker))[runs // 5 :]
+        _wait_for_last_writes(client, worker)
+    return (len(times) - 1) / (times[-1] - times[0])
+
+
 def measure_idle(bench, client):
     """Return the connections, the threads and the statements a second of a worker after its only run.
 

@@ -242,6 +242,15 @@ def snapshot(bench):
     yield ratio(what, new, "no snapshot", without)
 
 
+def defaults(bench):
+    clients = bench.quick_start(), bench.quick_start(released=True)
+    cases = (("one-query tasks", "enqueue_reads", 2000, 2), ("no-op runs", "enqueue_backlog", 8000, 0.95))
+    for what, enqueue, runs, target in cases:
+        sides = (partial(workers.measure_drain, bench, client, enqueue, runs) for client in clients)
+        new, old = bench.alternate(*sides, rounds=6, warm_up=False)
+        yield ratio(f"{what}, the README's settings", new, LAST_RELEASE, old, "runs/s", at_least=target)
+
+
 def worker(bench):
     sides = (partial(workers.measure, bench, client) for client in bench.both())
     (new_rates, new_waits), (old_rates, old_waits) = workers.compare(bench, *sides, rounds=6)
@@ -313,4 +322,4 @@ def isolation(bench):
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
 _WORKERS = (worker, limits, memory, crash, pool, idle, isolation)
-WORKLOADS = {each.__name__: each for each in (noise, *_CLAIMS, writes, cancel, batch, *_WORKERS)}
+WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, writes, cancel, batch, *_WORKERS)}

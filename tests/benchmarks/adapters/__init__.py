@@ -2,7 +2,8 @@
 
 Every adapter has `install()`. Those whose workers are measured have `enqueue_backlog(runs)`, `enqueue_one()`
 and `work(slots)`, and a task that calls `record()`. Those with coroutines also have `enqueue_naps(runs)`, for
-a task that awaits `nap()`. Functions named `time_*` return milliseconds.
+a task that awaits `nap()`, and those with Django have `enqueue_reads(runs)`, for one that calls `read_row()`.
+Functions named `time_*` return milliseconds.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ from functools import cache
 
 import django
 import psycopg
+from django.apps import apps
 from django.conf import settings
 from psycopg.conninfo import conninfo_to_dict
 
@@ -33,6 +35,12 @@ def vacuum():
 def record(enqueued_at):
     """Log the start of a task. This is all that a no-op task does."""
     os.write(_starts(), f"{time.time()} {enqueued_at}\n".encode())
+
+
+def read_row():
+    """Read one row through the ORM, and log the end. This is all that a one-query task does."""
+    apps.get_model("contenttypes.ContentType").objects.get(pk=1)
+    record(0)
 
 
 def hold(gate):
@@ -60,15 +68,19 @@ def timed(function, *args, **kwargs):
     return 1000 * (time.perf_counter() - began), result
 
 
-def setup_django(app, backend, **more):
+def setup_django(app=None, backend=None, **more):
     if settings.configured:  # a worker imports the adapter for its tasks
         return
     url = conninfo_to_dict(URL)
-    database = {"NAME": url["dbname"], "USER": url["user"], "HOST": url["host"], "CONN_MAX_AGE": None}
+    database = {"NAME": url["dbname"], "USER": url["user"], "HOST": url["host"]}
+    if "BENCH_DEFAULTS" not in os.environ:
+        database["CONN_MAX_AGE"] = None
+    if backend:
+        more["TASKS"] = {"default": {"BACKEND": backend}}
+    backport = "django_tasks" if django.VERSION < (6,) else None
     chosen = dict(
         DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **database}},
-        INSTALLED_APPS=[*(["django_tasks"] if django.VERSION < (6,) else []), app],
-        TASKS={"default": {"BACKEND": backend}},
+        INSTALLED_APPS=[name for name in ("django.contrib.contenttypes", backport, app) if name],
         SECRET_KEY="only for benchmarks",
         **more,
     )
@@ -76,7 +88,16 @@ def setup_django(app, backend, **more):
     django.setup()
 
 
+def chosen_settings():
+    return json.loads(os.environ["BENCH_DJANGO"])
+
+
+def concurrency_flags(slots):
+    """Return the flag for `slots`. None leaves the number to the product."""
+    return [] if slots is None else [f"--concurrency={slots}"]
+
+
 def become_worker(slots, *flags):
     """Replace this process with the worker's command. `call_command()` would give an embedded worker."""
-    command = [sys.executable, "-P", "-m", "django", "tenantfair_worker", f"--concurrency={slots}", *flags]
+    command = [sys.executable, "-P", "-m", "django", "tenantfair_worker", *concurrency_flags(slots), *flags]
     os.execv(sys.executable, command)

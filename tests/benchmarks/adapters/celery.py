@@ -5,7 +5,7 @@ import time
 
 from celery import Celery
 
-from tests.benchmarks.adapters import hold, record
+from tests.benchmarks.adapters import concurrency_flags, hold, record
 
 app = Celery(broker=os.environ["BENCH_BROKER"])
 
@@ -39,4 +39,4 @@ def enqueue_one():
 
 
 def work(slots):
-    app.worker_main(["worker", f"--concurrency={slots}", "--without-mingle", "--without-gossip"])
+    app.worker_main(["worker", *concurrency_flags(slots), "--without-mingle", "--without-gossip"])

@@ -6,7 +6,7 @@ from django.core.management import call_command
 from django.db import transaction
 from django.tasks import task
 
-from tests.benchmarks.adapters import record, setup_django
+from tests.benchmarks.adapters import concurrency_flags, read_row, record, setup_django
 
 setup_django("django_ox", "django_ox.backend.OxBackend")
 
@@ -14,6 +14,11 @@ setup_django("django_ox", "django_ox.backend.OxBackend")
 @task
 def noop(enqueued_at):
     record(enqueued_at)
+
+
+@task
+def reading():
+    read_row()
 
 
 def install():
@@ -26,9 +31,15 @@ def enqueue_backlog(runs):
         noop.enqueue(0)
 
 
+@transaction.atomic
+def enqueue_reads(runs):
+    for _ in range(runs):
+        reading.enqueue()
+
+
 def enqueue_one():
     noop.enqueue(time.time())
 
 
 def work(slots):
-    call_command("ox_worker", concurrency=slots)
+    call_command("ox_worker", *concurrency_flags(slots))

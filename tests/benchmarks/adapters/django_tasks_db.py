@@ -7,7 +7,7 @@ from django.core.management import call_command
 from django.db import transaction
 from django.tasks import task
 
-from tests.benchmarks.adapters import record, setup_django
+from tests.benchmarks.adapters import read_row, record, setup_django
 
 setup_django("django_tasks_db", "django_tasks_db.DatabaseBackend")
 
@@ -15,6 +15,11 @@ setup_django("django_tasks_db", "django_tasks_db.DatabaseBackend")
 @task
 def noop(enqueued_at):
     record(enqueued_at)
+
+
+@task
+def reading():
+    read_row()
 
 
 def install():
@@ -27,6 +32,12 @@ def enqueue_backlog(runs):
         noop.enqueue(0)
 
 
+@transaction.atomic
+def enqueue_reads(runs):
+    for _ in range(runs):
+        reading.enqueue()
+
+
 def enqueue_one():
     noop.enqueue(time.time())
 
@@ -35,7 +46,7 @@ def work(slots):
     """Run one worker in each thread, since a worker of django-tasks-db runs one task at a time."""
     from django_tasks_db.management.commands.db_worker import Worker
 
-    for number in range(slots):
+    for number in range(slots or 1):
         worker = Worker(
             queue_names=["default"],
             excluded_queue_names=[],

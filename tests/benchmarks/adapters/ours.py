@@ -18,14 +18,14 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from django.db.models.functions import Now
 
-from tests.benchmarks.adapters import become_worker, hold, nap, record, setup_django, timed, vacuum
+from tests.benchmarks.adapters import become_worker, hold, nap, read_row, record, setup_django, timed, vacuum
 
+# Nobody renews the leases that a workload holds.
+_BASE = {} if "BENCH_DEFAULTS" in os.environ else {"DEFAULT_MAX_ACTIVE_RUNS": 100, "LEASE_SECONDS": 3600}
 setup_django(
     "tenantfair",
     "tenantfair.backend.TenantFairBackend",
-    # Nobody renews the leases that a workload holds.
-    TENANTFAIR={"DEFAULT_MAX_ACTIVE_RUNS": 100, "LEASE_SECONDS": 3600}
-    | json.loads(os.environ["BENCH_SETTINGS"]),
+    TENANTFAIR=_BASE | json.loads(os.environ["BENCH_SETTINGS"]),
 )
 
 import tenantfair
@@ -61,6 +61,11 @@ def use_thread_local():
 def query():
     with connection.cursor() as cursor:
         cursor.execute("SELECT 1")
+
+
+@task
+def reading():
+    read_row()
 
 
 @task
@@ -277,6 +282,10 @@ def enqueue_backlog(number, task=noop):
 
 def enqueue_naps(number):
     enqueue_backlog(number, napping)
+
+
+def enqueue_reads(number):
+    enqueue_backlog(number, reading)
 
 
 def enqueue_named(task_name, number):

@@ -17,12 +17,14 @@ _IDS: Final = struct.Struct("=16s16s")
 _STATE: Final = struct.Struct("=dq")
 _ROW: Final = struct.Struct("=16s16sdq")
 # The numbers before the rows: the times of the last renewal, of the last sign of life and of the loss of a
-# running task's lease during a freeze, and how many leases have had a thread.
-RENEWED_AT, ALIVE_AT, LOST_AT, STARTS, _ROWS = range(0, 5 * _NUMBER.size, _NUMBER.size)
+# running task's lease during a freeze, how many leases have had a thread, and whether settling is over.
+RENEWED_AT, ALIVE_AT, LOST_AT, STARTS, IS_SETTLED, _ROWS = range(0, 6 * _NUMBER.size, _NUMBER.size)
 # In place of a deadline: the lease has not had a thread; its task has ended or runs in another process.
 UNSTARTED, ABSENT = -1.0, 0.0
 # A worker gives five signs of life a second. It is frozen after this long without one.
 FROZEN_SECONDS: Final = 1.5
+# For loading the project and settling a dead worker's runs. After that, the leases are left to expire.
+SETTLING_SECONDS: Final = 60.0
 
 
 class Row(NamedTuple):

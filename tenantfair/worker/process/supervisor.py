@@ -24,7 +24,7 @@ from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.process.children import CHECK_SECONDS, DUMP_SIGNAL, Child, Death, reap
 from tenantfair.worker.process.commands import without_project
-from tenantfair.worker.process.lease_table import STARTS
+from tenantfair.worker.process.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
 from tenantfair.worker.process.shared_files import open_shared_file
 from tenantfair.worker.process.signals import StopRequests, describe_exit, hold_signals, release_signals
 from tenantfair.worker.waiting import backoff
@@ -41,8 +41,6 @@ _LONGEST_BACKOFF: Final = 30.0
 _OVERLAP_SECONDS: Final = 2.0
 _MOST_DAMAGED: Final = 2
 _FORCED_SECONDS: Final = 2.0
-# For loading the project and settling. After that, the leases are left to expire.
-_SETTLING_SECONDS: Final = 60.0
 # How long a log record waits for a worker before it goes to stderr.
 _RELAY_SECONDS: Final = 20.0
 # Python's exit code if the script is gone, as when an old release has been deleted.
@@ -249,7 +247,7 @@ class Supervisor:
         try:
             settler = self._start(file, has_input=False)
         except OSError as error:
-            file.close()
+            _end_settling(file, death)
             log.error("settling_failed", "The runs of a dead worker go on when their leases end: %s", error)
         else:
             settler.send(self._options_of(slot) | {"death": death})
@@ -259,7 +257,7 @@ class Supervisor:
         code = settler.process.poll()
         settler.receive()
         if code is None:
-            if time.monotonic() > slot.settlers[settler].at + _SETTLING_SECONDS:
+            if time.monotonic() > slot.settlers[settler].at + SETTLING_SECONDS:
                 settler.process.kill()
             return
         settler.close()
@@ -268,7 +266,7 @@ class Supervisor:
         if code == -signal.SIGTERM:  # a process manager has signalled every process
             self._settle(slot, settler.file, death)
             return
-        settler.file.close()
+        _end_settling(settler.file, death)
         if code != EXIT_DRAINED:
             message = "Not all runs of worker %s were settled; they go on when their leases end"
             log.error("settling_failed", message, death.report.worker_id)
@@ -352,6 +350,13 @@ class Supervisor:
     def _print_records(self, before: float) -> None:
         while self._records and self._records[0].created < before:
             logging.StreamHandler().handle(self._records.popleft())
+
+
+def _end_settling(file: IO[bytes], death: Death) -> None:
+    """Tell the dead worker's watchdogs to renew its leases no longer, and close its file."""
+    with file:
+        for table in death.report.tables(file.fileno()).values():
+            table[IS_SETTLED] = True
 
 
 def main() -> None:

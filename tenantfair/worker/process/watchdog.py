@@ -3,7 +3,7 @@
 A C call that holds the GIL stops every thread here, the heartbeat included, so healthy work would lose its
 leases. The worker therefore writes its leases and the time of their last renewal into a table in shared
 memory. `watchdog_process` renews them when that time is stale and this process still uses CPU time. A
-stopped, dead or deadlocked worker uses none, so its leases expire as they should (decision 0006).
+stopped or deadlocked worker uses none, so its leases expire as they should (decision 0006).
 """
 
 from __future__ import annotations
@@ -140,8 +140,9 @@ class Watchdog:
             self._process.kill()
 
     def stop(self) -> None:
-        """End the process."""
-        self._close_process()
+        """End the process, unless it has to renew leases that are left for a supervisor to settle."""
+        if self._supervisor != os.getppid() or not self.table.rows():
+            self._close_process()
         if self._file:
             self._file.close()
 

@@ -3,7 +3,7 @@
 It reads its configuration as one line of JSON. Further lines are parameters for the next connection. It
 renews if the worker's last renewal is more than one and a half intervals old and the worker has used CPU time
 since the last check, and connects only then. For a supervisor, which has no connection, it also notes when a
-frozen worker has lost a run.
+frozen worker has lost a run, and renews the leases of a dead worker until its runs are settled.
 """
 
 import json
@@ -20,8 +20,10 @@ from tenantfair import process_table
 from tenantfair.worker.process.lease_table import (
     ALIVE_AT,
     FROZEN_SECONDS,
+    IS_SETTLED,
     LOST_AT,
     RENEWED_AT,
+    SETTLING_SECONDS,
     LeaseTable,
     Row,
 )
@@ -93,6 +95,20 @@ class _Watch:
             # The worker has died, and may have no supervisor to clean up.
             process_table.kill_led_by({row.group for row in rows if row.group})
             process_table.kill_marked(*self._given["leftovers"])
+            if self._given["supervisor"]:
+                self._renew_until_settled(rows)
+
+    def _renew_until_settled(self, rows: list[Row]) -> None:
+        """Keep the leases for the settler, which may need longer to load the project than they have left."""
+        interval, deadline = self._given["interval"], time.monotonic() + SETTLING_SECONDS
+        due = self._table[RENEWED_AT] + _SILENCE * interval
+        while (
+            time.monotonic() < deadline and exists(self._given["supervisor"]) and not self._table[IS_SETTLED]
+        ):
+            if time.monotonic() >= due:
+                due = time.monotonic() + interval
+                self._query(self._given["sql"], rows)
+            time.sleep(_CHECK_SECONDS / 5)
 
     def _check_freeze(self) -> None:
         if time.monotonic() - self._table[ALIVE_AT] < FROZEN_SECONDS:

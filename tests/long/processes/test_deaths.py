@@ -5,11 +5,13 @@ import signal
 import socket
 import subprocess
 import sys
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
-from tests.long.processes.stage import LONGEST_WAIT_SECONDS, is_running, until
+from tenantfair.worker.process.lease_table import SETTLING_SECONDS
+from tests.long.processes.stage import LONGEST_WAIT_SECONDS, children, is_running, until
 
 
 @pytest.fixture
@@ -50,6 +52,25 @@ def test_a_run_is_given_back_at_a_drain_only_after_its_process_has_ended(stage):
     worker.signal(signal.SIGCONT)
     assert worker.exit_code() == 75
     assert (stage.run(run_id)["claim_token"], stage.run(run_id)["claim_attempts"]) == (None, 0)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_the_lease_of_a_dead_worker_is_renewed_until_its_run_is_settled(stage, number):
+    stage.tenantfair["LEASE_SECONDS"] = 4
+    worker = stage.start_worker("--drain-timeout=0")
+    (run_id,) = stage.enqueue("death_tasks.linger")
+    stage.until_started(run_id)
+    (watchdog,) = children(worker.worker_pid)
+    # This delays the settling, as a project does that is slow to load.
+    os.kill(worker.pid, signal.SIGSTOP)
+
+    os.kill(worker.worker_pid, number)
+
+    until(lambda: not is_running(worker.worker_pid), "the worker ends")
+    later = stage.run(run_id)["claimed_at"] + timedelta(seconds=2)
+    until(lambda: stage.run(run_id)["claimed_at"] > later, "the lease is renewed")
+    worker.signal(signal.SIGCONT)
+    until(lambda: not is_running(watchdog), "the watchdog ends", seconds=SETTLING_SECONDS / 2)
 
 
 def test_a_crash_counts_towards_max_tasks(stage):

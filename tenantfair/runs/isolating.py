@@ -93,6 +93,16 @@ def mark_tenant(lease: Lease, harm: Harm, database: Database) -> None:
         database.execute("mark_tenant", {"run_id": [lease.run_id], **mark_params(harm)})
 
 
+def suspect_orphans(database: Database) -> None:
+    """Mark the tenants whose worker has died with its supervisor, as that supervisor would have done.
+
+    Otherwise the guilty tenant's backlog could end each new worker before a restart has shown its guilt.
+    """
+    with database.read_committed():
+        if rows := database.rows("orphaned_runs", {"seconds": get_settings().isolation_period}):
+            database.execute("mark_tenant", {"run_id": [row[0] for row in rows], **mark_params("suspected")})
+
+
 def can_clear(lease: Lease) -> bool:
     """Return whether a normal end of this attempt clears the mark of its task."""
     mark = mark_of(lease)

@@ -16,6 +16,7 @@ from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
 from tenantfair.jitter import jittered
 from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
+from tenantfair.runs.isolating import suspect_orphans
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
@@ -93,6 +94,9 @@ class DatabaseState:
                 preflight.check_rights(config)
                 check_maintenance_rights(config)
                 preflight.check_server(config)
+                # An outage ages the leases of live workers too.
+                if config.supervisor_pid and config.pool == "threads" and not self.has_met_outage:
+                    suspect_orphans(self.connections.database)
                 seconds = spare_leases(self.connections.database, after_outage=self.has_met_outage)
                 self._spared_until = time.monotonic() + seconds
 

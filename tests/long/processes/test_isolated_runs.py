@@ -307,6 +307,23 @@ def test_a_death_among_other_tasks_does_not_use_up_the_last_start(make_stage):
     assert marks(stage) == {"unlimited": "crashed"}
 
 
+def test_a_new_worker_suspects_the_tenants_of_one_that_died_with_its_supervisor(stage):
+    ages = {"renewed": 10, "orphaned": 310, "forgotten": 1300}
+    for tenant, age in ages.items():
+        stage.enqueue("quick", tenant=tenant)
+        stage.query(
+            "UPDATE tenantfair_run SET wake_at = NULL, claim_token = gen_random_uuid(), claim_attempts = 1,"
+            " claimed_at = now() - make_interval(secs => %s), tenant_admitted_at = now()"
+            " WHERE tenant_id = %s",
+            age,
+            tenant,
+        )
+
+    stage.start_worker()
+
+    assert [tenant for tenant in ages if is_isolated(stage, "quick", tenant=tenant)] == ["orphaned"]
+
+
 def test_no_run_starts_in_a_thread_beside_one_that_has_lost_two_workers(stage):
     (twice,) = stage.enqueue("hold", str(gate := stage.gate()), tenant="other")
     stage.query(

@@ -63,6 +63,7 @@ class Settings:
     pool: Pool = "threads"
     event_loop: bool = False
     event_loop_connections: int | None = None
+    keep_connections: bool = True
     poll_interval: float = 1.0
     lease_seconds: int = 60
     lease_recovery: LeaseRecovery = "automatic"
@@ -446,6 +447,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DATABASE_FOR_TENANT": _path,
     "EVENT_LOOP": _boolean,
     "EVENT_LOOP_CONNECTIONS": partial(_integer, 1, 10_000),
+    "KEEP_CONNECTIONS": _boolean,
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,
     "LOG_TENANTS": _boolean,

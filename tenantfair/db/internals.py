@@ -7,7 +7,7 @@ These have no fallback. A test looks for each, so that a release which removes o
     connection      execute_wrappers get_new_connection in_atomic_block inc_thread_sharing isolation_level
     connection      make_cursor make_debug_cursor needs_rollback queries_log queries_logged
     connection      validate_no_broken_transaction
-    session         lock
+    session         _adapters lock
     schema_editor   collect_sql
     router          allow_migrate
     QuerySet        _raw_delete
@@ -31,9 +31,11 @@ These have one: what this module uses, Django's `_from_testcase`, and the interp
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.adapt import AdaptersMap
 
 
 def last_commit_hook(connection: BaseDatabaseWrapper) -> tuple[Any, bool]:
@@ -58,6 +60,23 @@ def discard_pool(connection: Any, wait_seconds: float = 0) -> None:
     # Removed first: `close_pool()` lets other threads find the closed pool until its workers have ended.
     elif (pool := pools.pop(connection.alias, None)) is not None:
         pool.close(timeout=wait_seconds)
+
+
+def has_handlers(session: Any) -> bool:
+    """Return whether `session` has callbacks for notices or notifications, or psycopg does not tell."""
+    return any(getattr(session, name, True) for name in ("_notice_handlers", "_notify_handlers"))
+
+
+def save_driver_state(session: Any) -> Callable[[Any], None]:
+    """Return a function that gives `session` its present adapters and kind of cursors again."""
+    adapters, factory, threshold = session.adapters, session.cursor_factory, session.prepare_threshold
+
+    def restore(session: Any) -> None:
+        session._adapters = AdaptersMap(adapters)
+        session.cursor_factory, session.prepare_threshold = factory, threshold
+
+    restore(session)  # from now on, changes go to a copy
+    return restore
 
 
 def expire_pooled(session: Any) -> None:

@@ -1,9 +1,9 @@
 """Gives each task database connections in the state of new ones.
 
 Django's connection objects are discarded after each task, with whatever the task or a library has stored on
-them. A PostgreSQL session that lives on, under CONN_MAX_AGE or in Django's pool, is reset by DISCARD ALL. The
-next task's connection object takes it over through Django's own `connect()`, which sets the time zone and the
-role and sends `connection_created`.
+them. A PostgreSQL session that lives on, under CONN_MAX_AGE, in Django's pool or in `IdleSessions`, is reset
+by DISCARD ALL. The next task's connection object takes it over through Django's own `connect()`, which sets
+the time zone and the role and sends `connection_created`.
 
 A session behind a pooler such as PgBouncer is closed instead. DISCARD ALL would remove what the pooler has
 set up, and in transaction mode it would reach a server session that other clients share.
@@ -14,9 +14,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
@@ -25,6 +24,7 @@ import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.utils.connection import ConnectionDoesNotExist
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
@@ -35,6 +35,7 @@ from tenantfair.db.deadlines import Deadline, shut_down
 from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.execution import pools
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.idle_sessions import Idle, IdleSessions
 from tenantfair.sql import statement
 from tenantfair.telemetry.logs import EventLog, log_safely
 
@@ -43,48 +44,55 @@ log = EventLog(logger)
 
 
 _CANCEL_SECONDS: Final = 5
+# A session that takes longer for its reset or its check is given up.
+_ANSWER_SECONDS: Final = 2.0
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 # What each connection was opened with. Some projects switch tenants by changing `settings_dict`.
 _targets: Final[WeakKeyDictionary[BaseDatabaseWrapper, str]] = WeakKeyDictionary()
 # The sessions that are known to reach the server without a pooler.
 _direct: Final[WeakSet[psycopg.Connection[Any]]] = WeakSet()
+# The targets at which a pooler has answered.
+_poolers: Final[set[str]] = set()
+# For each session that a task has opened, what undoes later changes to the driver's object.
+_restorers: Final[WeakKeyDictionary[psycopg.Connection[Any], Callable[[Any], None]]] = WeakKeyDictionary()
 # By thread, the connections that the running task has opened. It may remove their aliases from the settings.
 _opened: Final[dict[int, list[BaseDatabaseWrapper]]] = {}
-
-
-@dataclass(frozen=True, slots=True)
-class _Idle:
-    """A session that has been reset, and what Django's connection object knew about it."""
-
-    session: psycopg.Connection[Any]
-    target: str
-    close_at: float | None
-    isolation_level: object
+# By thread, the idle sessions that its task may use.
+_offered: Final[dict[int, IdleSessions]] = {}
 
 
 class TaskConnections:
-    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads."""
+    """Keeps the persistent sessions of a sequence of tasks, which may run in different threads.
 
-    def __init__(self) -> None:
-        self._idle: dict[str, _Idle] = {}
+    Those that Django would close after each task go to `shared`, if that is given.
+    """
+
+    def __init__(self, shared: IdleSessions | None = None) -> None:
+        self._idle: dict[str, Idle] = {}
+        self._shared = shared
+        self._control: CallControl | None = None
         connection_created.connect(on_connect)
 
     def before_task(self, control: CallControl) -> None:
         """Prepare this thread's connections to take an idle or a pooled session at their first query."""
         thread = threading.get_ident()
         _opened.setdefault(thread, [])
+        self._control = control
         for alias, idle in list(self._idle.items()):
             if _is_obsolete(idle.close_at) or alias not in connections.settings:
-                self._idle.pop(alias).session.close()
-            else:
-                connection = connections[alias]
-                vars(connection)["get_new_connection"] = partial(self._resume, connection)
+                self._idle.pop(alias).close()
+        if self._shared:
+            _offered[thread] = self._shared
+        for alias in (*self._idle, *(self._shared.aliases if self._shared else ())):
+            with suppress(ConnectionDoesNotExist, KeyError):  # a task has removed the alias
+                connection, settings = connections[alias], connections.settings[alias]
+                vars(connection)["get_new_connection"] = partial(self._resume, connection, settings)
         for alias in pools.pooled_aliases():
             connection = connections[alias]
             vars(connection)["get_new_connection"] = partial(pools.get_patiently, thread, control, connection)
 
     def after_task(self) -> None:
-        """Discard this thread's connections. Reset and keep the sessions that Django would keep."""
+        """Discard this thread's connections. Reset and keep the sessions that may serve another task."""
         thread = threading.get_ident()
         opened = _opened.get(thread, [])
         for connection in dict.fromkeys([*connections.all(initialized_only=True), *opened]):
@@ -93,10 +101,11 @@ class TaskConnections:
             self.take_back(connection)
         # Removed last, so that `disconnect_waiting()` can also cut a reset that waits for the server.
         _opened.pop(thread, None)
+        _offered.pop(thread, None)
         pools.end_turn(thread)
 
     def take_back(self, connection: BaseDatabaseWrapper) -> None:
-        """Close `connection`, but reset and keep its session if Django would keep that."""
+        """Close `connection`, but reset and keep its session if that may serve another task."""
         vars(connection).pop("get_new_connection", None)
         try:
             self._release(connection)
@@ -104,24 +113,32 @@ class TaskConnections:
             log_safely(logger, logging.WARNING, "A connection of a task could not be closed", exc_info=True)
 
     def close(self) -> None:
-        """Close the idle sessions, so that the next task connects anew."""
+        """Close the persistent sessions."""
         while self._idle:
-            self._idle.popitem()[1].session.close()
+            self._idle.popitem()[1].close()
 
-    def _resume(self, connection: Any, params: dict[str, Any]) -> Any:
-        """Return the idle session in place of a new one, if it is still good."""
+    def _resume(self, connection: Any, settings: dict[str, Any], params: dict[str, Any]) -> Any:
+        """Return an idle session in place of a new one, if one is still good."""
         del connection.get_new_connection
-        idle = self._idle.pop(connection.alias, None)
-        if idle is not None:
-            if (
-                idle.target == _target(connection)
-                and not _is_obsolete(idle.close_at)
-                and _is_alive(idle.session)
-            ):
+        current = connections.settings.get(connection.alias, settings)
+        if current is not settings and connection.settings_dict is settings:
+            # The task has defined the alias anew, and cannot know that its connection object existed before.
+            connection.settings_dict = current
+            params = connection.get_connection_params()
+        if (idle := self._take(connection)) is not None:
+            if not idle.is_inherited and _is_alive(idle.session, connection.timezone_name):
                 connection.close_at, connection.isolation_level = idle.close_at, idle.isolation_level
                 return idle.session
-            idle.session.close()
+            idle.close()
         return connection.get_new_connection(params)
+
+    def _take(self, connection: BaseDatabaseWrapper) -> Idle | None:
+        target = _target(connection)
+        if (idle := self._idle.pop(connection.alias, None)) is not None:
+            if idle.target == target and not _is_obsolete(idle.close_at):
+                return idle
+            idle.close()
+        return self._shared.take(target) if self._shared else None
 
     def _release(self, connection: Any) -> None:
         if isinstance(connection.connection, psycopg.Connection):
@@ -129,14 +146,21 @@ class TaskConnections:
             cancel_queries([connection.connection])
         if in_transaction(connection):
             log_left_open(connection)
-        elif _is_persistent(connection) and _reset(connection):
-            if (unused := self._idle.get(connection.alias)) is not None:
-                unused.session.close()
-            self._idle[connection.alias] = _Idle(
-                connection.connection, _targets[connection], connection.close_at, connection.isolation_level
-            )
-            connection.connection = None
+        elif _is_reusable(connection):
+            self._keep(connection)
         connection.close()
+
+    def _keep(self, connection: Any) -> None:
+        if not _is_obsolete(connection.close_at):
+            if idle := _detach(connection):
+                if (unused := self._idle.get(connection.alias)) is not None:
+                    unused.close()
+                self._idle[connection.alias] = idle
+        elif self._shared and _can_keep_unasked(connection) and (idle := _detach(connection)):
+            if self._control and self._control.is_asked:
+                idle.close()  # the cancellation of a query may still be on its way
+            else:
+                self._shared.keep(connection.alias, idle, opened_at=connection.close_at)
 
 
 class _State(NamedTuple):
@@ -288,11 +312,16 @@ def _is_busy(session: psycopg.Connection[Any]) -> bool:
 def on_connect(connection: Any, **_: Any) -> None:
     """Note a new connection. It receives `connection_created` until `leftovers.watching()` ends."""
     _targets[connection] = _target(connection)
-    if (opened := _opened.get(threading.get_ident())) is not None and connection not in opened:
+    thread, session = threading.get_ident(), connection.connection
+    if (opened := _opened.get(thread)) is not None and connection not in opened:
         opened.append(connection)
     if _is_pooled(connection):
         # Here and not after the task, which may itself close its connection, or use one in another thread.
         connection._close = partial(_return_to_pool, connection)
+    elif opened and isinstance(session, psycopg.Connection) and session not in _restorers:
+        _restorers[session] = internals.save_driver_state(session)
+        if shared := _offered.get(thread):
+            shared.make_room(_targets[connection])
 
 
 def _return_to_pool(connection: Any) -> None:
@@ -308,12 +337,26 @@ def _return_to_pool(connection: Any) -> None:
     type(connection)._close(connection)
 
 
+def _detach(connection: Any) -> Idle | None:
+    """Reset the session and take it from `connection`. Return None if it must be closed instead."""
+    session = connection.connection
+    with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
+        is_reset = _reset(connection)
+    if not is_reset or deadline.expired:
+        return None
+    if restore := _restorers.get(session):
+        restore(session)
+    connection.connection = None
+    return Idle(session, _targets[connection], connection.close_at, connection.isolation_level)
+
+
 def _reset(connection: Any) -> bool:
     """Bring the session into the state of a new one. Return False if it must be closed instead."""
     session = connection.connection
     try:
         session.rollback()
         if not _is_direct(session):
+            _poolers.add(_targets[connection])
             return False
         level = connection.settings_dict["OPTIONS"].get("isolation_level")
         for name, value in {**_NEW_SESSION, "isolation_level": level}.items():
@@ -347,30 +390,48 @@ def _has_cursors(session: psycopg.Connection[Any]) -> bool:
     return session.execute(statement("named_cursors"), prepare=False).rowcount > 0
 
 
-def _is_alive(session: psycopg.Connection[Any]) -> bool:
+def _is_alive(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
+    """Check the session by setting its time zone, which saves Django a round trip for that."""
+    command = (statement("set_time_zone").encode(), time_zone.encode()) if time_zone else (b"",)
     try:
-        _send(session, b"")
+        with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
+            _send(session, *command)
     except psycopg.Error:
         return False
-    return True
+    return not deadline.expired
 
 
-def _send(session: psycopg.Connection[Any], command: bytes) -> PGresult:
+def _send(session: psycopg.Connection[Any], command: bytes, *values: bytes) -> PGresult:
     """Run a command for a fraction of the CPU time of a cursor."""
-    reply = session.pgconn.exec_(command)
+    reply = session.pgconn.exec_params(command, values) if values else session.pgconn.exec_(command)
     if reply.status == ExecStatus.FATAL_ERROR:
         raise psycopg.OperationalError("the session cannot be used again")
     return reply
 
 
-def _is_persistent(connection: BaseDatabaseWrapper) -> bool:
+def _is_reusable(connection: BaseDatabaseWrapper) -> bool:
     """Return whether the session may serve another task. Only PostgreSQL's can be reset."""
     return (
         connection.connection is not None
         and connection.vendor == "postgresql"
         and connection.alias in connections.settings
         and connection in _targets
-        and not _is_obsolete(connection.close_at)
+    )
+
+
+def _can_keep_unasked(connection: Any) -> bool:
+    """Return whether a project that expects a new session for each task can be given this one again."""
+    backend = type(connection)
+    return (
+        connection.settings_dict["CONN_MAX_AGE"] == 0
+        and not _is_pooled(connection)
+        and _targets[connection] not in _poolers
+        # Another backend may choose a tenant's database here, or set up what the reset removes.
+        and all(
+            getattr(method, "__module__", "").startswith("django.")
+            for method in (backend.get_connection_params, backend.get_new_connection)
+        )
+        and not internals.has_handlers(connection.connection)
     )
 
 
@@ -383,4 +444,5 @@ def _is_obsolete(close_at: float | None) -> bool:
 
 
 def _target(connection: BaseDatabaseWrapper) -> str:
-    return repr([connection.settings_dict[key] for key in ("NAME", "USER", "HOST", "PORT", "OPTIONS")])
+    keys = ("NAME", "USER", "HOST", "PORT", "OPTIONS")
+    return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])

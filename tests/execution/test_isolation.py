@@ -27,6 +27,7 @@ from tests.support.worker_parts import until
 ALIAS = "tasks"
 POOL = {"min_size": 1, "max_size": 1, "timeout": 10}
 KEEPING = {
+    "while busy": {"CONN_MAX_AGE": 0},
     "for ever": {"CONN_MAX_AGE": None},
     "for a while": {"CONN_MAX_AGE": 600, "CONN_HEALTH_CHECKS": True},
     "pool": {"OPTIONS": {"pool": POOL}},
@@ -83,7 +84,8 @@ def slot(request, configure):
 @pytest.mark.parametrize("name", SETTINGS)
 class TestConnections:
     @pytest.fixture(autouse=True)
-    def configured(self, configure, name):
+    def configured(self, configure, name, settings):
+        settings.TENANTFAIR = settings.TENANTFAIR | {"KEEP_CONNECTIONS": name != "never"}
         configure(**SETTINGS[name])
 
     @pytest.mark.parametrize("tenant_id", ["acme", "globex"])

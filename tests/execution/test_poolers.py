@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from unittest.mock import patch
 
 import psycopg
 import pytest
 from django.db import connection, connections
 
 from tenantfair.db import wakeups
+from tenantfair.execution import connections as task_connections
 from tests.execution.steps import one_slot
 from tests.execution.test_isolation import ALIAS, KEEPING, LEAVE_STATE, POOL, SESSION, configure, sql  # noqa: F401
 from tests.support.db.notifications import Ear
@@ -18,6 +20,7 @@ from tests.support.db.rows import connect
 pytestmark = pytest.mark.skipif(PROGRAM is None, reason="pgbouncer is not installed")
 
 SETTINGS = {
+    "default": KEEPING["while busy"],
     "kept": KEEPING["for ever"],
     "pool": KEEPING["pool"],
     "pool that prepares": {"OPTIONS": {"pool": POOL, "prepare_threshold": 100}},
@@ -79,6 +82,7 @@ def test_the_poolers_reset_keeps_one_tenants_session_state_from_the_next(start_b
         assert slot.run(lambda: sql(SESSION), "globex") == new
 
 
+@pytest.mark.django_db(transaction=True)
 def test_a_wake_up_passes_in_transaction_mode_and_leaves_no_setting(start_bouncer):
     start_bouncer(pool_mode="transaction", server_reset_query="")
 
@@ -86,3 +90,16 @@ def test_a_wake_up_passes_in_transaction_mode_and_leaves_no_setting(start_bounce
         ear = Ear(session)
         assert slot.run(lambda: wakeups.request(ALIAS) or sql("SHOW lock_timeout")) == ["0"]
         assert ear.heard() == [""]
+
+
+@pytest.mark.parametrize("start_bouncer", ["default"], indirect=True)
+def test_by_default_a_pooler_is_recognised_once_and_each_connection_is_closed(start_bouncer):
+    start_bouncer(pool_mode="transaction")
+    sessions = []
+
+    with one_slot() as slot, patch.object(task_connections, "_send", wraps=task_connections._send) as send:
+        for _ in range(3):
+            slot.run(lambda: sql("SELECT 1") and sessions.append(connections[ALIAS].connection))
+            assert sessions[-1].closed
+
+    assert send.call_count == 1

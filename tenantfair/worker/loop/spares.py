@@ -7,6 +7,7 @@ from contextvars import Context
 from dataclasses import dataclass, field
 
 from tenantfair.execution.connections import TaskConnections
+from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.turns import Turns
 
@@ -17,6 +18,7 @@ class Spares:
 
     # Which threads may have sessions.
     turns: Turns
+    shared: IdleSessions | None = None
     _sessions: list[TaskConnections] = field(default_factory=list)
     _caches: list[SharedCaches] = field(default_factory=list)
     # Counts the calls of `discard_sessions()`.
@@ -26,7 +28,7 @@ class Spares:
         """Return the sessions that were used last, or a keeper of new ones."""
         with suppress(IndexError):
             return self._sessions.pop()
-        return TaskConnections()
+        return TaskConnections(self.shared)
 
     def return_sessions(self, sessions: TaskConnections, generation: int) -> None:
         """Keep `sessions`, unless they were taken before the last discard."""

@@ -11,6 +11,7 @@ from django.db import connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.execution import UnknownTask, pools
+from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.resolve import find_task
 from tenantfair.runs.log_facts import run_facts
@@ -27,10 +28,14 @@ class Coroutines:
     """Starts the loop at the first need, and another if that one was given up."""
 
     def __init__(
-        self, config: WorkerConfig, isolator: Isolator, to_thread: Callable[[HeldLease, Completer], None]
+        self,
+        config: WorkerConfig,
+        isolator: Isolator,
+        to_thread: Callable[[HeldLease, Completer], None],
+        shared: IdleSessions | None,
     ) -> None:
         self.log = worker_log(config.worker_id)
-        self.spares = Spares(pools.turns_for_loop(config.aliases))
+        self.spares = Spares(pools.turns_for_loop(config.aliases), shared)
         self._config = config
         self._isolator = isolator
         self._to_thread = to_thread

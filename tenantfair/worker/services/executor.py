@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 from tenantfair.core.errors import bounded
 from tenantfair.execution import execute, leftovers
 from tenantfair.execution.connections import TaskConnections
+from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
 from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about, run_facts
@@ -61,9 +62,9 @@ class _Slot:
     """What a thread hands to the thread that replaces it."""
 
     number: int
+    connections: TaskConnections
     # The executor's generation when these sessions were opened.
     generation: int = 0
-    connections: TaskConnections = field(default_factory=TaskConnections)
     caches: SharedCaches = field(default_factory=SharedCaches)
 
 
@@ -74,7 +75,9 @@ class Executor:
         self.log = worker_log(config.worker_id)
         self.isolator = Isolator(config)
         self._config = config
-        self._coroutines = Coroutines(config, self.isolator, self._to_thread)
+        self._idle = IdleSessions()
+        self._shared = self._idle if config.settings.keep_connections else None
+        self._coroutines = Coroutines(config, self.isolator, self._to_thread, self._shared)
         self._lock = threading.Lock()
         self._unstarted: deque[_Job] = deque()
         # What a waiting thread receives: True to look for a job, False to end.
@@ -110,6 +113,7 @@ class Executor:
         """Make each thread close its database sessions before its next task: they predate an outage."""
         with self._lock:
             self._generation += 1
+        self._idle.discard()
         self._coroutines.spares.discard_sessions()
 
     def give_back_unstarted(self) -> None:
@@ -126,7 +130,9 @@ class Executor:
         """End the threads and the loop, after their tasks; return False if that takes over `seconds`."""
         deadline = time.monotonic() + seconds
         have_ended = self._stop_threads(deadline)
-        return self._coroutines.stop(deadline - time.monotonic()) and have_ended
+        have_ended &= self._coroutines.stop(deadline - time.monotonic())
+        self._idle.discard()
+        return have_ended
 
     def _stop_threads(self, deadline: float) -> bool:
         with self._lock:
@@ -151,7 +157,7 @@ class Executor:
     @leftovers.watching()
     def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
         watch = ThreadLocalWatch()
-        slot = slot or _Slot(number)
+        slot = slot or _Slot(number, TaskConnections(self._shared))
         job = first or self._next()
         while job is not None:
             with self._config.naming_database(job.using):
@@ -233,6 +239,7 @@ class Executor:
     def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
         held = job.held
         if self.isolator.wants(held.lease):
+            self._idle.make_room()
             return self.isolator.run(held, job.completer.context, slot.generation)
         attempt = partial(
             execute,

@@ -20,11 +20,13 @@ from multiprocessing.connection import Connection
 from typing import Any, Final
 
 from tenantfair import __version__, frameworks
+from tenantfair.conf import get_settings
 from tenantfair.core.task_options import options_of
 from tenantfair.db import sqlstates
 from tenantfair.execution import LeaseMonitor, UnknownTask, execute, leftovers, pools
 from tenantfair.execution.connections import TaskConnections, disconnect_waiting
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.interrupting import interrupt, interrupt_softly
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.leftovers import processes
@@ -52,7 +54,9 @@ class Child:
         self._answers: queue.SimpleQueue[bool] = queue.SimpleQueue()
         # A message can take several writes, and another must not come between them.
         self._sending = threading.Lock()
-        self._sessions, self._caches = TaskConnections(), SharedCaches()
+        self._idle = IdleSessions()
+        keeps = setup.keeps_sessions and not setup.is_single_use and get_settings().keep_connections
+        self._sessions, self._caches = TaskConnections(self._idle if keeps else None), SharedCaches()
         self._generation = self._attempts = 0
         self._accepted_paths: set[str] = set()
         # The state of the current attempt, or of the last.
@@ -76,6 +80,7 @@ class Child:
             self._setup = setup
             stack.enter_context(leftovers.watching())
             stack.callback(self._sessions.close)
+            stack.callback(self._idle.discard)
             stops.install()
             self._send(__version__)
             while (order := self._orders.get()) is not None:
@@ -122,6 +127,7 @@ class Child:
 
     def _close_sessions(self) -> None:
         self._sessions.close()
+        self._idle.discard()
         pools.open_on_demand()
 
     def _reason_to_decline(self, task_path: str) -> Declined | None:

@@ -53,8 +53,8 @@ def open_session(connection: BaseDatabaseWrapper) -> Any:
 
 
 @contextmanager
-def reading_within(seconds: float, alias: str) -> Iterator[None]:
-    """Read from a database that may be down or silent, in a transaction that is rolled back.
+def reading_within(seconds: float, alias: str, *, commit: bool = False) -> Iterator[None]:
+    """Read from a database that may be down or silent, in a transaction that is rolled back by default.
 
     Connecting and the block may each take `seconds`. After that, `OperationalError` is raised.
     """
@@ -66,11 +66,13 @@ def reading_within(seconds: float, alias: str) -> Iterator[None]:
             stack.enter_context(installed(connection))
         deadline = stack.enter_context(Deadline(lambda: connection.connection, seconds))
         try:
-            with transaction.atomic(using=alias):
+            # At a stricter level, a commit could fail because of other transactions.
+            with Database(alias).read_committed() if commit else transaction.atomic(using=alias):
                 # Without it, the statement of every abandoned read would keep waiting for its lock.
                 Database(alias).execute("bound_statements", {"milliseconds": math.ceil(seconds * 1000)})
                 yield
-                transaction.set_rollback(True, using=alias)
+                if not commit:
+                    transaction.set_rollback(True, using=alias)
         except Error as error:
             if deadline.expired:
                 raise OperationalError(f"no answer within {seconds:g} s") from error

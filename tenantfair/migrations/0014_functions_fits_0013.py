@@ -32,6 +32,7 @@ class Migration(migrations.Migration):
         migrations.AddField(
             "workerstatus", "reserve", models.IntegerField(db_default=0, verbose_name="reserved threads")
         ),
+        migrations.AddField("survey", "gauges", models.JSONField(null=True)),
         # The reverse, too, has to take its locks in order.
         migrations.RunSQL(migrations.RunSQL.noop, load("lock_beside_workers")),
     ]

@@ -124,6 +124,8 @@ class Survey(DerivedState):
     current = models.JSONField(default=dict)
     finished = models.JSONField(default=dict)
     finished_at = models.DateTimeField(null=True)
+    # Recent readings that scrapes share, as `monitoring.shared_gauges` writes them.
+    gauges = models.JSONField(null=True)
 
     class Meta:
         default_permissions = ()

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextvars import ContextVar
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from django.contrib.auth.decorators import login_not_required
 from django.db import Error, connections, transaction
@@ -28,6 +28,7 @@ from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS, problems, warnings
+from tenantfair.monitoring.shared_gauges import recent_or_new
 from tenantfair.monitoring.survey import LEADERS
 from tenantfair.quantities import is_integer, read_seconds, shown
 from tenantfair.telemetry.logs import EventLog
@@ -144,6 +145,8 @@ class DomainCollector(Collector):
     `using` is an alias or several; by default, all databases of tenantfair. `top_tenants` adds the waits of
     that many tenants of each database, with their ids as labels. A database that fails, or has not answered
     after `timeout` seconds, has only `tenantfair_database_up`, at 0.
+
+    Without `top_tenants`, the collectors of all processes share a reading for ten seconds.
     """
 
     def __init__(
@@ -182,8 +185,15 @@ class DomainCollector(Collector):
 
     def _read(self, alias: str) -> list[Sample]:
         """Read the gauges. This thread is new, so it connects outside the project's pool and transaction."""
-        with reading_within(self._timeout, alias):
-            return list(samples(read(using=alias), self._top_tenants))
+
+        def read_now() -> list[Any]:
+            found = samples(read(using=alias), self._top_tenants)
+            return [(gauge.name, float(value), labels) for gauge, value, labels in found]
+
+        with reading_within(self._timeout, alias, commit=True):
+            rows = read_now() if self._top_tenants else recent_or_new(read_now, alias)
+        by_name = {gauge.name: gauge for gauge in GAUGES}
+        return [Sample(by_name[name], value, tuple(labels)) for name, value, labels in rows]
 
     def _samples(self, alias: str, reading: Future[list[Sample]]) -> list[Sample]:
         """Return the samples of a reading. Only the first of consecutive failures is logged."""

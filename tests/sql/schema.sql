@@ -428,6 +428,7 @@ CREATE TABLE tenantfair_survey (
     current jsonb NOT NULL,
     finished jsonb NOT NULL,
     finished_at timestamp with time zone,
+    gauges jsonb,
     CONSTRAINT tenantfair_survey_pkey PRIMARY KEY (id)
 );
 

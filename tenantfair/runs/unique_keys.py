@@ -62,7 +62,7 @@ def insert_unless_taken(database: Database, rows: Sequence[Columns]) -> list[UUI
     are debounced, or that may outlast that run, are followed up. It bounds no wait.
     """
     first, repeats = _first_and_repeats(rows)
-    runs = _insert_or_find(database, first, None)
+    runs = _insert_or_find(database, first, None, is_bounded=False)
     follow_ups.record(
         database,
         [row for row in first if row.debounce_key or (_expiry(row) and not runs[_identity(row)].is_new)],
@@ -92,6 +92,8 @@ def _insert_without_deadlock(
 
     Rolling back to the savepoint frees this batch's keys, and batches in key order cannot deadlock again.
     """
+    if len(rows) == 1 and not (repeats or rows[0].debounce_key) and (runs := _try_single(database, rows[0])):
+        return runs
     for _ in range(_MOST_DEADLOCKS if len(rows) > 1 else 0):
         try:
             return _insert_all(database, rows, repeats)
@@ -102,14 +104,27 @@ def _insert_without_deadlock(
     return _insert_all(database, rows, repeats)
 
 
+def _try_single(database: Database, row: Columns) -> dict[Key | UUID, Enqueued]:
+    """Insert or absorb one run. Return nothing if its backlog may be full, or its key has just come free.
+
+    Only one statement writes, so it needs no transaction of its own.
+    """
+    with database.savepoint():
+        runs = _try_insert(database, [row], None, unchecked_scope=row.tenant_id or "")
+        for run in runs.values():
+            if run.is_new:
+                wakeups.request(database.alias, due=[row.run_after or row.delay])
+            else:
+                follow_ups.record(database, [row])
+    return runs
+
+
 def _insert_all(
     database: Database, rows: list[Columns], repeats: list[Columns]
 ) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
     with transaction.atomic(using=database.alias):
-        bound = {"milliseconds": round(get_settings().unique_key_timeout * 1000)}
-        lock_timeout, found, _ = database.one("bound_key_wait", bound | backlog.params(rows))
-        _require_room(database, backlog.Backlogs(found).across_moves(), rows)
+        _require_room(database, backlog.Backlogs.read(database, rows).across_moves(), rows)
         now = database.now() if len(rows) > _STATEMENT_ROWS else None
         for start in range(0, len(rows), _STATEMENT_ROWS):
             some = rows[start : start + _STATEMENT_ROWS]
@@ -119,7 +134,6 @@ def _insert_all(
             )
         for start in range(0, len(repeats), _STATEMENT_ROWS):
             follow_ups.record(database, repeats[start : start + _STATEMENT_ROWS])
-        database.execute("set_lock_timeout", [lock_timeout])
         due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}
         wakeups.request(database.alias, due=due)
     return runs
@@ -133,24 +147,42 @@ def _require_room(database: Database, backlogs: backlog.Backlogs, rows: list[Col
 
 
 def _insert_or_find(
-    database: Database, rows: list[Columns], now: datetime | None
+    database: Database, rows: list[Columns], now: datetime | None, *, is_bounded: bool = True
 ) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
     runs.update(find_runs(database, [key_of(row) for row in rows if row.debounce_key]).items())
     if not (rows := [row for row in rows if _identity(row) not in runs]):
         return runs
     for _ in range(_MOST_ROUNDS):
-        keys = [None if row.debounce_key else row.unique_key for row in rows]
-        params = {**_arrays(rows), "unique_key": keys, "now": now}
-        inserted: dict[UUID, datetime] = dict(database.rows("enqueue_keyed_runs", params))
-        for row in rows:
-            if row.run_id in inserted:
-                runs[_identity(row)] = Enqueued(row.run_id, inserted[row.run_id], is_new=True)
-        runs.update(find_runs(database, [key_of(row) for row in rows if row.run_id not in inserted]).items())
+        runs |= _try_insert(database, rows, now, is_bounded=is_bounded)
         rows = [row for row in rows if _identity(row) not in runs]
         if not rows:
             return runs
     raise RunBusy(rows[0].run_id)
+
+
+def _try_insert(
+    database: Database,
+    rows: list[Columns],
+    now: datetime | None,
+    *,
+    is_bounded: bool = True,
+    unchecked_scope: str | None = None,
+) -> dict[Key | UUID, Enqueued]:
+    """Insert `rows` in one statement, and look up the keys of those that it leaves out."""
+    params = {
+        **_arrays(rows),
+        **backlog.default_param(),
+        "unique_key": [None if row.debounce_key else row.unique_key for row in rows],
+        "now": now,
+        "milliseconds": round(get_settings().unique_key_timeout * 1000) if is_bounded else None,
+        "unchecked_scope": unchecked_scope,
+    }
+    run_ids, at, _ = database.one("enqueue_keyed_runs", params)
+    inserted = set(run_ids or ())
+    runs = {_identity(row): Enqueued(row.run_id, at, is_new=True) for row in rows if row.run_id in inserted}
+    runs.update(find_runs(database, [key_of(row) for row in rows if row.run_id not in inserted]).items())
+    return runs
 
 
 def key_of(row: Columns) -> Key:

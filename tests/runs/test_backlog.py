@@ -184,7 +184,7 @@ def test_the_check_reads_no_more_in_a_long_transaction(settings, tenant_of):
     assert reads[3] <= reads[1] <= 100 * 12
 
 
-@pytest.mark.parametrize(("way", "statements"), [("one", 1), ("many", 4), ("keyed", 5)])
+@pytest.mark.parametrize(("way", "statements"), [("one", 1), ("many", 4), ("keyed", 3)])
 @pytest.mark.parametrize("quota", [None, 5])
 def test_the_check_needs_no_statement_of_its_own(settings, way, statements, quota):
     default_quota(settings, quota)

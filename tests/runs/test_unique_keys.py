@@ -269,6 +269,27 @@ def test_a_lock_timeout_leaves_the_transaction_usable(other):
     assert Run.objects.count() == 1
 
 
+@concurrent
+def test_a_free_key_takes_one_statement_and_a_taken_one_three(django_assert_num_queries):
+    with django_assert_num_queries(1):
+        first = enqueue("k")
+    with django_assert_num_queries(3):
+        assert enqueue("k") == first
+
+
+@concurrent
+def test_a_wait_for_a_key_ends_outside_a_transaction_too(other, settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "UNIQUE_KEY_TIMEOUT": 0.01}
+    insert(other[0], "k")
+    with pytest.raises(UniqueKeyBusy):
+        result(in_django_thread(partial(enqueue, "k")))
+
+
+def test_the_callers_lock_timeout_is_back_after_a_taken_key():
+    before = lock_timeout()
+    assert (enqueue("k") == enqueue("k"), lock_timeout()) == (True, before)
+
+
 def lock_timeout():
     with connection.cursor() as cursor:
         cursor.execute("SHOW lock_timeout")

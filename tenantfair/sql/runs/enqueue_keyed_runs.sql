@@ -1,54 +1,74 @@
--- Inserts runs in the given order and returns those inserted. A run whose unique key is taken is left out; if an
--- open transaction has written the key's run, the statement first waits for that transaction.
+-- Inserts runs in the given order and returns the ids of those inserted, and their time. A run whose unique key is
+-- taken is left out; if an open transaction has written the key's run, the statement first waits for that transaction.
+--
+-- Each wait ends after `milliseconds`, unless that is null or the caller's lock_timeout is lower. That setting is back
+-- before the triggers and the commit. `unchecked_scope` is as in enqueue_run.
 
-INSERT INTO tenantfair_run (
-    wake_at,
-    enqueued_at,
-    updated_at,
-    unique_key,
-    run_id,
-    tenant_id,
-    task_path,
-    args,
-    kwargs,
-    queue_name,
-    backend,
-    retry_limit,
-    priority,
-    tick,
-    expires_at,
-    debounce_key,
-    trace_context
+WITH previous AS MATERIALIZED (
+    SELECT current_setting('lock_timeout') AS lock_timeout, %(milliseconds)s::integer || 'ms' AS bound
+),
+clock AS MATERIALIZED (
+    SELECT
+        coalesce(%(now)s::timestamptz, statement_timestamp()) AS now,
+        CASE WHEN bound IS NOT NULL AND lock_timeout::interval NOT BETWEEN interval '1 ms' AND bound::interval
+            THEN set_config('lock_timeout', bound, true)
+        END
+    FROM previous
+),
+inserted AS (
+    INSERT INTO tenantfair_run (
+        wake_at,
+        enqueued_at,
+        updated_at,
+        unique_key,
+        run_id,
+        tenant_id,
+        task_path,
+        args,
+        kwargs,
+        queue_name,
+        backend,
+        retry_limit,
+        priority,
+        tick,
+        expires_at,
+        debounce_key,
+        trace_context
+    )
+    SELECT
+        -- The calls of unnest() in a select list advance together, in the order of the arrays.
+        unnest(ARRAY(
+            SELECT coalesce(
+                due.run_after,
+                -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
+                (clock.now AT TIME ZONE 'UTC' + coalesce(due.delay, interval '0')) AT TIME ZONE 'UTC'
+            )
+            FROM unnest(%(run_after)s::timestamptz[], %(delay)s::interval[]) AS due (run_after, delay)
+        )),
+        clock.now,
+        clock.now,
+        unnest(%(unique_key)s::text[]),
+        unnest(%(run_id)s::uuid[]),
+        unnest(%(tenant_id)s::text[]),
+        unnest(%(task_path)s::text[]),
+        unnest(%(args)s::text[])::jsonb,
+        unnest(%(kwargs)s::text[])::jsonb,
+        unnest(%(queue_name)s::text[]),
+        unnest(%(backend)s::text[]),
+        unnest(%(retry_limit)s::smallint[]),
+        unnest(%(priority)s::smallint[]),
+        unnest(%(tick)s::timestamptz[]),
+        unnest(ARRAY(
+            SELECT coalesce(expiry.expires_at, (clock.now AT TIME ZONE 'UTC' + expiry.expires_in) AT TIME ZONE 'UTC')
+            FROM unnest(%(expires_at)s::timestamptz[], %(expires_in)s::interval[]) AS expiry (expires_at, expires_in)
+        )),
+        unnest(%(debounce_key)s::text[]),
+        unnest(%(trace_context)s::text[])
+    FROM clock
+    WHERE %(unchecked_scope)s::text IS NULL OR tenantfair_has_room(%(unchecked_scope)s, %(default_quota)s)
+    ON CONFLICT (unique_key, scope_key, task_path) WHERE finished_at IS NULL AND unique_key IS NOT NULL DO NOTHING
+    RETURNING run_id, enqueued_at
 )
-SELECT
-    -- The calls of unnest() in a select list advance together, in the order of the arrays.
-    unnest(ARRAY(
-        SELECT coalesce(
-            due.run_after,
-            -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
-            (clock.now AT TIME ZONE 'UTC' + coalesce(due.delay, interval '0')) AT TIME ZONE 'UTC'
-        )
-        FROM unnest(%(run_after)s::timestamptz[], %(delay)s::interval[]) AS due (run_after, delay)
-    )),
-    clock.now,
-    clock.now,
-    unnest(%(unique_key)s::text[]),
-    unnest(%(run_id)s::uuid[]),
-    unnest(%(tenant_id)s::text[]),
-    unnest(%(task_path)s::text[]),
-    unnest(%(args)s::text[])::jsonb,
-    unnest(%(kwargs)s::text[])::jsonb,
-    unnest(%(queue_name)s::text[]),
-    unnest(%(backend)s::text[]),
-    unnest(%(retry_limit)s::smallint[]),
-    unnest(%(priority)s::smallint[]),
-    unnest(%(tick)s::timestamptz[]),
-    unnest(ARRAY(
-        SELECT coalesce(expiry.expires_at, (clock.now AT TIME ZONE 'UTC' + expiry.expires_in) AT TIME ZONE 'UTC')
-        FROM unnest(%(expires_at)s::timestamptz[], %(expires_in)s::interval[]) AS expiry (expires_at, expires_in)
-    )),
-    unnest(%(debounce_key)s::text[]),
-    unnest(%(trace_context)s::text[])
-FROM (SELECT coalesce(%(now)s::timestamptz, statement_timestamp()) AS now) AS clock
-ON CONFLICT (unique_key, scope_key, task_path) WHERE finished_at IS NULL AND unique_key IS NOT NULL DO NOTHING
-RETURNING run_id, enqueued_at
+-- The aggregates end the insert before the setting is restored.
+SELECT array_agg(run_id), min(enqueued_at), set_config('lock_timeout', (SELECT lock_timeout FROM previous), true)
+FROM inserted

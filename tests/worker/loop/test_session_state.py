@@ -16,7 +16,7 @@ def test_queries_of_tables_and_the_packages_own_statements_leave_a_session_as_it
         'UPDATE "t" SET "a" = %s',
         "select 1;",
         "SET LOCAL app.tenant = 1",
-        statement("bound_key_wait"),
+        statement("enqueue_keyed_runs"),
     ]
 
     assert list(filter(may_change_session, plain)) == []

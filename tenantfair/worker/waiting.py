@@ -32,10 +32,10 @@ class Wakeup:
             self.changed.notify()
 
     def notify(self) -> None:
-        """Call `request()` because a notification has arrived."""
+        """Tell the waiting thread that a notification has arrived. It decides when to act on that."""
         with self.changed:
             self.notified_at = time.monotonic()
-            self.request()
+            self.changed.notify()
 
     def stop(self) -> None:
         """End the current wait and all later ones."""

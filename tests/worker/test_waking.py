@@ -41,22 +41,23 @@ def events(name):
 def idle_worker():
     """Run a worker, and wait until it has made the polls that its listener asks for on connecting."""
     asked = set()
-    request, wait = Wakeup.request, Dispatcher._wait
+    notify, wait = Wakeup.notify, Dispatcher._wait
     is_idle = threading.Event()
 
-    def note_request(wakeup):
+    def note_notification(wakeup):
         with wakeup.changed:
             asked.add(wakeup)
-            request(wakeup)
+            notify(wakeup)
 
     def note_wait(dispatcher):
         with (wakeup := dispatcher._wakeup).changed:
-            if wakeup in asked and not wakeup.is_requested and dispatcher._again_at == math.inf:
+            is_asked = wakeup.is_requested or wakeup.notified_at is not None
+            if wakeup in asked and not is_asked and dispatcher._again_at == math.inf:
                 is_idle.set()
         return wait(dispatcher)
 
     with (
-        patch.object(Wakeup, "request", note_request),
+        patch.object(Wakeup, "notify", note_notification),
         patch.object(Dispatcher, "_wait", note_wait),
         running(Worker(interval=NEVER)),
     ):

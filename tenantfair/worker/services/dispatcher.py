@@ -10,7 +10,8 @@ freed thread or a notification ends the sleep, and any number of them during a p
 a failure it backs off, for the poll interval at most.
 
 A notification causes two polls, because its sender keeps silent about the next few commits. The first skips
-the idle check if the previous notification brought this worker something (decision 0022).
+the idle check if the previous notification brought this worker something. A worker that has lost a race
+for work delays the first by up to 20 ms, until it is granted something again (decision 0022).
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _LARGEST_DEMAND: Final = 256
 _GATHER_SECONDS: Final = 0.002
 # How long after a filled call more work is expected.
 _MORE_SECONDS: Final = 0.25
-# How long a busy worker leaves new work to the command's other workers.
+# How long a busy worker leaves new work to the command's other workers. So none may hesitate for longer.
 _SPREAD_SECONDS: Final = 0.02
 _SWEEP_SECONDS: Final = 5.0
 _LONGEST_BACKOFF: Final = 10.0
@@ -93,9 +94,11 @@ class Dispatcher(Service):
         self._due_at = math.inf
         self._preference: Preference = "ready"
         # Whether this poll follows a notification, whether the last such poll was granted something, and when
-        # the second poll of the last notification is due.
+        # the next poll for a notification is due.
         self._is_notified = self._was_notified_of_work = False
         self._again_at = math.inf
+        # How long this worker leaves a notification to the others.
+        self._hesitation = 0.0
         # Whether the demand is that of `ClaimAhead`, and how much of it may go to tenants above their share.
         self._is_ahead = False
         self._lendable = 0
@@ -118,6 +121,8 @@ class Dispatcher(Service):
                 if self._failures == 0:
                     # No query is pending and the last one succeeded, so the dispatcher is healthy.
                     self.answered_at = now
+                if wakeup.notified_at is not None:
+                    self._again_at = min(self._again_at, wakeup.notified_at + self._hesitation)
                 requested_at = now if wakeup.is_requested else self._again_at
                 due = min(max(requested_at, self._earliest), self._latest)
                 if now >= due:
@@ -188,7 +193,7 @@ class Dispatcher(Service):
             self._availability.require_writable()
             metrics.increment("tenantfair_worker_events_total", event="idle")
             self._schedule_next_poll()
-            has_more = self._wakeup.is_requested or self._threads.wants_loan
+            has_more = self._wakeup.is_requested or self._wakeup.notified_at or self._threads.wants_loan
             if may_end and not has_more and self._availability.allows_claims:
                 context.state.idle_at = began
                 context.databases.stop_if_all_idle()
@@ -262,7 +267,7 @@ class Dispatcher(Service):
         config = self.config
         with _turns[config.using], self.context.connections.deadline(DISPATCHER):
             asked_at = time.monotonic()
-            if check_first and asked_at >= self._more_until:
+            if is_checked := check_first and asked_at >= self._more_until:
                 seconds = claim.next_claim_in(queues=config.queues, using=config.using)
                 if seconds != 0:
                     self._expect_work_in(seconds, time.monotonic())
@@ -282,6 +287,11 @@ class Dispatcher(Service):
         # The claim reads the clock first. A rate can lose all the time by which a poll is late.
         self._expect_work_in(batch.call.next_in, asked_at)
         self._threads.wants_loan = self._lendable <= batch.call.outcomes < demand
+        if batch.call.outcomes:
+            self._hesitation = 0.0
+        elif is_checked and batch.call.exhausted and not (batch.call.inspections or self._threads.wants_loan):
+            # Another worker has taken the work that the check saw.
+            self._hesitation = jittered(_SPREAD_SECONDS, spread=1)
         is_filled = batch.call.outcomes >= (self._lendable or demand)
         self._more_until = time.monotonic() + _MORE_SECONDS if is_filled else 0.0
         return batch, asked_at

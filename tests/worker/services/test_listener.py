@@ -211,7 +211,7 @@ def test_listen_off_sends_nothing(ear: Ear, settings: Any) -> None:
 def counted_listener(**options: Any) -> tuple[Listener, threading.Semaphore]:
     """Return a listener, and a semaphore that counts how often it wakes the dispatcher."""
     context, woken = worker_context(**options), threading.Semaphore(0)
-    context.state.dispatcher_wakeup.request = woken.release
+    context.state.dispatcher_wakeup.notify = woken.release
     return Listener(context), woken
 
 

@@ -192,6 +192,22 @@ MUTANTS = (
         "worker/test_pool.py::test_borrowers_on_two_databases_divide_the_threads_beyond_the_reserve",
     ),
     Mutant(
+        "hesitation-bound",
+        "A stream of notifications does not put a hesitating worker's poll off.",
+        PythonFunction(
+            "tenantfair.worker.services.dispatcher.Dispatcher._wait", "min(self._again_at,", "min(math.inf,"
+        ),
+        "worker/services/test_racing.py::test_further_notifications_do_not_put_the_poll_off",
+    ),
+    Mutant(
+        "hesitation-reserve",
+        "A worker does not hesitate because its reserve has held a run back.",
+        PythonFunction(
+            "tenantfair.worker.services.dispatcher.Dispatcher._claim", "or self._threads.wants_loan", ""
+        ),
+        "worker/services/test_racing.py::test_runs_that_are_held_back_are_no_lost_race[reserve]",
+    ),
+    Mutant(
         "batch-all-databases",
         "A batch looks at every database again after its last task.",
         PythonFunction(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import faulthandler
+import gc
 import logging
 import os
 import pickle
@@ -30,6 +31,8 @@ from tenantfair.worker.task_processes.launcher import Launcher
 
 _SWITCH_SECONDS: Final = 0.001
 _REPORT_SECONDS: Final = 0.5
+# About as many objects as a waiting attempt has.
+_OBJECTS_PER_ATTEMPT: Final = 50
 
 
 class WorkerProcess:
@@ -79,6 +82,8 @@ class WorkerProcess:
         """Run `worker` and return its exit code."""
         # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
+        if self.is_supervised and worker.config.event_loop:
+            _collect_less_often(worker.config.concurrency)
         if self.is_supervised:
             is_first, phase = self.options["number"] == 1, self.options["phase"]
             worker.lifecycle = Lifecycle(is_first, phase, lambda: self.is_to_be_replaced)
@@ -149,6 +154,17 @@ class WorkerProcess:
         self.stops = self.stops or 1
         if self._worker:
             self._worker.retire()
+
+
+def _collect_less_often(attempts: int) -> None:
+    """Keep the garbage collector from scanning the project and the waiting attempts again and again.
+
+    The garbage that can gather grows with the concurrency, as the memory of the attempts themselves does.
+    """
+    if threshold := gc.get_threshold()[0]:  # 0 means that the project has turned collections off
+        gc.collect()
+        gc.freeze()
+        gc.set_threshold(max(threshold, attempts * _OBJECTS_PER_ATTEMPT))
 
 
 def _report_of(worker: Worker) -> Report:

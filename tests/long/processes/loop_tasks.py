@@ -1,6 +1,7 @@
 """Coroutines for workers with a shared event loop."""
 
 import asyncio
+import gc
 import os
 import threading
 import time
@@ -17,6 +18,21 @@ def _place():
 @task
 async def where():
     return _place()
+
+
+@task
+async def leave_cycles(count):
+    """Make `count` objects that only the garbage collector can free, and return how many it has freed."""
+
+    def collected():
+        return sum(generation["collected"] for generation in gc.get_stats())
+
+    gc.collect()
+    before = collected()
+    for _ in range(count):
+        cycle = []
+        cycle.append(cycle)
+    return collected() - before
 
 
 @task_options(isolated=True)

@@ -31,3 +31,12 @@ def test_a_coroutine_that_blocks_past_its_limit_ends_with_its_process(make_stage
     assert marks(stage, "bad") == {"block": "blocked"}
     assert f"Run {guilty} of tests.long.processes.loop_tasks.block blocks the event loop" in worker.said()
     assert place_of(stage, *stage.enqueue("loop_tasks.where", tenant="bad"))["thread"] != LOOP
+
+
+@pytest.mark.parametrize(("concurrency", "is_often"), [(10, True), (1000, False)])
+def test_garbage_is_collected_less_often_beside_many_coroutines(stage, concurrency, is_often):
+    stage.start_worker("--event-loop", f"--concurrency={concurrency}")
+
+    few, many = (place_of(stage, *stage.enqueue("loop_tasks.leave_cycles", n)) for n in (25_000, 250_000))
+
+    assert (few > 0, many > 125_000) == (is_often, True)

@@ -76,6 +76,18 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
     assert [(row.figure > 0, row.at_least) for row in rows] == [(True, 2), (True, 0.95)]
 
 
+def test_a_fleet_and_a_request_are_measured_with_their_targets():
+    with harness.start(0.005) as bench, bench.scope():
+        claims, wait = workers.measure_fleet(bench, bench.quick_start())
+        assert (claims > 0, wait > 0) == (True, True)
+        try:
+            rows = [*workloads.connections(bench), *workloads.request(bench)]
+        except harness.NotRun as reason:
+            pytest.skip(str(reason))
+
+    assert [(row.figure > 0, row.at_most) for row in rows] == [(True, 4), (True, 0.7)]
+
+
 def test_each_side_runs_its_own_code():
     with harness.start(1) as bench, bench.scope():
         try:

@@ -12,8 +12,12 @@ SLOTS = 16
 NAP_SLOTS = 1000
 POOL_SLOTS = 8
 NEIGHBOURS = 3
+FLEET = 12
 # Longer than the default lease.
 _PATIENCE_SECONDS = 120
+_OWN_SESSIONS = (
+    "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name <> ''"
+)
 
 
 def measure(bench, client, runs=5000, processes=1):
@@ -51,6 +55,55 @@ def measure_drain(bench, client, enqueue, runs, slots=None):
     return (len(times) - 1) / (times[-1] - times[0])
 
 
+def measure_fleet(bench, client, enqueue="enqueue_one", slots=None):
+    """Enqueue single runs for many idle workers. Return the claims for each run, and the median wait."""
+    size, runs = bench.size(FLEET, least=2), bench.size(50, least=5)
+    log = Path(client.environment["BENCH_STARTS"])
+    log.write_text("")
+    with psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection:
+        connection.execute(f"ALTER DATABASE {connection.info.dbname} SET track_functions = 'pl'")
+        connection.execute("SELECT pg_stat_reset()")
+        with bench.scope():
+            fleet = [bench.beside(client) for _ in range(size)]
+            for worker in fleet:
+                worker.send("work", slots)
+            listening = f"{_OWN_SESSIONS} AND query ~ '^LISTEN' AND query !~ 'trial'"
+            _wait_for_count(connection, listening, size)
+            for _ in range(runs):
+                time.sleep(0.2)  # the workload's pace
+                getattr(client, enqueue)()
+            waits = [start - sent for start, sent in _read(log, runs, fleet[0])]
+        # A session reports its last calls when it ends.
+        _wait_for_count(connection, _OWN_SESSIONS, 0)
+        (claims,) = connection.execute(
+            "SELECT calls FROM pg_stat_user_functions WHERE funcname = 'tenantfair_lock_policy'"
+        ).fetchone()
+    return claims / runs, 1000 * median(waits)
+
+
+def measure_connections(bench, client):
+    """Return samples of a worker's own connections, while some of its tasks last and others come and go."""
+    with (
+        psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection,
+        _worker(bench, client, SLOTS) as (worker, log),
+        _holding(client, worker, log, NEIGHBOURS),
+    ):
+        samples = []
+        for _ in range(bench.size(200, least=5)):
+            client.enqueue_backlog(20)
+            time.sleep(0.1)  # the workload's pace
+            samples.append(connection.execute(_OWN_SESSIONS).fetchone()[0])
+    return samples
+
+
+def _wait_for_count(connection, query, expected):
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while (count := connection.execute(query).fetchone()[0]) != expected:
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"{count} instead of {expected}: {query}")
+        time.sleep(0.1)
+
+
 def measure_idle(bench, client):
     """Return the connections, the threads and the statements a second of a worker after its only run.
 
@@ -68,10 +121,7 @@ def measure_idle(bench, client):
         before = _logged_statements(bench)
         time.sleep(seconds)
         statements = _logged_statements(bench) - before
-        (connections,) = connection.execute(
-            "SELECT count(*) FROM pg_stat_activity"
-            " WHERE datname = current_database() AND application_name <> ''"
-        ).fetchone()
+        (connections,) = connection.execute(_OWN_SESSIONS).fetchone()
         return connections, worker.threads(), statements / seconds
 
 

@@ -3,12 +3,15 @@
 Most workloads run the working tree beside the last release. Some also compare it with an easier case.
 """
 
+import sys
 from contextlib import ExitStack
 from functools import partial
+from statistics import median
 
 import psycopg
 
 from tests.benchmarks import workers
+from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
 from tests.support.releases import LAST_RELEASE
@@ -251,6 +254,34 @@ def defaults(bench):
         yield ratio(f"{what}, the README's settings", new, LAST_RELEASE, old, "runs/s", at_least=target)
 
 
+def fleet(bench):
+    clients = bench.quick_start(), bench.quick_start(released=True)
+    cases = (
+        (f"{workers.FLEET} idle workers", (), 4, 1),
+        ("the last winner is full", ("enqueue_lasting", 1), None, None),
+    )
+    for what, arguments, most_claims, most_wait in cases:
+        sides = (partial(workers.measure_fleet, bench, client, *arguments) for client in clients)
+        (claims, waits), (old_claims, old_waits) = workers.compare(bench, *sides, rounds=2)
+        figure, beside = median(claims), f"{LAST_RELEASE}: {median(old_claims):.1f}"
+        yield Row(f"claims for one enqueue, {what}", figure, f"{figure:.1f}", beside, at_most=most_claims)
+        yield ratio("the same: enqueue to start", waits, LAST_RELEASE, old_waits, at_most=most_wait)
+
+
+def connections(bench):
+    new, old = (workers.measure_connections(bench, client) for client in bench.both())
+    ours, theirs = (f"{median(samples):g}, at most {max(samples)}" for samples in (new, old))
+    yield Row("a working worker's own connections", median(new), ours, f"{LAST_RELEASE}: {theirs}", at_most=4)
+
+
+def request(bench):
+    if sys.platform != "linux":
+        raise NotRun("needs Linux")
+    clients = bench.quick_start(), bench.quick_start(released=True)
+    new, old = bench.alternate(*(client.first_enqueue_cpu for client in clients), rounds=100)
+    yield ratio("server CPU of a connection's first enqueue", new, LAST_RELEASE, old, at_most=0.7)
+
+
 def worker(bench):
     sides = (partial(workers.measure, bench, client) for client in bench.both())
     (new_rates, new_waits), (old_rates, old_waits) = workers.compare(bench, *sides, rounds=6)
@@ -321,5 +352,6 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
-_WORKERS = (worker, limits, memory, crash, pool, idle, isolation)
-WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, writes, cancel, batch, *_WORKERS)}
+_WRITES = (writes, request, cancel, batch)
+_WORKERS = (worker, fleet, connections, limits, memory, crash, pool, idle, isolation)
+WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}

@@ -12,6 +12,7 @@ import threading
 import time
 import tracemalloc
 from itertools import cycle
+from pathlib import Path
 from statistics import mean
 
 from django.core.management import call_command
@@ -66,6 +67,12 @@ def query():
 @task
 def reading():
     read_row()
+
+
+@task
+def lasting(enqueued_at):
+    record(enqueued_at)
+    time.sleep(0.5)  # longer than the pause between two enqueues
 
 
 @task
@@ -230,6 +237,21 @@ def time_enqueues(repeats):
     return mean(timed(runs.enqueue, noop, tenant_id=f"t{n}")[0] for n in range(repeats))
 
 
+def first_enqueue_cpu():
+    """Return the server's CPU milliseconds for an enqueue on a new connection, without the connecting."""
+    connection.close()
+    connection.ensure_connection()
+    before = _server_cpu()
+    enqueue_one()
+    return _server_cpu() - before
+
+
+def _server_cpu():
+    # The kernel counts a process's time when that sleeps. The pause also lets each enqueue send its wake-up.
+    time.sleep(0.02)
+    return int(Path(f"/proc/{connection.connection.info.backend_pid}/schedstat").read_text().split()[0]) / 1e6
+
+
 def time_finishes(repeats):
     return mean(timed(_finish, [lease])[0] for lease in _timed_fill(repeats, repeats)[1])
 
@@ -306,6 +328,10 @@ def is_drained():
 
 def enqueue_one():
     for_tenant(noop, "t0").enqueue(time.time())
+
+
+def enqueue_lasting():
+    for_tenant(lasting, "t0").enqueue(time.time())
 
 
 def work(slots, *flags):

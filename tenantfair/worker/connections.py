@@ -11,7 +11,6 @@ once per session, as index lookups only, so a plan made for a small table still 
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any, Final
@@ -26,6 +25,7 @@ from tenantfair.db import Database, dedicated, prepared, sqlstates
 from tenantfair.db.deadlines import STALL_SECONDS, Deadline
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.config import worker_log
+from tenantfair.worker.shared_connection import SharedConnection
 
 # An exchange may take one heartbeat, within these bounds.
 _SHORTEST_DEADLINE: Final = 3.0
@@ -50,8 +50,6 @@ _SERVER_OPTIONS: Final = (
 )
 # psycopg's default. It applies to statements that do not ask to be prepared at their first use.
 _PREPARE_THRESHOLD: Final = 5
-# How long a thread waits for a shared connection before it opens its own. An idle step is far shorter.
-_TURN_SECONDS: Final = 0.05
 
 
 def _project_options(alias: str) -> Mapping[str, Any]:
@@ -64,45 +62,6 @@ def _project_options(alias: str) -> Mapping[str, Any]:
 def _installed(connection: BaseDatabaseWrapper) -> Iterator[BaseDatabaseWrapper]:
     with dedicated.installed(connection), closing(connection):
         yield connection
-
-
-class SharedConnection:
-    """A connection that threads use in turn. One that finds it taken uses its own, so none delays another."""
-
-    def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        connection.inc_thread_sharing()
-        self._connection = connection
-        self._lock = threading.Lock()
-        self._threads: set[int] = set()
-
-    @contextmanager
-    def joined(self) -> Iterator[None]:
-        """Count this thread as a user during the block. The last one to leave closes the connection."""
-        self._threads.add(threading.get_ident())
-        try:
-            yield
-        finally:
-            self._threads.discard(threading.get_ident())
-            if not self._threads:
-                with self._lock:
-                    self._connection.close()
-
-    @contextmanager
-    def turn(self) -> Iterator[None]:
-        """Close this thread's own connection and install the shared one for the block, if that is free."""
-        own = connections[self._connection.alias]
-        has_own = own.connection is not None
-        # An open connection is not given up for a closed one, because the server may be full.
-        is_useful = self._connection.connection is not None or not has_own
-        if not (is_useful and self._lock.acquire(timeout=0 if has_own else _TURN_SECONDS)):
-            yield
-            return
-        try:
-            own.close()
-            with dedicated.installed(self._connection):
-                yield
-        finally:
-            self._lock.release()
 
 
 class WorkerConnections:
@@ -166,7 +125,7 @@ class WorkerConnections:
 
     def shared(self) -> SharedConnection:
         """Return a new connection for several threads."""
-        return SharedConnection(self._wrapper(self.alias))
+        return SharedConnection(lambda: self._wrapper(self.alias), self.deadline_seconds)
 
     def for_project(self, alias: str) -> AbstractContextManager[BaseDatabaseWrapper]:
         """Do what `own()` does, without the server options that suit only our own statements."""

@@ -41,8 +41,10 @@ class Runtime:
         self.maintenance = Maintenance(context)
         self.listener = Listener(context) if self.config.listen else None
         self.reporter = Reporter(context, self.listener)
-        self.reporter.borrow_from(self.heartbeat)
-        self.maintenance.borrow_from(self.completer)
+        # Not the heartbeat: on a full server, a slow step of another service would cost leases.
+        shared = context.connections.shared()
+        for service in (self.completer, self.maintenance, self.reporter):
+            service.share(shared)
         # In the order of their start. The reporter is not listed: it outlasts them, and health ignores it.
         self._services: list[Service] = [
             self.heartbeat,

@@ -1,23 +1,22 @@
-"""An idle worker keeps few connections and sends few statements, at no cost to its leases."""
+"""A worker keeps few connections, and sends few statements when idle, at no cost to its leases."""
 
 import threading
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 
 import psycopg
 import pytest
 from django.db import connection
 
 from tenantfair import metrics, runs
-from tenantfair.models import Run
-from tenantfair.worker import Worker, connections
-from tenantfair.worker.services import base, reporter
-from tenantfair.worker.services.heartbeat import Heartbeat
+from tenantfair.models import Run, WorkerStatus
+from tenantfair.worker import Worker, shared_connection
+from tenantfair.worker.services import reporter
 from tenantfair.worker.services.maintenance import Maintenance
 from tests.periodic.support import configure, daily, row
 from tests.support.db.rows import connect
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
-from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force, run_in
-from tests.support.worker_parts import GATES, hold, running, until, worker_context
+from tests.support.factories import LONG_AGO, policy_in_force, run_in
+from tests.support.worker_parts import GATES, running, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -62,66 +61,109 @@ def held_run(gate):
 def worker(settings, monkeypatch):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "HEARTBEAT_INTERVAL": 0.1}
     monkeypatch.setattr(reporter, "_BEAT_SECONDS", 0.05)
-    monkeypatch.setattr(base, "_LINGER_SECONDS", 0)
-    monkeypatch.setattr(connections, "_TURN_SECONDS", LONGEST_WAIT_SECONDS)
+    monkeypatch.setattr(shared_connection, "_SPARE_SECONDS", 0)
+    monkeypatch.setattr(shared_connection, "_TURN_SECONDS", LONGEST_WAIT_SECONDS)
     return Worker(interval=0.05, worker_id="idle", listen=False)
 
 
+def until_renewed():
+    claimed_at = Run.objects.get().claimed_at
+    until(Run.objects.filter(claimed_at__gt=claimed_at).exists, "the lease is renewed")
+
+
+def until_completed(run_id):
+    until(lambda: runs.get(run_id).state == "completed", "the outcome is stored")
+
+
+def until_connected(worker):
+    metrics.reset()
+    until(lambda: sessions() == 3 and WorkerStatus.objects.exists(), "the worker has connected")
+    until(lambda: IDLE_POLLS in metrics.snapshot(), "the dispatcher has polled")
+    return worker._runtimes[0]
+
+
+@contextmanager
+def full_server():
+    """Refuse new connections, and yield the names of the threads that have asked for one."""
+    refused = set()
+
+    def refuse(*_, **__):
+        refused.add(threading.current_thread().name)
+        raise psycopg.OperationalError("sorry, too many clients already")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(psycopg, "connect", refuse)
+        yield refused
+
+
+@contextmanager
+def hanging(service):
+    """Keep `service` in a step during the block, while the others wait only briefly for their turns."""
+    has_begun, may_end = threading.Event(), threading.Event()
+    shared = service._shared
+
+    def step():
+        has_begun.set()
+        may_end.wait(LONGEST_WAIT_SECONDS)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(shared, "_patience", LONGEST_WAIT_SECONDS)
+        patch.setattr(shared_connection, "_TURN_SECONDS", 0.05)
+        patch.setattr(service, "_step", step)
+        try:
+            until(has_begun.is_set, "the step hangs")
+            yield
+        finally:
+            may_end.set()
+
+
 @pytest.mark.slow
-def test_two_services_have_connections_of_their_own_only_while_there_is_a_lease(worker):
+def test_a_working_worker_needs_no_more_connections_than_an_idle_one(worker):
     with running(worker):
-        until(lambda: sessions() == 3, "the worker has connected")
-        held_run("busy")
-        until(lambda: sessions() == 5, "each service has its own connection")
-        GATES["busy"].set()
-        until(lambda: sessions() == 3, "the connections are shared again")
+        until_connected(worker)
+        with full_server() as refused:
+            run_id = held_run("busy")
+            until_renewed()
+            until(WorkerStatus.objects.filter(busy=1).exists, "the run is reported")
+            GATES["busy"].set()
+            until_completed(run_id)
+        assert (refused, sessions()) == (set(), 3)
     until(lambda: sessions() == 0, "all are closed")
 
 
 @pytest.mark.slow
-def test_a_server_that_fills_up_under_an_idle_worker_costs_no_lease(worker, monkeypatch):
-    def refuse(*_, **__):
-        raise psycopg.OperationalError("sorry, too many clients already")
-
-    metrics.reset()
-    with running(worker), monkeypatch.context() as patch:
-        runtime = until(lambda: worker._runtimes, "the worker has started")[0]
-        shared = [runtime.heartbeat._shared._connection, runtime.completer._shared._connection]
-        until(lambda: all(each.connection for each in shared), "the borrowers have connected")
-        until(lambda: IDLE_POLLS in metrics.snapshot(), "the dispatcher has connected")
-        patch.setattr(psycopg, "connect", refuse)
-
-        run_id = held_run("full")
-        claimed_at = Run.objects.get().claimed_at
-        until(Run.objects.filter(claimed_at__gt=claimed_at).exists, "the lease is renewed")
-        GATES["full"].set()
-        until(lambda: runs.get(run_id).state == "completed", "the outcome is stored")
+def test_the_heartbeat_connects_before_its_first_renewal(worker, settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "HEARTBEAT_INTERVAL": 900, "LEASE_SECONDS": 3600}
+    with running(Worker(worker_id="idle", listen=False)):
+        until(lambda: WorkerStatus.objects.exists() and sessions() == 3, "the heartbeat has connected")
 
 
-def test_a_borrower_that_hangs_delays_no_heartbeat():
-    class Hanging(base.Service):
-        name = "hanging"
+@pytest.mark.slow
+@pytest.mark.parametrize("service", ["maintenance", "reporter"])
+def test_outcomes_use_a_spare_connection_while_another_service_hangs(worker, service):
+    with running(worker):
+        with hanging(getattr(until_connected(worker), service)):
+            run_id = held_run(f"spare for {service}")
+            GATES[f"spare for {service}"].set()
+            until_completed(run_id)
+            assert sessions() > 3
+        until(lambda: sessions() == 3, "the spare is closed")
 
-        def _step(self):
-            self.context.database.now()
-            GATES["borrowed"].set()
-            GATES.wait("returned")
 
-    context = worker_context(heartbeat_seconds=0.05)
-    heartbeat, borrower = Heartbeat(context), Hanging(context)
-    borrower.borrow_from(heartbeat)
-    with ExitStack() as stack:
-        for service in (heartbeat, borrower):
-            service.start()
-            stack.callback(service.join, LONGEST_WAIT_SECONDS)
-            stack.callback(service.stop)
-        stack.callback(GATES["returned"].set)
-        borrower.wake()
-        GATES.wait("borrowed")
+@pytest.mark.slow
+@pytest.mark.parametrize("service", ["maintenance", "reporter"])
+def test_a_service_that_hangs_on_a_full_server_costs_no_lease_and_is_no_outage(worker, service, caplog):
+    with running(worker):
+        runtime = until_connected(worker)
+        with full_server() as refused:
+            with hanging(getattr(runtime, service)):
+                run_id = held_run(f"full for {service}")
+                GATES[f"full for {service}"].set()
+                until(lambda: "tenantfair-completer" in refused, "the outcome has no connection")
+                until_renewed()
+            until_completed(run_id)
 
-        hold(context, claimed_lease())
-
-        until(Run.objects.filter(claimed_at__gt=LONG_AGO).exists, "the lease is renewed")
+    assert "cannot take writes" not in caplog.text
 
 
 @pytest.mark.parametrize(("entries", "expected"), [({}, 1), ({"a": daily()}, 2)])

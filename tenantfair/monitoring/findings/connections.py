@@ -12,9 +12,9 @@ from tenantfair.models import WorkerStatus
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Problem, Thresholds
 
-# While tasks run: dispatcher, completer, heartbeat, listener, maintenance, reporter and watchdog.
-_OWN_CONNECTIONS: Final = 7
-# The rest of a limit is for web processes, and for the workers that overlap during a deployment.
+# For claims, heartbeats and notifications, and one that outcomes, maintenance and reports share.
+_OWN_CONNECTIONS: Final = 4
+# The rest of a limit is for web processes, short-lived connections, and workers that overlap in a deployment.
 _MOST_PERCENT: Final = 80
 
 

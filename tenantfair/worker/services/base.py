@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import math
 import threading
-import time
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
-from typing import ClassVar, Final
+from typing import ClassVar
 
 from tenantfair.telemetry import otel
-from tenantfair.worker.connections import SharedConnection
 from tenantfair.worker.context import Context
+from tenantfair.worker.shared_connection import SharedConnection
 from tenantfair.worker.waiting import Wakeup, is_logged
-
-# How long after the last lease a borrower keeps its own connection, so that it seldom has to connect.
-_LINGER_SECONDS: Final = 30.0
 
 
 class Service(ABC):
@@ -42,17 +37,11 @@ class Service(ABC):
         # Failed steps in a row, for back-off.
         self._failures = 0
         self._shared: SharedConnection | None = None
-        self._is_borrower = False
-        self._saw_lease_at = -math.inf
         self._thread = threading.Thread(target=self._main, name=f"tenantfair-{self.name}", daemon=True)
 
-    def borrow_from(self, lender: Service) -> None:
-        """Use the connection of `lender` while the worker holds no lease. Call it before either starts.
-
-        The lender's connection stays open, so a server that becomes full costs no lease.
-        """
-        self._shared = lender._shared = self.context.connections.shared()
-        self._is_borrower = True
+    def share(self, connection: SharedConnection) -> None:
+        """Take each step on `connection`, in turn with other services. Call it before the start."""
+        self._shared = connection
 
     def start(self) -> None:
         """Start the thread."""
@@ -95,17 +84,7 @@ class Service(ABC):
                 self._on_stop()
 
     def _turn(self) -> AbstractContextManager[None]:
-        """Return the block of one step: on the shared connection if the service may use one now."""
-        if self._shared is None or (self._is_borrower and self._needs_own_connection()):
-            return nullcontext()
-        return self._shared.turn()
-
-    def _needs_own_connection(self) -> bool:
-        if len(self.context.leases):
-            self._saw_lease_at = time.monotonic()
-            return True
-        is_open = self.context.database.connection.connection is not None
-        return is_open and time.monotonic() < self._saw_lease_at + _LINGER_SECONDS
+        return self._shared.turn() if self._shared else nullcontext()
 
     def _main(self) -> None:
         databases = self.context.databases

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
@@ -50,6 +51,7 @@ class Heartbeat(Service):
         self._interval = self.config.settings.heartbeat_seconds
         # When the next renewal of all leases is due.
         self._due_at = 0.0
+        self._is_new = True
         # The leases whose rows were locked at their last renewal.
         self._skipped: list[HeldLease] = []
         self.answered_at = time.monotonic()
@@ -62,10 +64,17 @@ class Heartbeat(Service):
         super().run()
 
     def _pause(self) -> float:
+        if self._is_new:
+            return 0.0
         pause = jittered(_SKIPPED_SECONDS if self._skipped else _CHECK_SECONDS)
         return min(self._due_at - time.monotonic(), pause)
 
     def _step(self) -> None:
+        if self._is_new:
+            self._is_new = False
+            # The server may be full by the first renewal. If it is now, that renewal reports it.
+            with suppress(Error), self.context.connections.deadline(HEARTBEAT, factor=0.5):
+                self.context.database.connection.ensure_connection()
         is_shortened = self.context.state.lease_seconds < self._leases.lease_seconds and not self._failures
         if is_due := is_shortened or time.monotonic() >= self._due_at:
             action = self.renew

@@ -1,7 +1,7 @@
 """Writes the worker's row, its activity and its tasks' progress, and reads requests to drain (decision 0040).
 
-At each beat it also looks for migrations and for other workers' settings. No other thread waits for it,
-except briefly at exit, and its failures do not affect the worker's health.
+At each beat it also looks for migrations and for other workers' settings. No claim or heartbeat waits for it,
+and its failures do not affect the worker's health.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ class Reporter(Service):
         self._listener = listener
         self._activity = context.activity
         self._progress = ProgressWriter(context.database, context.leases)
+        self._session: object = None
         self._id = uuid4()
         self._host = socket.gethostname().encode(errors="replace").decode()
         self._settings_digest = settings_digest(self.config.settings)
@@ -88,6 +89,9 @@ class Reporter(Service):
     def _step(self) -> None:
         now = time.monotonic()
         is_beat = now >= self._beat_at
+        if (connection := self.context.database.connection).connection is not self._session:
+            # Another user of the connection may have met a crash, and connected again.
+            self._progress.distrust()
         if is_beat or self._progress.write not in self._failing:
             self._attempt(self._progress.write)
         if is_beat:
@@ -108,6 +112,7 @@ class Reporter(Service):
                 # At first, the other processes of a supervisor have not reported their threads.
                 if not self.config.has_siblings or now > self._started_at + _BEAT_SECONDS:
                     self._attempt(self._check_starvation)
+        self._session = connection.connection
 
     def _on_stop(self) -> None:
         self._attempt(self._delete_row if self._is_clean_exit else self._write_row)

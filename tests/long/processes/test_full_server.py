@@ -56,7 +56,7 @@ def test_one_tenants_coroutines_leave_the_server_to_others(stage):
 
 def test_eight_default_workers_warn_before_they_fill_it_and_then_spend_no_retry(stage):
     workers = [stage.start_worker() for _ in range(8)]
-    warning = "can use 136 connections, and max_connections allows 97"
+    warning = "can use 112 connections, and max_connections allows 97"
     until(lambda: any(warning in worker.said() for worker in workers), "a worker warns")
     assert warning in warnings(stage)["connections_scarce"]
 
@@ -75,8 +75,8 @@ def test_a_connection_limit_costs_no_retry_wherever_the_task_runs(stage, monkeyp
     monkeypatch.setenv("PROCESS_POOL", "1" * has_pool)
     worker = stage.start_worker("--event-loop")
     stage.until_completed(*stage.enqueue("loop_tasks.apart"))
-    stage.query(f"ALTER {limited} shop CONNECTION LIMIT 20")
-    assert f"the {limited.lower()}'s CONNECTION LIMIT allows 20" in warnings(stage)["connections_scarce"]
+    stage.query(f"ALTER {limited} shop CONNECTION LIMIT 17")
+    assert f"the {limited.lower()}'s CONNECTION LIMIT allows 17" in warnings(stage)["connections_scarce"]
 
     stage.query(f"ALTER {limited} shop CONNECTION LIMIT 1")
     for name in ("query", "query_on_loop", "query_apart"):

@@ -72,10 +72,13 @@ def test_a_read_only_server_and_a_restart_cost_no_attempt(tmp_path):
 
 
 def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monkeypatch):
-    pairs, deaf, pass_on = set(), set(), proxies._Pair._pass_on
+    pairs, deaf, fatal, pass_on = set(), set(), [], proxies._Pair._pass_on
 
     async def pass_on_unless_deaf(pair, chunk):
         pairs.add(pair)
+        if fatal and fatal[0] in chunk:
+            fatal.clear()
+            deaf.add(pair)
         if pair in deaf:
             await asyncio.Event().wait()
         await pass_on(pair, chunk)
@@ -85,24 +88,22 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
         environment = stage.environment() | {"DATABASE_URL": proxy.url(stage.database)}
         monkeypatch.setattr(stage, "environment", lambda: environment)
         worker = stage.start_worker("--worker-id=deaf")
-        # Without a lease, two of the threads would borrow their connections.
         gate = stage.gate()
         stage.until_started(stage.enqueue("hold", str(gate))[0])
         own = (
             "SELECT query FROM pg_stat_activity WHERE application_name = 'deaf' AND query NOT LIKE '%trial%'"
             " AND datname = current_database()"
         )
-
-        def have_connected():
-            # A completer that found its connection borrowed keeps a second one until its next outcome.
-            stage.until_completed(*stage.enqueue("quick"))
-            return len(stage.query(own)) == 6
-
-        until(have_connected, "all six threads have connected")
+        until(lambda: len(stage.query(own)) == 4, "the worker has its four connections")
 
         deaf |= pairs
-        for name in ("listener", "heartbeat", "dispatcher", "maintenance thread"):
+        for name in ("listener", "heartbeat", "dispatcher"):
             worker.until_said(f"The connection of the {name} has not answered")
+        # Whoever uses the shared connection next meets its silence, so it falls silent at chosen replies.
+        fatal.append(b"has_absorbed")
+        until(lambda: not fatal, "maintenance has looked for work")
+        worker.until_said("The connection of the maintenance thread has not answered")
+        fatal.append(b"is_accepted")
         gate.open()
         worker.until_said("The connection of the completer has not answered")
 

@@ -30,7 +30,7 @@ def test_the_live_workers_count_together(allowed):
     assert found() == []
 
     report_worker(threads=allowed // 2)
-    assert (found(), monitoring.problems()) == ([(2 * (allowed // 2 + 7), allowed)], [])
+    assert (found(), monitoring.problems()) == ([(2 * (allowed // 2 + 4), allowed)], [])
 
 
 def test_the_dashboard_shows_it(allowed, admin_client):
@@ -38,7 +38,7 @@ def test_the_dashboard_shows_it(allowed, admin_client):
 
     page = admin_client.get(reverse("admin:tenantfair_dashboard_changelist"))
 
-    assert f"Up to {allowed + 7} are needed, and it allows {allowed}." in page.text
+    assert f"Up to {allowed + 4} are needed, and it allows {allowed}." in page.text
 
 
 @pytest.mark.parametrize(("is_in_settings", "excess"), [(True, 0), (False, 1)])
@@ -47,7 +47,7 @@ def test_a_worker_with_an_event_loop_counts_with_the_loops_limit(allowed, settin
     report_worker(threads=allowed + excess)
     assert found() == []
 
-    settings.TENANTFAIR = settings.TENANTFAIR | {"EVENT_LOOP_CONNECTIONS": allowed - 7}
+    settings.TENANTFAIR = settings.TENANTFAIR | {"EVENT_LOOP_CONNECTIONS": allowed - 4}
     assert found() == [(allowed, allowed)]
 
 

@@ -16,7 +16,7 @@ TenantFairError
 ├── InvalidScanBudget (ValueError)
 ├── InvalidVersion (ValueError) an expected_version that is not an integer in 0..2**63-1
 ├── MoveRefused                 something stands in the way of a tenant's move
-├── NotInitialized              the policy has not been initialised by a worker start yet
+├── NotInitialized              no default cap is stored yet
 ├── InactiveEngine              the domain runs another admission mode
 ├── StaleVersion                compare-and-set lost; nothing changed
 ├── DoNotRetry                  raised by a task: its run fails without another attempt
@@ -234,11 +234,12 @@ class InvalidVersion(TenantFairError, ValueError):
 
 
 class NotInitialized(TenantFairError):
-    """No worker has initialised this domain's policy yet."""
+    """No default cap is stored yet. A write raises this only if the settings have none either."""
 
     def __init__(self) -> None:
         super().__init__(
-            "the policy is not initialised: start a worker once, or run `manage.py tenantfair_caps default N`"
+            "the policy is not initialised: set TENANTFAIR['DEFAULT_MAX_ACTIVE_RUNS'] and start a worker or"
+            " call policy.synchronize(), or run `manage.py tenantfair_caps default N`"
         )
 
 

@@ -134,16 +134,16 @@ def put_default(cap: int, *, expected_version: int | None = None, using: str | N
     configured one. Lowering the cap stops no run. Raises `InvalidCap`, `InvalidVersion`, `StaleVersion`.
     """
     validate_cap(cap)
+    return _write_each(partial(_write_default, cap), expected_version, using)
 
-    def write(alias: str, expected: int | None) -> DefaultPolicy:
-        Database(alias).execute("restore_policy_row")
-        policy = _write_policy(
-            alias, expected, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
-        )
-        announce(Policy, using=alias, scope_key=None, cap=cap, version=policy.version)
-        return policy
 
-    return _write_each(write, expected_version, using)
+def _write_default(cap: int, alias: str, expected: int | None) -> DefaultPolicy:
+    Database(alias).execute("restore_policy_row")
+    policy = _write_policy(
+        alias, expected, max_active=cap, initialized_at=Coalesce(F("initialized_at"), Now())
+    )
+    announce(Policy, using=alias, scope_key=None, cap=cap, version=policy.version)
+    return policy
 
 
 def put_scan_budget(
@@ -159,7 +159,7 @@ def put_scan_budget(
         )
 
     def write(alias: str, expected: int | None) -> DefaultPolicy:
-        require_initialized(alias)
+        expected = initialize(alias, expected)
         return _write_policy(alias, expected, scan_budget=budget)
 
     return _write_each(write, expected_version, using)
@@ -266,6 +266,7 @@ def edit_policy(
 
     def write(alias: str, expected: int | None) -> DefaultPolicy:
         require_scheduler(alias)
+        expected = initialize(alias, expected)
         row = Policy.objects.using(alias).select_for_update(no_key=True).get(id=1)
         written = _write_policy(alias, expected, **columns(row))
         wakeups.request(alias)
@@ -319,13 +320,39 @@ def require_scheduler(alias: str) -> None:
     # A legacy domain accepts them if the next worker will switch it to tenant-fair claims.
     if get_settings().engine == "legacy" and get_default(using=alias).mode == "legacy":
         raise InactiveEngine("legacy", f", which has no weights, rates, groups or pauses: {LEAVE_FIFO}")
-    require_initialized(alias)
-
-
-def require_initialized(alias: str) -> None:
-    """Raise `NotInitialized` unless the domain has a default cap."""
-    if not Policy.objects.using(alias).filter(id=1, initialized_at__isnull=False).exists():
+    if not has_default_cap(alias):
         raise NotInitialized
+
+
+def has_default_cap(alias: str) -> bool:
+    """Return whether a default cap is stored, or `initialize()` would store one."""
+    return _configured_cap() is not None or _is_initialized(alias)
+
+
+def initialize(alias: str, expected: int | None = None) -> int | None:
+    """Store the default cap of the settings if none is stored. Raises `NotInitialized` if they have none.
+
+    Call it in the transaction of a write. It returns the policy version that this write should expect in
+    place of `expected`. The mode is left to the first worker, because FIFO workers may still be running.
+    """
+    if _is_initialized(alias):
+        return expected
+    if (cap := _configured_cap()) is None:
+        raise NotInitialized
+    if expected is not None:
+        return _write_default(cap, alias, expected).version
+    with suppress(StaleVersion):  # another process was faster
+        _write_default(cap, alias, PRISTINE.version)
+    return None
+
+
+def _configured_cap() -> int | None:
+    settings = get_settings()
+    return settings.default_max_active_runs if settings.engine == "tenant_fair" else None
+
+
+def _is_initialized(alias: str) -> bool:
+    return Policy.objects.using(alias).filter(id=1, initialized_at__isnull=False).exists()
 
 
 def validate_version(version: int | None) -> None:

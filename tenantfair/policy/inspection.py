@@ -93,7 +93,8 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     if not row["initialized"]:
         raise NotInitialized
     if row["mode"] != "tenant_fair":
-        raise InactiveEngine(row["mode"])
+        until = " until a worker starts with these settings, or policy.synchronize() is called"
+        raise InactiveEngine(row["mode"], until if get_settings().engine == "tenant_fair" else "")
     return _decode(row)
 
 

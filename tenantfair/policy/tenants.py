@@ -17,7 +17,7 @@ from tenantfair.core import values
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import InvalidOption, InvalidRun, StaleVersion, TenantMoved
 from tenantfair.models import Partition
-from tenantfair.policy.domain import announce, require_initialized, require_scheduler, validate_version
+from tenantfair.policy.domain import announce, initialize, require_scheduler, validate_version
 from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap
 from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
 
@@ -80,7 +80,7 @@ def _write_override(scope_key: str, cap: int | None, expected: int | None, using
     partition = Partition.objects.using(alias).filter(scope_key=scope_key)
     versions = partition.values_list("partition_version", flat=True)
     with _editing(scope_key, {"max_active": cap}, alias, source):
-        require_initialized(alias)
+        initialize(alias)
         if cap is not None and not expected:
             params = {"scope_key": scope_key, "cap": cap, "expected": expected}
             version = Database(alias).value("put_override", params)
@@ -207,6 +207,7 @@ def _write_options(
     while True:
         with suppress(_Regrouped), _editing(scope_key, columns, alias, source):
             require_scheduler(alias)
+            initialize(alias)
             written = _lock_and_update(partitions, scope_key, columns, parent, expected)
             wakeups.request(alias)
             return written

@@ -267,7 +267,7 @@ class _Removal:
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)
             if not self.partition.filter(paused=True).exists():
-                # The legacy engine has no pause, and before the first worker nothing starts.
+                # The legacy engine has no pause, and without a default cap nothing starts.
                 with suppress(InactiveEngine, NotInitialized, TenantMoved):
                     policy.pause(self.scope_key or None, using=self.database.alias)
 

@@ -111,7 +111,8 @@ def test_a_scan_budget_is_an_integer_in_range(initialised: None, budget: Any) ->
         policy.put_scan_budget(budget)
 
 
-def test_before_the_first_boot_only_the_default_can_be_written() -> None:
+def test_without_any_default_cap_only_the_default_can_be_written(settings: Any) -> None:
+    settings.TENANTFAIR = {}
     for write in (
         lambda: policy.put_override("acme", 3),
         lambda: policy.reset_override("acme"),

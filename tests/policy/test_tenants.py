@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from django.db import transaction
+from django.test import override_settings
 
 from tenantfair import policy, runs
 from tenantfair.exceptions import (
@@ -316,7 +317,7 @@ def test_every_write_is_compare_and_set_and_is_no_change_of_a_cap(
 
 @pytest.mark.parametrize("write", WRITES)
 def test_writes_need_a_default_cap_but_no_worker_and_survive_its_start(write):
-    with pytest.raises(NotInitialized):
+    with override_settings(TENANTFAIR={}), pytest.raises(NotInitialized):
         write()
     policy.put_default(4)
     write()

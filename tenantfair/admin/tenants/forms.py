@@ -30,6 +30,7 @@ from tenantfair.admin.base.forms import (
 )
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.models import Partition
+from tenantfair.policy.domain import has_default_cap
 from tenantfair.policy.options import SCHEDULING, Option, options_of
 from tenantfair.tenants import TENANTLESS_SCOPE
 
@@ -242,7 +243,7 @@ class NewOverrideForm(_PartitionForm):
 
 def _require_initialized() -> None:
     """Raise `ValidationError` if the domain has no default cap yet, and so accepts no override."""
-    if policy.get_default(using=current_alias()).cap is None:
+    if not has_default_cap(current_alias()):
         raise ValidationError(
             _("The policy is not initialised: start a worker once, or set the default cap."),
             code="not_initialized",

@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 from argparse import SUPPRESS, ArgumentParser
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
 
 from django.core.management.base import CommandError, CommandParser
-from django.db import transaction
 
 from tenantfair import policy
-from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted, scope_label
 from tenantfair.core.task_paths import stored_paths
 from tenantfair.core.values import queue_problem
-from tenantfair.exceptions import StaleVersion
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,
@@ -107,22 +102,16 @@ class Command(DomainCommand):
 
     def _set(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id, cap = _tenant_and_cap(options)
-        with _initialized(alias):
-            # Checked before the write: with an override, a tenant whose runs were all deleted looks new.
-            warning = unknown_tenant_warning(tenant_id, alias)
-            entry = policy.put_override(
-                tenant_id, cap, expected_version=options["expected_version"], using=alias
-            )
+        # Checked before the write: with an override, a tenant whose runs were all deleted looks new.
+        warning = unknown_tenant_warning(tenant_id, alias)
+        entry = policy.put_override(tenant_id, cap, expected_version=options["expected_version"], using=alias)
         self.warn(warning)
         return _override_answer(entry)
 
     def _reset(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="has no override")
-        with _initialized(alias):
-            entry = policy.reset_override(
-                tenant_id, expected_version=options["expected_version"], using=alias
-            )
+        entry = policy.reset_override(tenant_id, expected_version=options["expected_version"], using=alias)
         return _override_answer(entry)
 
     def _default(self, alias: str, options: dict[str, Any]) -> Answer:
@@ -136,22 +125,20 @@ class Command(DomainCommand):
         if options["budget"] is None:
             return _default_answer(policy.get_default(using=alias))
         expected = options["expected_version"]
-        with _initialized(alias, policy_version=expected):
-            return _default_answer(
-                policy.put_scan_budget(options["budget"], expected_version=expected, using=alias)
-            )
+        return _default_answer(
+            policy.put_scan_budget(options["budget"], expected_version=expected, using=alias)
+        )
 
     def _configure(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id, changes = _tenant(options["values"], options), _changes(options, _FLAGS)
-        with _initialized(alias):
-            warnings = [
-                unknown_tenant_warning(tenant_id, alias),
-                _new_parent_warning(changes.get("parent"), alias),
-            ]
-            # Not `alias`: only without `using` is a parent on another database refused.
-            entry = policy.configure(
-                tenant_id, expected_version=options["expected_version"], using=options["database"], **changes
-            )
+        warnings = [
+            unknown_tenant_warning(tenant_id, alias),
+            _new_parent_warning(changes.get("parent"), alias),
+        ]
+        # Not `alias`: only without `using` is a parent on another database refused.
+        entry = policy.configure(
+            tenant_id, expected_version=options["expected_version"], using=options["database"], **changes
+        )
         for warning in warnings:
             self.warn(warning)
         return _options_answer(entry)
@@ -159,8 +146,7 @@ class Command(DomainCommand):
     def _limit(self, alias: str, options: dict[str, Any]) -> Answer:
         queue, expected = options["queue"], options["expected_version"]
         changes = _changes(options, _QUEUE_FLAGS)
-        with _initialized(alias, policy_version=expected):
-            default = policy.limit_queue(queue, expected_version=expected, using=alias, **changes)
+        default = policy.limit_queue(queue, expected_version=expected, using=alias, **changes)
         if problem := queue_problem(queue):
             self.warn(f"Warning: {problem}")
         if queue in default.queue_limits and (count := count_old_workers(alias)):
@@ -172,14 +158,13 @@ class Command(DomainCommand):
         if _names_no_scope(options):
             return self._pause_in_policy(alias, options, paused=True)
         tenant_id = _tenant(options["values"], options)
-        with _initialized(alias):
-            warning = unknown_tenant_warning(tenant_id, alias)
-            entry = policy.pause(
-                tenant_id,
-                until=options["duration"],
-                expected_version=options["expected_version"],
-                using=alias,
-            )
+        warning = unknown_tenant_warning(tenant_id, alias)
+        entry = policy.pause(
+            tenant_id,
+            until=options["duration"],
+            expected_version=options["expected_version"],
+            using=alias,
+        )
         self.warn(warning)
         return _options_answer(entry)
 
@@ -188,8 +173,7 @@ class Command(DomainCommand):
             return self._pause_in_policy(alias, options, paused=False)
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="is not paused")
-        with _initialized(alias):
-            entry = policy.resume(tenant_id, expected_version=options["expected_version"], using=alias)
+        entry = policy.resume(tenant_id, expected_version=options["expected_version"], using=alias)
         inspection = policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key]
         if inspection.held_by == "paused":
             self.warn("Warning: a pause of its parent, its queue or all work still holds this tenant back.")
@@ -198,16 +182,15 @@ class Command(DomainCommand):
     def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
         """Pause or resume the queue or the task that the command line names, or else the domain."""
         (queue,), expected = options["queues"] or [None], options["expected_version"]
-        with _initialized(alias, policy_version=expected):
-            if options["tasks"]:
-                write: Any = partial(policy.pause_task if paused else policy.resume_task, *options["tasks"])
-            elif queue is None:
-                write = policy.pause_domain if paused else policy.resume_domain
-            elif paused:
-                write = partial(policy.pause_queue, queue, until=options["duration"])
-            else:
-                write = partial(policy.resume_queue, queue)
-            default = write(expected_version=expected, using=alias)
+        if options["tasks"]:
+            write: Any = partial(policy.pause_task if paused else policy.resume_task, *options["tasks"])
+        elif queue is None:
+            write = policy.pause_domain if paused else policy.resume_domain
+        elif paused:
+            write = partial(policy.pause_queue, queue, until=options["duration"])
+        else:
+            write = partial(policy.resume_queue, queue)
+        default = write(expected_version=expected, using=alias)
         if queue is not None and (problem := queue_problem(queue)):
             self.warn(f"Warning: {problem}")
         if paused and options["tasks"]:
@@ -216,26 +199,6 @@ class Command(DomainCommand):
         if not (default.paused or default.paused_queues or default.paused_tasks):
             lines.append("neither all work nor a queue is paused")
         return Answer("\n".join(lines), _domain_document(default))
-
-
-@contextmanager
-def _initialized(alias: str, *, policy_version: int | None = None) -> Iterator[None]:
-    """Open a transaction, and store the default cap of the settings if no worker has done so yet.
-
-    The mode is left to the worker. Nothing is stored if the caller expects a `policy_version`, because that
-    would change the version.
-    """
-    with transaction.atomic(using=alias):
-        if policy_version is None:
-            settings, stored = get_settings(), policy.get_default(using=alias)
-            if (
-                stored.cap is None
-                and settings.engine == "tenant_fair"
-                and (cap := settings.default_max_active_runs)
-            ):
-                with suppress(StaleVersion):  # a worker started meanwhile
-                    policy.put_default(cap, expected_version=stored.version, using=alias)
-        yield
 
 
 def _tenant(names: list[str], options: dict[str, Any]) -> str | None:

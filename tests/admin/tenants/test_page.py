@@ -359,7 +359,15 @@ class TestNewOverride:
         assert response.context["adminform"].form.errors
         assert overrides() == {}
 
-    def test_before_the_first_boot_there_is_none(self, editor: Client) -> None:
+    def test_it_needs_no_worker(self, editor: Client) -> None:
+        policy_in_force(max_active=None, policy_version=0, initialized_at=None)
+
+        post(editor, ADD_URL, tenant="acme", max_active=3)
+
+        assert Partition.objects.get(scope_key="acme").max_active == 3
+
+    def test_without_any_default_cap_there_is_none(self, editor: Client, settings) -> None:
+        settings.TENANTFAIR = {}
         policy_in_force(max_active=None, policy_version=0, initialized_at=None)
 
         response = post(editor, ADD_URL, tenant="acme", max_active=3)

@@ -1,7 +1,7 @@
 """Helpers for a project's tests: list the enqueued runs, and run them in the test's thread and transaction.
 
 def test_import(self):
-    for_tenant(import_statement, "acme").enqueue(statement.pk)
+    import_statement.using(tenant="acme").enqueue(statement.pk)
     assert_enqueued(import_statement, tenant_id="acme")
     drain()
     self.assertEqual(Booking.objects.count(), 3)
@@ -12,39 +12,46 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from datetime import datetime, timedelta
 from itertools import chain
 from typing import Any
 
-from django.db.models import F
+from django.db.models import F, QuerySet
 
-from tenantfair import claim, databases, periodic, policy, runs
+from tenantfair import claim, databases, frameworks, periodic, policy, runs
+from tenantfair.backend import TenantFairBackend
 from tenantfair.claim.claiming import validate_queues
 from tenantfair.claim.records import Lease
-from tenantfair.compat import AnyTask, InvalidTask, Task
+from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, InvalidTask, Task, task_backends
 from tenantfair.core import payloads, values
 from tenantfair.db import Database
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import kept_usable
+from tenantfair.exceptions import ConfigurationError, InvalidRun
 from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.execution.isolation import SharedCaches
+from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
 from tenantfair.policy import aside, pause_ends
-from tenantfair.runs import Abandoned, Outcome, Retry, RunView, Snoozed, upkeep
+from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed, upkeep
 from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.new import run_defaults
-from tenantfair.runs.outcomes import longest_retry_backoff
+from tenantfair.runs.outcomes import longest_retry_backoff, outcome_name
 from tenantfair.runs.reading import views
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
 
-__all__ = ["assert_enqueued", "assert_not_enqueued", "drain", "enqueued"]
+__all__ = ["RetriesExhausted", "assert_enqueued", "assert_not_enqueued", "drain", "enqueued"]
 
 _BATCH = 32
 _MOST_LISTED = 20
+
+
+class RetriesExhausted(Retry, Failed):
+    """The `Failed` of a run that had no retry left. It is also the `Retry` that its attempt ended with."""
 
 
 def drain(
@@ -60,6 +67,7 @@ def drain(
     the longest back-off here, so that no test depends on chance. More than `limit` attempts raise
     `RuntimeError`, because a run probably repeats for ever. Inside `TestCase`, a statement that fails rolls
     back the writes of its attempt, so that the test can go on. Arguments that do not fit fail a run at once.
+    The last outcome of a run that has failed permanently is an instance of `Failed`.
 
     `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
     started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
@@ -98,7 +106,7 @@ def drain(
             pending += [other for other in aliases if other != alias and other not in pending]
         if forwarding.forward(forwarding.pending(alias)):
             pending += [other for other in aliases if other not in pending]
-    return outcomes
+    return [_as_reported(outcome) for outcome in outcomes]
 
 
 def enqueued(
@@ -111,13 +119,18 @@ def enqueued(
 ) -> list[RunView]:
     """Return the runs that match all that is given, finished ones too, by database and order of enqueue.
 
-    A task bound by `for_tenant()` gives the tenant too. Arguments are compared whole, as JSON stores them.
+    A task from `using(tenant=)` gives the tenant too. Arguments are compared whole, as JSON stores them.
+    Under a backend that stores no runs, finding none proves nothing, and raises `ConfigurationError`.
     """
     if task is not None and not isinstance(task, Task):
         raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
+    if isinstance(args, str | bytes) or not isinstance(args, Sequence | None):
+        raise InvalidRun(f"args is a list of all positional arguments, not {type(args).__name__}")
+    if not isinstance(kwargs, Mapping | None):
+        raise InvalidRun(f"kwargs is a mapping, not {type(kwargs).__name__}")
     if using is None and task is not None:
         using = run_defaults(task).database
-    matching = Run.objects.order_by("pk")
+    matching = Run.objects.all()
     if task is not None:
         matching = matching.filter(task_path=task.module_path)
     if (tenant := getattr(task, "tenant", None) if tenant_id is None else tenant_id) is not None:
@@ -125,9 +138,13 @@ def enqueued(
     for name, value in (("args", args), ("kwargs", kwargs)):
         if value is not None:
             matching = matching.filter(**{name: json.loads(payloads.encode(value, what=name))})
-    return [
-        run for alias in databases.aliases(using) for run in views(matching.using(databases.get(alias).alias))
-    ]
+    found = _read(matching, using)
+    if not found and not _is_stored(task):
+        raise ConfigurationError(
+            "the task backend stores no runs, so this test cannot see what was enqueued: use"
+            ' "tenantfair.backend.TenantFairBackend" in its TASKS, and drain() to run the tasks'
+        )
+    return found
 
 
 def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: Any) -> list[RunView]:
@@ -136,7 +153,7 @@ def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: A
     if len(matching) != count:
         wanted = {"task": task and task.module_path, "tenant_id": getattr(task, "tenant", None), **filters}
         described = ", ".join(f"{name}={value!r}" for name, value in wanted.items() if value is not None)
-        others = matching or enqueued(using=filters.get("using"))
+        others = matching or _read(Run.objects.all(), filters.get("using"))
         lines = [
             f"  {run.task_path} tenant_id={run.tenant_id!r} args={run.args!r:.200} kwargs={run.kwargs!r:.200}"
             for run in others[:_MOST_LISTED]
@@ -149,6 +166,28 @@ def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: A
 def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
     """Assert that no run matches. The filters are those of `enqueued()`."""
     assert_enqueued(task, count=0, **filters)
+
+
+def _read(matching: QuerySet[Run], using: str | None) -> list[RunView]:
+    aliases = [databases.get(alias).alias for alias in databases.aliases(using)]
+    return [run for alias in aliases for run in views(matching.using(alias).order_by("pk"))]
+
+
+def _is_stored(task: AnyTask | None) -> bool:
+    """Return whether an enqueue of `task` leaves a row. None stands for the project's usual task."""
+    immediate = {alias for alias in task_backends if isinstance(task_backends[alias], ImmediateBackend)}
+    storing = {
+        alias for alias in task_backends if isinstance(task_backends[alias], TenantFairBackend)
+    } - immediate
+    if task is not None:
+        return task.backend in storing
+    return DEFAULT_TASK_BACKEND_ALIAS not in immediate and bool(storing or frameworks.enabled())
+
+
+def _as_reported(outcome: Outcome) -> Outcome:
+    if isinstance(outcome, Retry) and outcome_name(outcome) == "failed":
+        return RetriesExhausted(**{each.name: getattr(outcome, each.name) for each in fields(outcome)})
+    return outcome
 
 
 def _moment(now: datetime | timedelta | str | None, database: Database) -> datetime | None:

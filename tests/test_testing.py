@@ -12,9 +12,11 @@ from django.test import TestCase
 
 from tenantfair import policy, runs
 from tenantfair.backend import for_tenant
+from tenantfair.compat import signals
+from tenantfair.exceptions import ConfigurationError, InvalidRun
 from tenantfair.models import Run
 from tenantfair.runs import Abandoned, Completed, Failed, Retry, Waiting
-from tenantfair.testing import drain
+from tenantfair.testing import RetriesExhausted, assert_enqueued, assert_not_enqueued, drain
 from tests.support import tasks
 
 
@@ -83,7 +85,7 @@ class TestDrain:
 
         assert sorted(type(outcome).__name__ for outcome in outcomes) == [
             "Completed",
-            "Retry",
+            "RetriesExhausted",
             "Snoozed",
             "Yielded",
         ]
@@ -145,7 +147,7 @@ class TestDrain:
         run_id = enqueue(task, retry_limit=0)
         enqueue(tasks.add, 1)
 
-        assert [type(outcome) for outcome in drain()] == [Retry, Completed]
+        assert [type(outcome) for outcome in drain()] == [RetriesExhausted, Completed]
         assert runs.get(run_id).state == "failed"
 
     def test_a_coroutine_sees_what_the_test_wrote(self) -> None:
@@ -192,3 +194,36 @@ def test_outside_a_transaction_everything_commits() -> None:
 
     assert not transaction.get_connection().in_atomic_block
     assert runs.get(run_id).state == "completed"
+
+
+@pytest.mark.django_db
+class TestNothingPassesWrongly:
+    def test_the_last_failure_is_a_failed_and_still_a_retry(self) -> None:
+        enqueue(tasks.fail, retry_limit=1)
+
+        first, last = drain(now="1m")
+
+        assert not isinstance(first, Failed)
+        assert isinstance(last, Failed)
+        assert isinstance(last, Retry)
+        assert last.error["exception_class_path"] == first.error["exception_class_path"]
+
+    @pytest.mark.parametrize("task", [tasks.add, None])
+    @pytest.mark.parametrize(
+        "backend",
+        ["tenantfair.immediate.ImmediateBackend", f"{signals.__package__}.backends.dummy.DummyBackend"],
+    )
+    def test_a_backend_that_stores_nothing_proves_no_absence(self, settings, backend, task) -> None:
+        settings.TASKS = {"default": {"BACKEND": backend}}
+        tasks.add.using(tenant="acme").enqueue(1)
+
+        with pytest.raises(ConfigurationError, match="TenantFairBackend"):
+            assert_not_enqueued(task)
+
+        stored = runs.enqueue(tasks.add, args=[2], tenant_id="acme")
+        assert assert_enqueued(task, args=[2])[0].run_id == stored
+
+    @pytest.mark.parametrize("filters", [{"args": 1}, {"args": "acme"}, {"kwargs": [1]}])
+    def test_a_filter_that_can_match_nothing_is_refused(self, filters) -> None:
+        with pytest.raises(InvalidRun):
+            assert_not_enqueued(tasks.add, **filters)

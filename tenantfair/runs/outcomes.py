@@ -55,7 +55,8 @@ class Completed:
     result: Any = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+# Without slots, so that `testing.RetriesExhausted` can derive from it and from `Retry`.
+@dataclass(frozen=True)
 class Failed:
     """The run fails, even if it has retries left. `error` is an `error_record()`."""
 

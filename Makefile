@@ -45,7 +45,7 @@ help: ## Show this list
 test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects; SHUFFLE=seed)
 	@$(PYTEST) --dist=worksteal -m 'not slow' $(ARGS)
 
-test-long: $(VENV)/.browser ## Run the slow tests: processes, faults, interleavings, docs, browser
+test-long: $(VENV)/.browser $(VENV)/.types ## Run the slow tests: processes, faults, interleavings, docs, browser
 	@$(PYTEST) --dist=loadfile -m slow $(ARGS)
 
 lint: $(VENV)/.lint ## Check style, format and import direction

@@ -1,6 +1,6 @@
 """Durable background runs in PostgreSQL with exact per-tenant caps and bounded fair rotation.
 
-The public modules:
+Write a task with `from tenantfair import task`, and annotate its context as `RunContext`. The public modules:
 
 - Tasks: `backend`, `tenants`, `middleware`, `execution`, `signals`, `exceptions`, `compat.task`.
 - Tests: `testing`, `immediate`.
@@ -14,4 +14,19 @@ Import them by name (`from tenantfair import runs`). They are not imported here,
 package before its app registry is ready.
 """
 
+from importlib import import_module
+
 __version__ = "0.4.0"
+
+# Imported on first use, for the same reason. Type checkers read them from __init__.pyi.
+_LAZY = {
+    "task": "tenantfair.decorator",
+    "RunContext": "tenantfair.execution",
+    "InvalidTask": "tenantfair.compat",
+}
+
+
+def __getattr__(name: str) -> object:
+    if name not in _LAZY:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(_LAZY[name]), name)

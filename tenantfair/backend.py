@@ -8,7 +8,7 @@
 | `retry_limit` | how many attempts of a run may fail, instead of `TENANTFAIR["RETRY_LIMIT"]`               |
 | `database`    | the alias that holds the runs, instead of the tenant's database                           |
 
-A run's tenant is the one named by `for_tenant()`, else the one current by `tenant()`, else what the callable
+A run's tenant is the one named by `using()`, else the one current by `tenant()`, else what the callable
 returns. A run without any is refused, unless the task that enqueues it has no tenant either.
 
 `@task` imports this module, possibly before Django's app registry is ready: from an `apps.py`, or in the
@@ -48,7 +48,7 @@ from tenantfair.compat import (
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit
-from tenantfair.core.values import supports_priorities, task_priority
+from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.quantities import is_integer, shown
@@ -137,13 +137,14 @@ class TenantFairBackend(BaseTaskBackend):
 
     def validate_task(self, task: AnyTask) -> None:
         """Validate a task as Django does. `run_after` may also be a timedelta, counted from the enqueue."""
-        try:
-            task_priority(task)
-        except InvalidRun as error:
-            raise InvalidTask(str(error)) from error
         queue: object = task.queue_name
         if not isinstance(queue, str):
             raise InvalidTask(f"queue_name is a string, not {shown(queue)}")
+        try:
+            task_priority(task)
+            require_listed_queue(queue, self.queues, self.alias)
+        except InvalidRun as error:
+            raise InvalidTask(str(error)) from error
         run_after: object = task.run_after
         if not isinstance(run_after, datetime | timedelta | None):
             raise InvalidTask(f"run_after is a datetime or a timedelta, not {shown(run_after)}")
@@ -247,7 +248,9 @@ class TenantFairBackend(BaseTaskBackend):
         """The OPTIONS that apply to every run of this backend, also when `runs.enqueue()` creates it."""
         from tenantfair.runs.new import RunDefaults
 
-        return RunDefaults(database=self._checked.database, retry_limit=self._checked.retry_limit)
+        return RunDefaults(
+            database=self._checked.database, retry_limit=self._checked.retry_limit, tenant=self.default_tenant
+        )
 
     @cached_property
     def _checked(self) -> Options:
@@ -258,7 +261,7 @@ class TenantFairBackend(BaseTaskBackend):
 
         return create(new, using=self._checked.database)
 
-    def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless | None:
+    def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless:
         """Return the tenant of a new run. Raises `InvalidTask` if one is required and there is none."""
         tenant = getattr(task, "tenant", None)
         if tenant is None:
@@ -267,10 +270,10 @@ class TenantFairBackend(BaseTaskBackend):
             return tenant
         if get_settings().has_tenants and not is_tenantless_task():
             raise InvalidTask(
-                f"no tenant for {task.module_path}: bind one by for_tenant(task, key) or `with tenant(key):`,"
+                f"no tenant for {task.module_path}: name one by .using(tenant=key) or `with tenant(key):`,"
                 " or name a callable in OPTIONS['tenant']"
             )
-        return None
+        return TENANTLESS
 
     def _entered_schema(self) -> str | Tenantless | None:
         """Return the django-tenants schema that the running task has entered, if OPTIONS["tenant"] names it.
@@ -290,7 +293,7 @@ class TenantFairBackend(BaseTaskBackend):
         return None
 
     def _queued(self, task: Task[P, R], args: list[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
-        """Return the result of a run that is not stored yet. The framework's `TypeError` passes through."""
+        """Return the result of a run that is not stored yet. Raises `TypeError` as the framework does."""
         try:
             # The framework copies the arguments whole, however large they are.
             payloads.require_bounded(args, what="args")
@@ -311,6 +314,8 @@ class TenantFairBackend(BaseTaskBackend):
             )
         except InvalidPayload:
             raise
+        except TypeError as error:
+            raise TypeError(f"{error} in the arguments of {task.name}(). {payloads.USE_JSON}") from error
         except RecursionError:
             raise InvalidPayload("the arguments are nested too deep") from None
         except ValueError as error:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import fields
 from importlib import import_module
+from types import GenericAlias
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import django
@@ -63,6 +64,7 @@ else:
     del django_tasks, _exceptions
 
 if TYPE_CHECKING:
+    GenericTask = Task
     AnyTask: TypeAlias = Task[..., Any]
     AnyTaskContext: TypeAlias = TaskContext[..., Any]
     AnyTaskResult: TypeAlias = TaskResult[..., Any]
@@ -70,12 +72,19 @@ else:
     # Only the type stubs and the backport know these classes as generic.
     AnyTask, AnyTaskContext, AnyTaskResult = Task, TaskContext, TaskResult
 
+    class GenericTask(Task):
+        """A `Task` that takes type arguments at run time too."""
+
+        __class_getitem__ = classmethod(GenericAlias)
+
+
 __all__ = [
     "DEFAULT_TASK_BACKEND_ALIAS",
     "AnyTask",
     "AnyTaskContext",
     "AnyTaskResult",
     "BaseTaskBackend",
+    "GenericTask",
     "InvalidTask",
     "InvalidTaskBackend",
     "Task",

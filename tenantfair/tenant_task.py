@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
+from datetime import datetime, timedelta
 from functools import cache
-from typing import Any, ClassVar, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypeVar, cast
 
 from django.utils.module_loading import import_string
 
-from tenantfair.compat import AnyTask, InvalidTask, Task
+from tenantfair.compat import AnyTask, GenericTask, InvalidTask, Task
 from tenantfair.core import values
 from tenantfair.core.task_options import (
     OPTION_NAMES,
@@ -27,13 +28,21 @@ from tenantfair.core.task_options import (
 from tenantfair.exceptions import InvalidRun, InvalidTenant
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
-P = ParamSpec("P")
-R = TypeVar("R")
+if TYPE_CHECKING:
+    import typing_extensions
+
+    # With defaults, a bare `TenantTask` is a complete annotation. `typing` has them from Python 3.13 on.
+    P = typing_extensions.ParamSpec("P", default=...)
+    R = typing_extensions.TypeVar("R", default=Any)
+else:
+    P, R = ParamSpec("P"), TypeVar("R")
 T = TypeVar("T", bound=AnyTask)
+
+_INSTEAD_OF_CELERY: Final = {"delay": "enqueue(...)", "apply_async": "using(...).enqueue(...)"}
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class TenantTask(AnyTask):
+class TenantTask(GenericTask[P, R]):
     """A task that may have a tenant and options. Neither counts when tasks are compared."""
 
     tenant: str | Tenantless | None = field(default=None, compare=False)
@@ -46,6 +55,8 @@ class TenantTask(AnyTask):
     isolated: bool | None = field(default=None, repr=False)
     expires: Seconds | None = field(default=None, repr=False)
     debounce: Seconds | None = field(default=None, repr=False)
+    # Set by `tenantfair.task`: `runs` refuses arguments that do not fit, even if the task has no options.
+    checks_arguments: bool = field(default=False, repr=False)
     options: TaskOptions = field(init=False, repr=False)
     # The fields that are options. In a class from `_extended()`, others of these names may be the project's.
     _option_names: ClassVar[tuple[str, ...]] = OPTION_NAMES
@@ -61,15 +72,40 @@ class TenantTask(AnyTask):
         if self.options.debounce is not None and self.options.unique_key is None:
             raise InvalidTask("debounce needs unique_key, which says which enqueues share a call")
 
-    def using(self, *, tenant: TenantKey | Tenantless | None = None, **changes: Any) -> TenantTask:
-        """Return a copy with other defaults, as `Task.using()`, or for another tenant."""
+    def using(
+        self,
+        *,
+        tenant: TenantKey | Tenantless | None = None,
+        priority: int | None = None,
+        queue_name: str | None = None,
+        run_after: datetime | timedelta | str | None = None,
+        backend: str | None = None,
+        **changes: Any,
+    ) -> Self:
+        """Return a copy for `tenant`, or with other defaults. None leaves a value as it is.
+
+        `changes` are for the `using()` of a project's own task class.
+        """
+        given = {"priority": priority, "queue_name": queue_name, "run_after": run_after, "backend": backend}
+        changes |= {name: value for name, value in given.items() if value is not None}
         if isinstance(changes.get("run_after"), str):
             try:
                 _, changes["run_after"] = values.due(changes["run_after"], what="run_after")
             except InvalidRun as error:
                 raise InvalidTask(str(error)) from error
-        changed = super().using(**changes)
-        return cast("TenantTask", changed if tenant is None else for_tenant(changed, tenant))
+        copy = super().using(**changes)
+        return cast("Self", copy if tenant is None else for_tenant(copy, tenant))
+
+    if not TYPE_CHECKING:  # a type checker would accept every attribute
+
+        def __getattr__(self, name):
+            try:
+                return getattr(super(), "__getattr__", self.__getattribute__)(name)
+            except AttributeError as error:
+                if name not in _INSTEAD_OF_CELERY:
+                    raise
+                remedy = f"{self.name}.{_INSTEAD_OF_CELERY[name]}"
+                raise AttributeError(f"{error}, which is Celery's: call {remedy}") from None
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Task) and all(
@@ -84,7 +120,8 @@ class TenantTask(AnyTask):
         changes = {
             name: value
             for name, value in _arguments(self).items()
-            if name != "func" and not (name in OPTION_NAMES and value is defined.get(name))
+            if name not in ("func", "checks_arguments")
+            and not (name in OPTION_NAMES and value is defined.get(name))
         }
         return _unpickle, (None if self._is_extension else type(self), self.module_path, changes)
 
@@ -102,7 +139,7 @@ def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:
             tenant = validate_tenant(tenant)
         except InvalidTenant as error:
             raise InvalidTask(str(error)) from error
-    return _changed(task, tenant=tenant)
+    return changed(task, tenant=tenant)
 
 
 def task_options(
@@ -145,7 +182,7 @@ def task_options(
     def decorate(task: T) -> T:
         if not issubclass(type(task), Task):
             raise InvalidTask(f"task_options() takes a Task, not a {type(task).__name__}: put it above @task")
-        return _changed(task, **{name: value for name, value in given.items() if value is not None})
+        return changed(task, **{name: value for name, value in given.items() if value is not None})
 
     return decorate
 
@@ -168,7 +205,8 @@ def _arguments(task: AnyTask) -> dict[str, Any]:
     return {each.name: getattr(task, each.name) for each in fields(task) if each.init}
 
 
-def _changed(task: T, **changes: Any) -> T:
+def changed(task: T, **changes: Any) -> T:
+    """Return a validated copy of any task as a `TenantTask`, with these fields changed."""
     cls: type = type(task)
     arguments = _arguments(task)
     if cls is Task:
@@ -189,7 +227,7 @@ def _extended(cls: type, option_names: tuple[str, ...]) -> type:
 def _unpickle(cls: type[TenantTask] | None, path: str, changes: dict[str, Any]) -> AnyTask:
     """Return the task at `path` with `changes`. A class from `_extended()` has no path, and is None here."""
     task = _defined_at(path)
-    return _changed(task, **changes) if cls is None else cls(**_arguments(task) | changes)
+    return changed(task, **changes) if cls is None else cls(**_arguments(task) | changes)
 
 
 def _defined_at(path: str) -> AnyTask:

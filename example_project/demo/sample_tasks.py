@@ -1,9 +1,8 @@
 """Tasks that give the admin of `make admin` something to show. They sleep, and some of them fail."""
 
 import time
-from typing import Any
 
-from tenantfair.compat import task
+from tenantfair import RunContext, task
 
 PROBLEMS: dict[str, Exception] = {
     "timeout": TimeoutError("the bank did not answer within 30 s"),
@@ -38,7 +37,7 @@ def render_report(seconds: float, problem: str | None = None) -> None:
 
 
 @task(takes_context=True)
-def rebuild_ledger(context: Any, seconds: int) -> None:
+def rebuild_ledger(context: RunContext, seconds: int) -> None:
     """Stand in for long work that stops when it is cancelled or its worker shuts down."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
@@ -48,7 +47,7 @@ def rebuild_ledger(context: Any, seconds: int) -> None:
 
 
 @task(takes_context=True)
-def pay_out(context: Any) -> None:
+def pay_out(context: RunContext) -> None:
     """Wait for a signal, as a payment waits for its approval."""
     if not context.signals:
         context.wait()

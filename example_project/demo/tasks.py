@@ -5,9 +5,7 @@ import signal
 import time
 
 from example_project.statements.tasks import book_part, close_import
-
-# `from django.tasks import task` on Django 6; on 5.2 it comes from the backport.
-from tenantfair.compat import task
+from tenantfair import task
 
 
 @task

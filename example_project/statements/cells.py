@@ -5,7 +5,7 @@ they can; otherwise the cell is refused.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -72,7 +72,7 @@ class Amounts:
             raise BadCell(f"{cell[:40]!r} is not an amount")
         if _currency(cell) not in (None, self.currency):
             raise BadCell(f"{cell[:40]!r} is not in {self.currency}, as earlier amounts are")
-        if _EXPONENT.search(cell) and any(each.as_tuple().exponent > -2 for each in readings.values()):
+        if _EXPONENT.search(cell) and any(int(each.as_tuple().exponent) > -2 for each in readings.values()):
             raise BadCell(f"{cell[:40]!r} is not an amount to the cent; save it without an exponent")
         fraction, amount = min(readings.values(), key=abs), max(readings.values(), key=abs)
         # Money has two decimals, so the column can only confirm that 1.250 is thousands, not the opposite.
@@ -85,7 +85,7 @@ class Amounts:
         return amount
 
 
-def _conventions(column: Iterable[dict[str, object]]) -> set[str]:
+def _conventions(column: Iterable[Mapping[str, object]]) -> set[str]:
     """Return the conventions of the cells that fit only one."""
     return {name for readings in column if len(readings) == 1 for name in readings}
 
@@ -134,7 +134,7 @@ def _amount_readings(cell: str) -> dict[str, Decimal]:
     ):
         text = text.replace(currency[0], "", 1)
     negative = _NEGATIVE.fullmatch(text)
-    digits = negative[negative.lastindex] if negative else text.removeprefix("+")
+    digits = "".join(negative.groups("")) if negative else text.removeprefix("+")
     if exponent := _EXPONENT.fullmatch(digits):
         return {exponent[1]: Decimal(f"{'-' if negative else ''}{digits.replace(',', '.')}")}
     readings = {}

@@ -25,7 +25,7 @@ class UploadForm(forms.Form):
 
     def clean_file(self) -> UploadedFile:
         uploaded: UploadedFile = self.cleaned_data["file"]
-        if uploaded.size > MAX_BYTES:
+        if (uploaded.size or 0) > MAX_BYTES:
             raise forms.ValidationError(f"The file is larger than {MAX_BYTES // 1024} KiB.")
         return uploaded
 

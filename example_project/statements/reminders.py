@@ -8,7 +8,7 @@ from django.db.models import QuerySet
 from django.utils import timezone
 
 from example_project.statements.models import Customer, Import
-from tenantfair.compat import task
+from tenantfair import task
 from tenantfair.tenants import current_tenant
 
 

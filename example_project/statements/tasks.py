@@ -7,10 +7,7 @@ from django.utils import timezone
 
 from example_project.statements.csvfile import BadStatement, read_statement
 from example_project.statements.models import Import, Transaction
-from tenantfair.backend import task_options
-
-# `from django.tasks import task` on Django 6; on 5.2 it comes from the backport.
-from tenantfair.compat import task
+from tenantfair import task
 from tenantfair.exceptions import DoNotRetry
 
 LINES_PER_PART = 500
@@ -18,8 +15,7 @@ LINES_PER_PART = 500
 _read_statement = lru_cache(maxsize=4)(read_statement)
 
 
-@task_options(timeout=60)
-@task
+@task(timeout=60)
 def book_part(import_id: int, start: int) -> None:
     """Book the lines from `start` on. Each part checks the whole file, so a bad line books nothing.
 
@@ -49,7 +45,8 @@ def book_part(import_id: int, start: int) -> None:
 def close_import(import_id: int) -> None:
     """Count the transactions and tell the customer. It runs after the last part, if all have completed."""
     statement = Import.objects.select_related("customer").get(pk=import_id)
-    statement.transaction_count, statement.problem = statement.transaction_set.count(), ""
+    statement.transaction_count = Transaction.objects.filter(statement=statement).count()
+    statement.problem = ""
     _conclude(statement)
 
 

@@ -21,18 +21,21 @@ def submit(customer: Customer, file_name: str, content: str) -> Import:
 def book(statement: Import) -> None:
     """Enqueue the parts of a statement, which run in parallel under the customer's cap, and their end."""
     starts = range(0, len(statement.content.splitlines()) or 1, LINES_PER_PART)
+    # The whole batch belongs to the tenant of its first run.
+    part = book_part.using(tenant=statement.customer.slug)
     statement.work_id = runs.enqueue_batch(
-        [NewRun(task=book_part, args=[statement.pk, start]) for start in starts],
-        then=[NewRun(task=close_import, args=[statement.pk])],
-        on_failure=NewRun(task=refuse_import, args=[statement.pk]),
-        tenant_id=statement.customer.slug,
+        [NewRun.of(part, statement.pk, start) for start in starts],
+        then=[NewRun.of(close_import, statement.pk)],
+        on_failure=NewRun.of(refuse_import, statement.pk),
     )
     statement.save(update_fields=["work_id"])
 
 
 def status_of(statement: Import) -> runs.Status | None:
     """Return how far the booking is; None if it was never enqueued, or has been pruned."""
+    if statement.work_id is None:
+        return None
     try:
-        return statement.work_id and runs.status(statement.work_id, tenant_id=statement.customer.slug)
+        return runs.status(statement.work_id, tenant_id=statement.customer.slug)
     except RunNotFound:
         return None

@@ -24,6 +24,8 @@ from tenantfair.exceptions import InvalidPayload
 # Longer containers are written piece by piece, which ends early when they are too large.
 _FLAT_ITEMS: Final = 64
 
+USE_JSON: Final = "Use JSON values: a model's pk, str() of a UUID or a Decimal, isoformat() of a date."
+
 _is_lifted: Final = ContextVar("tenantfair_size_limit_is_lifted", default=False)
 
 
@@ -173,7 +175,7 @@ class _Writer:
                 self._array(value, self._deeper(depth))
             case _:
                 kind = type(value).__qualname__
-                raise InvalidPayload(f"{self.what} holds a {kind}, which JSON does not know")
+                raise InvalidPayload(f"{self.what} holds a {kind}, which JSON does not know. {USE_JSON}")
 
     def _array(self, value: Sequence[Any], depth: int) -> None:
         before = "["

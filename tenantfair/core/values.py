@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeVar
@@ -137,6 +138,15 @@ def task_priority(task: AnyTask) -> int:
     """Return the validated priority of `task`, which Django also lets be a whole float such as 5.0."""
     value: object = task.priority
     return validate_priority(int(value) if isinstance(value, float) and value.is_integer() else value)
+
+
+def require_listed_queue(name: str, queues: Collection[str], alias: str) -> None:
+    """Raise `InvalidRun` unless `queues`, those of the backend `alias`, allow the queue `name`."""
+    if queues and name not in queues:
+        raise InvalidRun(
+            f"Queue {name!r} is not valid for backend. Correct the name, or set"
+            f" TASKS[{alias!r}]['QUEUES'] = {[*sorted(queues, key=str), name]}"
+        )
 
 
 def queue_problem(name: str) -> str | None:

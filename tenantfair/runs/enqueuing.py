@@ -127,6 +127,7 @@ def enqueue_many(
 ) -> list[UUID]:
     """Create all of `runs` or none of them, and return their ids in the same order.
 
+    A run that names no tenant gets the one that is current during this call, as in `Task.enqueue()`.
     All are checked before the first is written. `RunExists` names one id that is taken or given twice,
     and `BacklogFull` one tenant whose runs do not all fit its quota.
     Without `using`, it raises `InvalidRun` unless the tasks' backends name one database. A run whose unique

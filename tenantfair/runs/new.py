@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
+import logging
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from types import NoneType
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, ParamSpec, Self, TypeAlias
 from uuid import UUID
 
 from tenantfair import databases, frameworks
-from tenantfair.compat import AnyTask, Task
+from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
 from tenantfair.conf import Settings
 from tenantfair.core import payloads, values
 from tenantfair.core.task_options import (
@@ -35,11 +36,16 @@ from tenantfair.tenants import (
     TENANTLESS,
     TenantKey,
     Tenantless,
+    current_tenant,
     is_tenantless_task,
     run_scope,
     tenant_text,
     validate_tenant,
 )
+
+logger = logging.getLogger("tenantfair.runs")
+
+P = ParamSpec("P")
 
 # A time or a delay from the database's clock, as `values.due()` returns them.
 _When: TypeAlias = tuple[datetime | None, timedelta | None]
@@ -61,11 +67,15 @@ class RunDefaults(NamedTuple):
 
     database: str | None = None
     retry_limit: int | None = None
+    tenant: Callable[[], TenantKey | Tenantless | None] = current_tenant
 
 
-def run_defaults(task: AnyTask) -> RunDefaults:
-    """Return the defaults of the task's backend. Another project's backend has none."""
-    defaults = getattr(task.get_backend(), "run_defaults", None)
+def run_defaults(task: AnyTask | None) -> RunDefaults:
+    """Return the defaults of the task's backend, or else the default one's. Other backends have none."""
+    if task is None and DEFAULT_TASK_BACKEND_ALIAS not in task_backends:
+        return RunDefaults()
+    backend = task_backends[DEFAULT_TASK_BACKEND_ALIAS] if task is None else task.get_backend()
+    defaults = getattr(backend, "run_defaults", None)
     return defaults if isinstance(defaults, RunDefaults) else RunDefaults()
 
 
@@ -90,6 +100,11 @@ class NewRun:
     priority: int | None = None
     unique_key: UniqueKey | None = None
     expires: datetime | Seconds | None = None
+
+    @classmethod
+    def of(cls, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Self:
+        """Return the run that `task.enqueue(*args, **kwargs)` would create, with its arguments typed."""
+        return cls(task=task, args=args, kwargs=kwargs)
 
 
 class Columns(NamedTuple):
@@ -136,7 +151,7 @@ class _TaskDefaults(NamedTuple):
     backend: str
     retry_limit: int
     priority: int
-    database: str | None
+    inherited: RunDefaults
     options: TaskOptions | None
 
 
@@ -147,6 +162,7 @@ class Preparation:
         self._settings: Settings = payloads.current_limits()
         # By id(), because equal tasks may belong to different tenants. The value keeps the task alive.
         self._tasks: dict[int, _TaskDefaults] = {}
+        self._calls: set[tuple[int | str, ...]] = set()
         self._tenants: set[str] = set()
         self._databases: dict[tuple[str | None, str | None], Database] = {}
 
@@ -164,9 +180,11 @@ class Preparation:
         args, kwargs = self._payload(new.args, new.kwargs)
         key, expires, is_debounced = new.unique_key, new.expires, False
         due = values.due(after, what="run_after")
+        if (call := (id(task), len(new.args), *(new.kwargs or ()))) not in self._calls:
+            _check_arguments(new)
+            self._calls.add(call)
         if options is not None:
             expires = options.expires if expires is None else expires
-            _require_fit(task.func, task.takes_context + len(new.args), new.kwargs, "the task")
             if key is None and options.unique_key is not None:
                 _require_fit(options.unique_key, len(new.args), new.kwargs, "the task's unique_key function")
                 # The function gets the decoded JSON, as the task will, whichever API enqueues the run.
@@ -194,7 +212,7 @@ class Preparation:
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
         """Return the database of a prepared run: `using`, or else its backend's, or else its tenant's."""
-        chosen = self._tasks[id(new.task)].database if using is None else using
+        chosen = self._tasks[id(new.task)].inherited.database if using is None else using
         key = chosen, columns.tenant_id
         if key not in self._databases:
             self._databases[key] = databases.of_tenant(columns.tenant_id, chosen)
@@ -202,7 +220,7 @@ class Preparation:
 
     def require_one_domain(self) -> None:
         """Raise `InvalidRun` if the backends of the prepared tasks name different databases."""
-        aliases = {defaults.database or self._settings.database for defaults in self._tasks.values()}
+        aliases = {each.inherited.database or self._settings.database for each in self._tasks.values()}
         if len(aliases) > 1:
             raise InvalidRun(
                 f"the tasks belong to several databases ({', '.join(sorted(aliases))}): enqueue those of each"
@@ -215,10 +233,8 @@ class Preparation:
         _require_findable(task)
         alias = values.label(task.backend, what="backend")
         queue = _queue(task, task.queue_name)
-        database, limit = run_defaults(task)
-        options = options_of(task)
-        if options.retry_limit is not None:
-            limit = options.retry_limit
+        inherited, options = run_defaults(task), options_of(task)
+        limit = inherited.retry_limit if options.retry_limit is None else options.retry_limit
         defaults = _TaskDefaults(
             task,
             task.module_path,
@@ -226,16 +242,19 @@ class Preparation:
             alias,
             self._settings.retry_limit if limit is None else limit,
             task_priority(task),
-            database,
-            # Without options the arguments are not checked, because workers may have a newer signature.
+            inherited,
             None if options == NO_OPTIONS else options,
         )
         self._tasks[id(task)] = defaults
         return defaults
 
     def tenant(self, given: object, task: AnyTask | None = None) -> str | None:
-        """Return the tenant that is given, or else the task's. None is the tenantless scope."""
+        """Return the tenant that is given, else the task's, else the current one. None means no tenant."""
         wanted = getattr(task, "tenant", None) if given is None else given
+        if wanted is None and self._settings.has_tenants:
+            known = self._tasks.get(id(task))
+            current = (known.inherited if known else run_defaults(task)).tenant()
+            wanted = None if current == "" else current
         if wanted is TENANTLESS:
             return None
         # The running task may have been enqueued under another TENANT_MODE, and passes its scope on.
@@ -246,7 +265,10 @@ class Preparation:
         if wanted is None:
             if is_tenantless_task():
                 return None
-            raise InvalidTenant("a run needs a tenant id; runs.TENANTLESS asks for a run without one")
+            raise InvalidTenant(
+                "a run needs a tenant id: name one by .using(tenant=key), tenant_id= or `with tenant(key):`;"
+                " runs.TENANTLESS asks for a run without one"
+            )
         if type(wanted) is str and wanted in self._tenants:
             return wanted
         tenant = validate_tenant(wanted)
@@ -284,6 +306,26 @@ def _require_findable(task: AnyTask) -> None:
         raise InvalidRun(f"there is no Task object at {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
     if task.func.__module__ in _SCRIPTS:
         raise InvalidRun(f"no worker can import {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
+
+
+def _check_arguments(new: NewRun) -> None:
+    """Raise `InvalidRun` unless the arguments fit the task.
+
+    A plain task of Django's decorator only gets a warning, because programs rely on enqueuing those for a
+    signature that only the workers have.
+    """
+    task = new.task
+    try:
+        _require_fit(task.func, task.takes_context + len(new.args), new.kwargs, "the task")
+    except InvalidRun as error:
+        if getattr(task, "checks_arguments", False) or options_of(task) != NO_OPTIONS:
+            raise
+        logger.warning(
+            "A run of %s will fail unless the workers have other code, because %s",
+            task.module_path,
+            error,
+            extra={"event": "arguments_unfit"},
+        )
 
 
 def _require_fit(
@@ -329,6 +371,5 @@ def _queue(task: AnyTask, name: object) -> str:
     checked = values.label(name, what="queue_name")
     # Another framework has its own list of queues.
     queues = () if frameworks.is_foreign(task.module_path) else task.get_backend().queues
-    if queues and checked not in queues:
-        raise InvalidRun(f"queue {checked!r} is not one of the QUEUES of backend {task.backend!r}")
+    values.require_listed_queue(checked, queues, task.backend)
     return checked

@@ -43,7 +43,14 @@ MODULES = [
         "frameworks",
     )
 ]
-OTHER_NAMES = ("apps.TenantFairConfig", "compat.task", "conf.get_settings")
+OTHER_NAMES = (
+    "InvalidTask",
+    "RunContext",
+    "task",
+    "apps.TenantFairConfig",
+    "compat.task",
+    "conf.get_settings",
+)
 # A run's errors, a pickled task and a migration name these by the module that defined them.
 STORED_PATHS = (
     "certify.errors.RecordingFailed",

@@ -70,10 +70,16 @@ def test_an_added_member_has_the_tenant_of_its_batch(settings, before, tenant_id
     assert stored() == [(tenant_id, "completed")] * 3
 
 
-@pytest.mark.parametrize(("own", "mode", "given"), [("acme", "single", "globex"), (None, "required", None)])
-def test_work_that_is_meant_for_another_tenant_is_still_refused(settings, own, mode, given):
-    runs.enqueue(enqueue_for_globex, args=[given], tenant_id=own or runs.TENANTLESS)
-    set_mode(settings, mode)
+def test_a_task_without_a_tenant_enqueues_for_the_one_that_it_makes_current():
+    runs.enqueue(enqueue_for_globex, args=[None], tenant_id=runs.TENANTLESS)
+    drain()
+
+    assert stored() == [(None, "completed"), ("globex", "completed")]
+
+
+def test_work_that_is_meant_for_another_tenant_is_still_refused(settings):
+    runs.enqueue(enqueue_for_globex, args=["globex"], tenant_id="acme")
+    set_mode(settings, "single")
     drain()
 
     assert Run.objects.get().errors[-1]["exception_class_path"].endswith("InvalidTenant")

@@ -24,11 +24,7 @@ from tests.support.docs_pages import Block
 SECONDS = 60
 
 # What the tutorial's last section tells readers on Django 5.2 to write instead.
-BACKPORT = {
-    "from django.tasks.exceptions import InvalidTask": "from tenantfair.compat import InvalidTask",
-    "from django.tasks import": "from django_tasks import",
-    '["tenantfair"': '["django_tasks", "tenantfair"',
-}
+BACKPORT = {'["tenantfair"': '["django_tasks", "tenantfair"'}
 
 PROGRAMS = {"python": (), "django-admin": ("-m", "django")}
 

@@ -14,7 +14,6 @@ from uuid import UUID, uuid5
 from django.db import connections
 
 from tenantfair import databases, runs
-from tenantfair.backend import TenantFairBackend
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import current, options, replacing, revoking
 from tenantfair.contrib.celery.exceptions import MessageTooLarge
@@ -28,7 +27,7 @@ from tenantfair.run_ids import new_run_id
 from tenantfair.runs import backlog
 from tenantfair.runs.enqueuing import create
 from tenantfair.runs.new import Preparation, run_defaults
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, current_tenant
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless
 
 T = TypeVar("T")
 
@@ -158,8 +157,7 @@ def run_priority(message: Message) -> int:
 
 
 def _current_tenant(task: CeleryTask) -> TenantKey | Tenantless | None:
-    backend = task.get_backend()
-    return backend.default_tenant() if isinstance(backend, TenantFairBackend) else current_tenant()
+    return run_defaults(task).tenant()
 
 
 def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> TenantKey | Tenantless:

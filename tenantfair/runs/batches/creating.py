@@ -46,8 +46,9 @@ def enqueue_batch(
     the next stage. If a member has failed or was cancelled, it inserts `on_failure` instead, unless
     `allow_failures` is set. A stage without runs is passed over.
 
-    All runs belong to `tenant_id`, or else to the tenant of the first. Raises what `enqueue_many()` does,
-    `InvalidRun` for a run of another tenant or with a unique key, and `RunExists` if `batch_id` is taken.
+    All runs belong to `tenant_id`, else to the tenant that the first names, else to the current one.
+    Raises what `enqueue_many()` does, `InvalidRun` for a run of another tenant or with a unique key, and
+    `RunExists` if `batch_id` is taken.
     """
     if not isinstance(allow_failures, bool):
         raise InvalidRun(f"allow_failures is True or False, not {type(allow_failures).__name__}")

@@ -320,7 +320,7 @@ class TenantFairBackend(BaseTaskBackend):
             raise InvalidPayload("the arguments are nested too deep") from None
         except ValueError as error:
             # For example, bytes that are not UTF-8.
-            raise InvalidPayload(f"the arguments are no JSON: {error}") from error
+            raise InvalidPayload(f"the arguments are not JSON: {error}") from error
 
 
 def _result(task: AnyTask, view: RunView) -> AnyTaskResult:

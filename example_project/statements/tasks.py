@@ -52,7 +52,7 @@ def close_import(import_id: int) -> None:
 
 @task
 def refuse_import(import_id: int) -> None:
-    """Tell the customer what is wrong. It runs after the last part, if one has failed for good."""
+    """Tell the customer what is wrong. It runs after the last part, if one has failed permanently."""
     statement = Import.objects.select_related("customer").get(pk=import_id)
     statement.problem = statement.problem or "a part could not be booked"
     _conclude(statement)

@@ -1,4 +1,4 @@
-"""The kinds of findings. Their ids are stable, and internals/doctor.md repeats their wording."""
+"""The kinds of findings. Their ids are stable, and docs/reference/doctor.md repeats their wording."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ KINDS: Final = {
         Kind(
             "count_too_low",
             Severity.GRAVE,
-            "A count is lower than the scope's unfinished runs. At 0 the scope has left the ring and is never"
-            " served; above, its last runs cannot be finished.",
+            "A tenant's stored count of unfinished runs is too low, so its runs cannot start or cannot"
+            " finish.",
             _FIX,
         ),
         Kind(
@@ -50,14 +50,14 @@ KINDS: Final = {
         Kind(
             "schema",
             Severity.GRAVE,
-            "The schema is not the one this version needs: something is missing, disabled or not validated.",
+            "Something that this version needs in the schema is missing, disabled or not validated.",
             "Run `manage.py migrate tenantfair`, then `manage.py tenantfair_doctor --reinstall --fix`; for"
             ' what is left see "When objects are missing" in the runbook.',
         ),
         Kind(
             "function_body",
             Severity.GRAVE,
-            "An installed function is not the text that this version ships.",
+            "An installed SQL function differs from the one that this version ships.",
             "Run `manage.py tenantfair_doctor --reinstall`.",
         ),
         Kind(
@@ -82,25 +82,25 @@ KINDS: Final = {
         Kind(
             "partition_missing",
             Severity.GRAVE,
-            "A scope has unfinished runs or a ring position, but no partition: it is never served.",
+            "A tenant has no row in tenantfair_partition, so its runs never start.",
             _FIX,
         ),
         Kind(
             "ring_position_missing",
             Severity.GRAVE,
-            "A partition has no ring position: it is never served, and enqueuing for it fails.",
+            "A tenant has no place in the order of turns: its runs never start, and enqueues fail.",
             _FIX,
         ),
         Kind(
             "ring_position_wrong",
             Severity.GRAVE,
-            "Scopes share a ring position, or have one that was never assigned.",
+            "Tenants share a place in the order of turns, or have one that was never assigned.",
             'See "The order of turns" in the runbook.',
         ),
         Kind(
             "partition_shape",
             Severity.GRAVE,
-            "A partition holds an invalid cap, weight, rate, burst, parent, backlog quota or version.",
+            "A tenant has an invalid cap, weight, rate, burst, parent, backlog quota or version.",
             "Set the value again with `tenantfair.policy`, and restore the constraint if it is missing.",
         ),
         Kind(
@@ -118,21 +118,20 @@ KINDS: Final = {
         Kind(
             "unreadable_time",
             Severity.GRAVE,
-            "A time lies outside the years 1 to 9999: no worker can load the row, and the claim that meets it"
-            " fails.",
+            "A time is outside the years 1 to 9999, so claims that load the row fail.",
             _ROW,
         ),
         Kind(
             "unreadable_json",
             Severity.GRAVE,
-            "A run's JSON holds a number of more than 4,300 digits or is nested 500 deep: no worker can load"
-            " the row, and the claim that meets it fails.",
+            "A run's JSON has a number of over 4,300 digits or is nested 500 deep, so claims that load it"
+            " fail.",
             _ROW,
         ),
         Kind(
             "run_lists",
             Severity.GRAVE,
-            "A list of workers, errors or signals is no JSON array: the claim that meets the run fails.",
+            "A run's workers, errors or signals are not a JSON array, so claims that load it fail.",
             _ROW,
         ),
         Kind(
@@ -162,7 +161,7 @@ KINDS: Final = {
         Kind(
             "claim_unmarked",
             Severity.GRAVE,
-            "A claimed run has no admission marker: it counts towards no cap, and is not recovered.",
+            "A claimed run holds no slot: it counts towards no cap, and is not recovered.",
             "Call `runs.interrupt()` for each of them.",
         ),
         Kind(
@@ -187,32 +186,32 @@ KINDS: Final = {
         Kind(
             "wakeup_lost",
             Severity.GRAVE,
-            "A parked tenant has runs that could start, because a write bypassed the triggers. They wait"
-            " until a worker's sweep finds them.",
+            "Claims skip a tenant whose runs could start, because a write bypassed the triggers. The runs"
+            " wait until a worker's periodic check finds them.",
             _FIX,
         ),
         Kind(
             "count_too_high",
             Severity.WRONG,
-            "A count is higher than the scope's unfinished runs, so the scope never leaves the ring.",
+            "A tenant's stored count of unfinished runs is too high, so it never counts as idle.",
             _FIX,
         ),
         Kind(
             "notes_left",
             Severity.WRONG,
-            "Transactions have ended without applying their deltas to the counts.",
+            "Transactions have ended without updating the counts of unfinished runs.",
             _FIX,
         ),
         Kind(
             "cursor_impossible",
             Severity.WRONG,
-            "A cursor is at a ring position that never existed, or has a negative count.",
+            "The record of whose turn is next is invalid.",
             "The next claim for its queues moves it; if it stays, check that workers run.",
         ),
         Kind(
             "scope_malformed",
             Severity.WRONG,
-            "A scope has a key that is no tenant id, so no API can name it.",
+            "A stored tenant id is invalid, so no API can name it.",
             _ROW,
         ),
         Kind(
@@ -224,20 +223,19 @@ KINDS: Final = {
         Kind(
             "run_poison_shape",
             Severity.WRONG,
-            "A run is poisoned without a reason or has one without poison, or is poisoned and not running.",
+            "A run's poisoned_at, poison_reason and status contradict each other.",
             _ROW,
         ),
         Kind(
             "run_status",
             Severity.WRONG,
-            "A run's status is unknown or does not go with its end: finished without a time, or unfinished"
-            " with one.",
+            "A run's status is unknown, or contradicts its finished_at.",
             _ROW,
         ),
         Kind(
             "run_tenant",
             Severity.WRONG,
-            "A run's tenant is the empty text, which no tenant may be called.",
+            "A run's tenant id is the empty string.",
             _ROW,
         ),
         Kind(
@@ -277,7 +275,12 @@ KINDS: Final = {
             "A tenant has unfinished runs or limits here, but DATABASE_FOR_TENANT names another database.",
             "Correct the map, or bring the tenant there with `manage.py tenantfair_move`.",
         ),
-        Kind("tenants_unchecked", Severity.LOOK, "Only some tenants were compared with the map.", "Nothing."),
+        Kind(
+            "tenants_unchecked",
+            Severity.LOOK,
+            "Only some tenants were compared with DATABASE_FOR_TENANT.",
+            "Nothing.",
+        ),
         Kind(
             "schema_creators",
             Severity.LOOK,
@@ -295,19 +298,19 @@ KINDS: Final = {
         Kind(
             "run_arguments",
             Severity.LOOK,
-            "A run's arguments are no JSON array and object: it fails when it is started.",
+            "A run's args are not a JSON array or its kwargs not an object, so it will fail.",
             "Cancel the run and enqueue it again.",
         ),
         Kind(
             "tasks_unchecked",
             Severity.LOOK,
-            "There are more kinds of tasks than are looked up; only the most frequent were.",
+            "Only the most frequent task paths were checked.",
             "Nothing.",
         ),
         Kind(
             "old_snapshot",
             Severity.LOOK,
-            "An old snapshot keeps vacuum from rows that every claim rewrites, which makes claims slow.",
+            "An old snapshot keeps vacuum from removing dead rows, which slows claims.",
             "End the transaction: `SELECT pg_terminate_backend(pid)`, ROLLBACK PREPARED, or drop the slot.",
         ),
         Kind(
@@ -332,13 +335,13 @@ KINDS: Final = {
         Kind(
             "paused",
             Severity.LOOK,
-            "A pause of the tenant, its parent, the queue or the domain holds back runs that are due.",
+            "A pause of the tenant, its parent, the queue or the database holds back runs that are due.",
             "Nothing, if the pause is intended; otherwise resume it.",
         ),
         Kind(
             "debt",
             Severity.LOOK,
-            "A tenant or a group has more admitted runs than a cap allows. Lowering a cap revokes nothing.",
+            "A tenant or group has more runs in progress than its cap, as after the cap was lowered.",
             "Nothing: no run is admitted there until enough have ended.",
         ),
     )

@@ -383,7 +383,7 @@ class _Execution:
         seconds = time.monotonic() - self._began_at
         report_failure(
             logger,
-            *end_line(lease, "failed for good", seconds),
+            *end_line(lease, "failed permanently", seconds),
             error=safe_error,
             extra=about("run_failed", lease, self.worker_id) | end_facts(lease, seconds),
             tenant_id=lease.tenant_id,

@@ -68,7 +68,7 @@ class Status:
 
     @property
     def is_stuck(self) -> bool:
-        """Whether its error keeps every tick from firing until it is mended."""
+        """Whether its error keeps every tick from firing until it is fixed."""
         return bool(self.error) and not self.error.startswith(ERRORS_OF_ONE_TICK)
 
     @property

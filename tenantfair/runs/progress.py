@@ -81,7 +81,7 @@ def with_current_meter(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def checked(done: object, total: object, message: object) -> Report:
-    """Return a report, or raise `InvalidRun`. The message is mended instead: it often comes from the data."""
+    """Return a report, or raise `InvalidRun`. The message is fixed instead: it often comes from the data."""
     if not isinstance(message, str | Promise):
         raise InvalidRun(f"message is a string, not {type(message).__name__}")
     return Report(

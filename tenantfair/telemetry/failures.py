@@ -1,4 +1,4 @@
-"""Reports a run that has failed for good: one record for each log handler, and one event for Sentry."""
+"""Reports a permanently failed run: one record for each log handler, and one event for Sentry."""
 
 from __future__ import annotations
 

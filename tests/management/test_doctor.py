@@ -48,8 +48,8 @@ def test_what_is_wrong_is_told_with_its_remedy_and_exits_1(alias: str) -> None:
 
     assert run("--database", alias, expected=1).splitlines() == [
         "grave: count_too_low (1)",
-        "    A count is lower than the scope's unfinished runs. At 0 the scope has left the ring and is never"
-        " served; above, its last runs cannot be finished.",
+        "    A tenant's stored count of unfinished runs is too low,"
+        " so its runs cannot start or cannot finish.",
         "    - 'acme' counts 0 of 4 unfinished runs and has left the ring",
         "    Run `manage.py tenantfair_doctor --fix`.",
         "found 1 grave, 0 wrong, 0 worth a look",

@@ -50,7 +50,8 @@ def test_each_run_that_ends_has_one_line_without_its_payloads(caplog, settings, 
         completed.getMessage(),
     )
     assert re.fullmatch(
-        rf"Run {bad} of \S+\.fail failed for good after {TIME} \(attempt 1 of 1, waited {TIME}{suffix}\)",
+        rf"Run {bad} of \S+\.fail failed permanently after {TIME}"
+        rf" \(attempt 1 of 1, waited {TIME}{suffix}\)",
         failed.getMessage(),
     )
     assert (completed.event, completed.outcome, failed.event) == ("run_settled", "completed", "run_failed")

@@ -84,7 +84,7 @@ def _unused_settings(app: Celery) -> Iterator[CheckMessage]:
     is_chosen = expires and expires != DEFAULTS["result_expires"]
     if is_chosen and app.conf.result_backend == options.URL and not get_settings().retention:
         yield _no_effect(
-            "Celery's result_expires", "Set TENANTFAIR['RETENTION'], or results are kept for ever."
+            "Celery's result_expires", "Set TENANTFAIR['RETENTION'], or results are kept forever."
         )
     queues = app.conf.task_queues or ()
     for queue in queues.values() if isinstance(queues, dict) else queues:

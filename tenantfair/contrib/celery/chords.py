@@ -178,7 +178,7 @@ def wake_join(join_id: str, *, has_succeeded: bool = False) -> results.Row | Non
 
 @shared_task(name=f"{OWN_TASKS}wake_chord", ignore_result=True)  # type: ignore[untyped-decorator]
 def wake(join_id: str, has_succeeded: bool) -> None:
-    """Follow a chord's batch. If an operator's retry has mended a member, the chord gets another try."""
+    """Follow a chord's batch. If an operator's retry has fixed a member, the chord gets another try."""
     context = current.get().context
     if (run := wake_join(join_id)) is None:
         return

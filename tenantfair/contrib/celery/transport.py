@@ -160,7 +160,7 @@ class _RedisClient:
 
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(
-            f"tenantfair:// is no Redis: its client has llen(), lindex(), lrange() and ping(), but no {name}"
+            f"tenantfair:// is not Redis: its client has llen(), lindex(), lrange() and ping(), but no {name}"
         )
 
 

@@ -30,8 +30,8 @@ class Command(DomainCommand):
         parser.add_argument(
             "--fix",
             action="store_true",
-            help="recompute counts; add missing partitions, ring positions and the policy row; move"
-            " identities that are behind; wake tenants whose wake-up was lost; say what was changed",
+            help="recompute counts; restore missing rows of tenants and the policy; advance"
+            " sequences that are behind; wake tenants whose wake-up was lost; say what was changed",
         )
         parser.add_argument(
             "--reinstall",

@@ -104,7 +104,7 @@ def test_a_queues_length_is_the_number_of_its_due_runs():
         assert channel.queue_declare("celery", passive=True).message_count == 2
         assert channel.queue_declare("mail", durable=True).message_count == 1
         assert app.amqp.queues["celery"](channel).queue_declare(passive=True).message_count == 2
-        with pytest.raises(AttributeError, match="is no Redis"):
+        with pytest.raises(AttributeError, match="is not Redis"):
             channel.client.delete("celery")
 
 

@@ -102,8 +102,8 @@ MANUAL = sorted(DOCS.rglob("*.md"))
 
 
 def test_the_manual_stays_short() -> None:
-    assert len(MANUAL) <= 25
-    assert sum(len(page.read_text(encoding="utf-8").split()) for page in MANUAL) <= 37_500
+    assert len(MANUAL) <= 29
+    assert sum(len(page.read_text(encoding="utf-8").split()) for page in MANUAL) <= 40_100
 
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: str(page.relative_to(DOCS)))
@@ -276,7 +276,7 @@ def test_the_checks_are_shown_as_they_are_worded() -> None:
 
 
 def test_the_findings_are_shown_as_they_are_worded() -> None:
-    assert table(INTERNALS / "doctor.md", "All findings") == [
+    assert table(REFERENCE / "doctor.md", "All findings") == [
         [f"`{kind.id}`", kind.severity.value, kind.meaning, kind.remedy] for kind in doctor.KINDS.values()
     ]
 

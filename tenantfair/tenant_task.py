@@ -38,7 +38,8 @@ else:
     P, R = ParamSpec("P"), TypeVar("R")
 T = TypeVar("T", bound=AnyTask)
 
-_INSTEAD_OF_CELERY: Final = {"delay": "enqueue(...)", "apply_async": "using(...).enqueue(...)"}
+# The methods that people know from other queues.
+_INSTEAD_OF: Final = {"delay": "enqueue(...)", "apply_async": "using(...).enqueue(...)"}
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -102,10 +103,10 @@ class TenantTask(GenericTask[P, R]):
             try:
                 return getattr(super(), "__getattr__", self.__getattribute__)(name)
             except AttributeError as error:
-                if name not in _INSTEAD_OF_CELERY:
+                if name not in _INSTEAD_OF:
                     raise
-                remedy = f"{self.name}.{_INSTEAD_OF_CELERY[name]}"
-                raise AttributeError(f"{error}, which is Celery's: call {remedy}") from None
+                remedy = f"{self.name}.{_INSTEAD_OF[name]}"
+                raise AttributeError(f"{error}: call {remedy}") from None
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Task) and all(

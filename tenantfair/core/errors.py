@@ -13,6 +13,7 @@ import time
 import traceback
 from contextlib import suppress
 from contextvars import copy_context
+from datetime import UTC, datetime
 from types import FrameType, TracebackType
 from typing import Any, Final
 
@@ -206,7 +207,7 @@ def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
 
 
 def error_record(exc: BaseException) -> dict[str, str]:
-    """Return the class path and the traceback of an exception, as text that can always be stored."""
+    """Return an exception's class path, its traceback and the time, as text that can always be stored."""
     exc = bounded(exc)
     kind = type(exc)
     try:
@@ -217,4 +218,5 @@ def error_record(exc: BaseException) -> dict[str, str]:
     return {
         "exception_class_path": safe_error_text(f"{kind.__module__}.{kind.__qualname__}", _PATH_BYTES),
         "traceback": safe_error_text(text),
+        "at": datetime.now(UTC).isoformat(),
     }

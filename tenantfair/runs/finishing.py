@@ -405,4 +405,6 @@ def _error(record: Mapping[str, str]) -> str:
         "exception_class_path": errors.safe_error_text(str(record["exception_class_path"]), _PATH_BYTES),
         "traceback": errors.safe_error_text(str(record["traceback"])),
     }
+    if "at" in record:
+        safe["at"] = errors.safe_error_text(str(record["at"]), _PATH_BYTES)
     return json.dumps(safe)

@@ -249,7 +249,7 @@ def chained(length: int) -> BaseException:
 )
 def test_every_exception_has_a_record(error: BaseException) -> None:
     record = errors.error_record(error)
-    assert set(record) == {"exception_class_path", "traceback"}
+    assert set(record) == {"exception_class_path", "traceback", "at"}
     assert len(payloads.encode(record, what="error").encode()) < 50_000
     assert payloads.encode(record["traceback"], what="error")
 

@@ -95,11 +95,11 @@ def heard(told: list[tuple[str, AnyTaskResult, str]]) -> list[tuple[str, str]]:
     return [(signal, str(status)) for signal, _, status in told]
 
 
-def assert_storable(record: Any, limit: int = 10_000) -> None:
+def assert_storable(record: Any, limit: int = 10_000, *, has_time: bool = True) -> None:
     text = json.dumps(record, ensure_ascii=False, allow_nan=False)
     assert len(text.encode()) <= 2 * limit
     assert "\\u0000" not in text
-    assert set(record) == {"exception_class_path", "traceback"}
+    assert set(record) == {"exception_class_path", "traceback"} | ({"at"} if has_time else set())
 
 
 class TestCalling:
@@ -188,7 +188,7 @@ class TestRaising:
 
         assert isinstance(outcome, Retry)
         assert outcome.lease == lease
-        assert_storable(outcome.error)
+        assert_storable(outcome.error, has_time=False)
 
     @pytest.mark.parametrize("name", ["ValueError", "hostile"])
     def test_nothing_that_logging_raises_leaves_an_attempt(self, name: str) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from datetime import datetime
 from typing import Any, Final
 
 from django.template.loader import render_to_string
@@ -86,6 +88,9 @@ def attempt_list(run: Run, *, with_messages: bool) -> SafeString | None:
 def _failure(error: dict[str, str], *, with_messages: bool) -> dict[str, Any]:
     class_path, traceback = (error.get(key, "") for key in ("exception_class_path", "traceback"))
     line = {"error": printable(class_path)}
+    # Earlier releases stored no time, and neither does the database when it ends an attempt.
+    with suppress(ValueError):
+        line["failed"] = exact_time(datetime.fromisoformat(str(error.get("at"))))
     if with_messages:
         message = Truncator(message_of(class_path, traceback)).chars(_LONGEST_ON_PAGE)
         line |= {"message": printable(message), "traceback": block(traceback)}

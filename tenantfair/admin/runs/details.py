@@ -113,7 +113,8 @@ def _is_shown(run: Run | None, name: str) -> bool:
     special = {
         "progress": loaded.get("report"),
         "batch_link": run.batch_id,
-        "retry_limit": True,
+        # Another framework decides on retries itself.
+        "retry_limit": frameworks.owner(run.task_path) is None,
         "backend": run.backend != "default",
         # A key is made from the arguments, so it needs the same permission.
         "unique_key": loaded["with_payload"] and run.unique_key,

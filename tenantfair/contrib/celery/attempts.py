@@ -195,9 +195,16 @@ def _message(context: RunContext, first: Any) -> Message:
     state = context.state or {}
     message = latest_message(first, state)
     # Only an operator's retry lowers the count of failures. The task then has all of its retries again.
-    if context.running.lease.failures < state.get("failures", 0):
+    # A task that had only polled has no count to lower. It shows by a failure that is no longer counted.
+    lease = context.running.lease
+    has_failed_since = "failed_at" in state and state["failed_at"] != _last_failed_at(lease.errors)
+    if lease.failures < state.get("failures", 0) or (has_failed_since and not lease.failures):
         return message.with_headers(retries=0, expires=None)
     return message
+
+
+def _last_failed_at(records: Any) -> str | None:
+    return next((record["at"] for record in reversed(records) if "at" in record), None)
 
 
 def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
@@ -250,14 +257,16 @@ def _go_on(
     if message is attempt.message:
         state["is_requeued"] = True
     route = Route(message.queue, run_priority(message))
-    # Celery's own tasks retry in order to poll, which is no failure.
-    is_retry = not message.is_celerys_own and message.nesting == attempt.message.nesting
+    cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
+    # A retry without an exception polls, as Celery's own tasks do. That is no failure.
+    is_poll = message.is_celerys_own or (isinstance(error, Retry) and cause is None)
+    is_retry = not is_poll and message.nesting == attempt.message.nesting
     # Failures are not counted beyond the run's limit, because Celery's `max_retries` decides.
     if error is None or not is_retry or lease.failures >= lease.retry_limit:
+        state["failed_at"] = _last_failed_at(lease.errors)
         raise AttemptEnded(
             runs.Snoozed(running.lease, delay=delay, state=state, consumed=running.taken, route=route)
         )
-    cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
     saved = state | {"failures": lease.failures + 1}
     record = errors.error_record(errors.from_task(cause if isinstance(cause, BaseException) else error))
     raise AttemptEnded(runs.Retry(running.lease, record, delay, saved, running.taken, route))

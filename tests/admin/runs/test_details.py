@@ -1,5 +1,6 @@
 """A run's page starts with task, tenant and arguments, lists the attempts, and offers what would help."""
 
+import re
 from datetime import timedelta
 
 import pytest
@@ -7,6 +8,7 @@ from django.contrib.admin.models import LogEntry
 
 from tenantfair import runs
 from tenantfair.models import Run
+from tenantfair.testing import drain
 from tests.support.admin_pages import messages_of, page_of, person, run_url, runs_url
 from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
 from tests.support.tasks import echo
@@ -47,6 +49,15 @@ def test_each_attempt_has_a_line_with_what_is_known_of_it(staff):
         " B <b>no · w2 B: <b>no"
         " A <b>no · 2019-12-31 23:00:00+00:00 · w1 A: <b>no"
     ) in text
+
+
+def test_each_failed_attempt_has_a_time(staff):
+    run = run_in("queued", args=[None], retry_limit=3)
+    drain(now=timedelta(days=1))
+
+    lines = re.findall(r"<summary><code.*?</summary>", staff.get(run_url(run.pk)).text, re.DOTALL)
+
+    assert [bool(re.search(r"\d\d:\d\d:\d\d", line)) for line in lines] == [True] * 4
 
 
 def test_no_worker_is_guessed_if_some_starts_left_no_error(staff):

@@ -83,3 +83,9 @@ def reject(requeue):
 @app.task(name="shop.errback")
 def errback(request, error, traceback):
     calls.append(f"errback {type(error).__name__}")
+
+
+@app.task(name="shop.poll", bind=True, max_retries=6)
+def poll(self):
+    calls.append(self.request.retries)
+    self.retry(countdown=60)

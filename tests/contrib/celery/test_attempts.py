@@ -15,6 +15,7 @@ from tenantfair.models import Run
 from tenantfair.testing import drain
 from tests.contrib.celery import project
 from tests.contrib.celery.project import again, app, calls, errback, hooked, note, polite, reject
+from tests.support.admin_pages import page_of, run_url
 
 pytestmark = pytest.mark.django_db
 
@@ -102,6 +103,24 @@ def test_a_retry_without_exc_records_the_error_that_is_being_handled():
     result = polite.delay()
     drain()
     assert error_classes(result) == ["builtins.ZeroDivisionError"]
+
+
+def test_a_retry_without_an_exception_is_no_failure_and_an_operator_can_renew_it(admin_client):
+    result = project.poll.delay()
+    drain()
+    assert (runs.get(result.id).state, runs.get(result.id).failures, error_classes(result)) == (
+        "scheduled",
+        0,
+        [],
+    )
+    assert "Retry limit" not in page_of(admin_client.get(run_url(Run.objects.get().pk))).text
+
+    for _ in range(2):
+        drain(now=LATER)
+        runs.retry(result.id)
+
+    assert calls == [*range(7)] * 2
+    assert error_classes(result) == ["celery.exceptions.MaxRetriesExceededError"] * 2
 
 
 def test_retry_may_choose_another_queue():

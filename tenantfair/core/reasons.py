@@ -132,7 +132,7 @@ WORDING: Final[Mapping[Reason, Wording]] = {
     "behind_own_runs": Wording(
         advice={None: _("Cancel the runs ahead, or enqueue urgent runs with a higher priority.")}
     ),
-    # The sentences of these three depend on what the workers report, so `runs.explaining` composes them.
+    # The sentences of these three depend on what the workers report, so `runs.explanation` has them.
     "no_worker": Wording(label=_("no worker"), advice={None: _("Start a worker that serves this queue.")}),
     "workers_full": Wording(
         label=_("workers full"), advice={None: _("Add workers or threads, or wait for a run to end.")}

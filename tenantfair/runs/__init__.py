@@ -10,7 +10,8 @@ from tenantfair.runs.batches.creating import enqueue_batch
 from tenantfair.runs.batches.reading import BatchState, BatchView, batch_runs, get_batch
 from tenantfair.runs.bulk import BulkResult, cancel_many, retry_many
 from tenantfair.runs.enqueuing import enqueue, enqueue_many
-from tenantfair.runs.explaining import Explanation, explain, explain_tenant, explain_tenants
+from tenantfair.runs.explaining import explain, explain_tenant, explain_tenants
+from tenantfair.runs.explanation import Explanation
 from tenantfair.runs.finishing import Settlement, finish, settle
 from tenantfair.runs.manage import cancel, interrupt, retry, signal
 from tenantfair.runs.new import NewRun

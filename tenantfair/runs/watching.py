@@ -28,7 +28,8 @@ from tenantfair.runs import progress
 from tenantfair.runs.batches.reading import BatchState
 from tenantfair.runs.batches.reading import read as read_batch
 from tenantfair.runs.capacity import read_capacity
-from tenantfair.runs.explaining import Explanation, explain
+from tenantfair.runs.explaining import explain
+from tenantfair.runs.explanation import Explanation
 from tenantfair.runs.states import IS_CLAIMED, STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless, validate_tenant
 

@@ -269,3 +269,14 @@ def test_bad_arguments_are_refused():
         runs.explain_tenant("")
     with pytest.raises(InvalidTenant):
         runs.explain_tenants("acme")
+
+
+def test_a_tenant_above_a_lowered_cap_is_not_told_to_raise_it():
+    report_worker()
+    enqueue(count=5)
+    claim(4)
+    assert runs.explain_tenant("acme").advice.startswith("Raise")
+
+    policy.put_override("acme", 2)
+
+    assert "pause the tenant" in runs.explain_tenant("acme").advice
